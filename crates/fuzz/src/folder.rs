@@ -86,7 +86,7 @@ async fn template() -> Vec<(PathBuf, Bytes)> {
         }
     }
     log.flush().await.expect("a disk in memory");
-    log.keep_producers(log.log_end(), Bytes::from_static(b"of one producer")).await.expect("a disk in memory");
+    log.store_producer_state(log.log_end(), Bytes::from_static(b"of one producer")).await.expect("a disk in memory");
     log.checkpoint().await.expect("a disk in memory");
     log.close(Some(encode_producer_snapshot(&[producer_entry(None)]))).await.expect("a disk in memory");
     let mut files = Vec::new();

@@ -135,7 +135,7 @@ fn transactions() -> Vec<TransactionChange> {
                 partitions: if state == TransactionState::Empty { [].into() } else { partitions.into() },
                 started_at: TimestampMs(1_000),
                 updated_at: TimestampMs(2_000),
-                version: Version::Bumping,
+                version: Version::EpochBump,
             };
             TransactionChange::Transaction("id".into(), Some(transaction))
         })

@@ -152,7 +152,7 @@ impl Cold {
             .filter(|handle| handle.config().remote_storage_enable && handle.bounds().is_leader)
         {
             // The tier records the error in its status and delays the next attempt.
-            if let Err(error) = self.tier.tend(&self.source(quorum, &handle)).await {
+            if let Err(error) = self.tier.maintain(&self.source(quorum, &handle)).await {
                 tracing::warn!(partition = %handle.folder().display(), %error, "could not update cold storage; retrying");
             }
         }
@@ -195,7 +195,7 @@ impl Cold {
         }
         let failed = |reason: String| Error::Part { what: "cold storage", reason };
         for handle in logs {
-            handle.leave_store().await.map_err(|error| failed(error.to_string()))?;
+            handle.start_at_local_start().await.map_err(|error| failed(error.to_string()))?;
         }
         self.tier.delete_topic(name, id).await.map_err(|error| failed(error.to_string()))?;
         Ok(true)
@@ -269,13 +269,13 @@ impl ColdReader for Cold {
         self.tier.read(partition, from, max_bytes).await.map_err(|error| cold_error(&error))
     }
 
-    async fn check_holds(
+    async fn check_coverage(
         &self,
         partition: TopicPartition,
         offsets: Range<Offset>,
         needed: Offset,
     ) -> Result<(), ColdError> {
-        self.tier.check_holds(partition, offsets, needed).await.map_err(|error| cold_error(&error))
+        self.tier.check_coverage(partition, offsets, needed).await.map_err(|error| cold_error(&error))
     }
 
     async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError> {

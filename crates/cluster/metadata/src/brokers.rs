@@ -1,7 +1,7 @@
 //! Registration, heartbeats and fencing of brokers.
 
-use crate::election::Lost;
-use crate::leaders::settled;
+use crate::election::RecordLoss;
+use crate::leaders::with_partition_changes;
 use crate::record::{BrokerRecord, Listener};
 use crate::{Broker, Decision, Error, Image, Record, Topic, join, log_reports, replication};
 use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, TopicId};
@@ -91,7 +91,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
                 given: request.directory,
             });
         }
-        if previous.incarnation == request.incarnation && same_place(previous, request) {
+        if previous.incarnation == request.incarnation && has_same_endpoints(previous, request) {
             return Ok(Decision::unchanged(previous.epoch));
         }
         if previous.incarnation != request.incarnation && request.predecessor_alive {
@@ -112,11 +112,11 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
     }));
     records.extend(log_reports::forget(image, request.broker));
     let lost = |topic: &Topic| match previous {
-        Some(previous) if previous.directory != request.directory => Lost::All(request.broker),
-        _ if request.lost_writes && !request.synced_topics.contains(&topic.id) => Lost::Newest(request.broker),
-        _ => Lost::None,
+        Some(previous) if previous.directory != request.directory => RecordLoss::All(request.broker),
+        _ if request.lost_writes && !request.synced_topics.contains(&topic.id) => RecordLoss::Newest(request.broker),
+        _ => RecordLoss::None,
     };
-    Ok(Decision::new(settled(image, records, lost)?, epoch))
+    Ok(Decision::new(with_partition_changes(image, records, lost)?, epoch))
 }
 
 /// Handles a heartbeat: unfences the broker, or fences it if the request says so. Returns whether the broker is fenced.
@@ -128,7 +128,7 @@ pub fn heartbeat(image: &Image, request: Heartbeat) -> Result<Decision<bool>, Er
     match (broker.fenced, request.want_fence) {
         (true, false) => {
             let unfence = Record::UnfenceBroker { broker: request.broker, epoch: request.epoch };
-            Ok(Decision::new(settled(image, vec![unfence], |_| Lost::None)?, false))
+            Ok(Decision::new(with_partition_changes(image, vec![unfence], |_| RecordLoss::None)?, false))
         }
         (false, true) => Ok(fence(image, request.broker, request.epoch)?.map(|()| true)),
         (fenced, _) => Ok(Decision::unchanged(fenced)),
@@ -144,7 +144,7 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
         return Ok(Decision::unchanged(()));
     }
     let records = std::iter::once(Record::FenceBroker { broker, epoch }).chain(log_reports::forget(image, broker));
-    Ok(Decision::new(settled(image, records.collect(), |_| Lost::None)?, ()))
+    Ok(Decision::new(with_partition_changes(image, records.collect(), |_| RecordLoss::None)?, ()))
 }
 
 /// Removes the registration and all replicas of a broker. The broker must be fenced, so that it does not lead a
@@ -177,7 +177,7 @@ pub fn check_epoch(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Resul
     Ok(registered)
 }
 
-fn same_place(previous: &Broker, request: &Register) -> bool {
+fn has_same_endpoints(previous: &Broker, request: &Register) -> bool {
     previous.listeners == request.listeners && previous.rack == request.rack
 }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_is_there_as_long_as_an_option_is_set() {
+    fn a_subscription_exists_while_it_has_an_option() {
         let mut image = Image::default();
         let made = alter(&image, "s", &[set(INTERVAL, "5000"), set(METRICS, "*")], false).unwrap();
         image.replay_all(&made.records).unwrap();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_subscriptions_are_refused() {
         let image = Image::default();
         let table = [
             ("", set(INTERVAL, "5000"), "can't be empty"),

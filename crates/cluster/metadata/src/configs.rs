@@ -1,6 +1,6 @@
 //! Changes of topic, broker and group options by Kafka's rules.
 
-use crate::election::Lost;
+use crate::election::RecordLoss;
 use crate::record::{BrokerConfigRecord, GroupConfigRecord, TopicConfigRecord};
 use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 
 /// Group options with a default and limits on the broker, as prefix and suffix of the name. The broker options are
 /// `group.PREFIX.SUFFIX`, `group.PREFIX.min.SUFFIX` and `group.PREFIX.max.SUFFIX`.
-const LIMITED: [(&str, &str); 9] = [
+const BOUNDED_GROUP_OPTIONS: [(&str, &str); 9] = [
     ("consumer", "session.timeout.ms"),
     ("consumer", "heartbeat.interval.ms"),
     ("consumer", "assignment.interval.ms"),
@@ -107,12 +107,12 @@ pub fn incremental_alter(
         };
         let inherited = || inherited(image, resource, definition);
         let applied = apply(definition, after.get(&change.name).cloned(), inherited, &change.operation);
-        match applied.map_err(|error| of_broker(resource, &change.name, error))? {
+        match applied.map_err(|error| map_broker_error(resource, &change.name, error))? {
             Some(value) => after.insert(change.name.clone(), value),
             None => after.remove(&change.name),
         };
     }
-    settle(image, resource, &before?, &after, validate_only)
+    decide_changes(image, resource, &before?, &after, validate_only)
 }
 
 /// Checks that append and subtract are used only for known options of type list. Kafka checks this before the resource.
@@ -122,10 +122,10 @@ pub fn incremental_alter(
 pub fn check_lists(resource: &Resource, changes: &[Alter]) -> Result<(), Error> {
     let mut of_lists =
         changes.iter().filter(|change| matches!(change.operation, Operation::Append(_) | Operation::Subtract(_)));
-    of_lists.try_for_each(|change| list_only(definition(resource, &change.name)?))
+    of_lists.try_for_each(|change| check_is_list(definition(resource, &change.name)?))
 }
 
-fn list_only(definition: &ConfigDef) -> Result<(), Error> {
+fn check_is_list(definition: &ConfigDef) -> Result<(), Error> {
     match definition.kind {
         ConfigType::List => Ok(()),
         _ => Err(Error::ConfigRefused {
@@ -145,13 +145,14 @@ pub fn replace(
     validate_only: bool,
 ) -> Result<Decision<()>, Error> {
     let normal = |(name, value): (&String, &String)| {
-        let value =
-            definition(resource, name)?.normal(value).map_err(|error| of_broker(resource, name, error.into()))?;
+        let value = definition(resource, name)?
+            .normal(value)
+            .map_err(|error| map_broker_error(resource, name, error.into()))?;
         Ok((name.clone(), value))
     };
     let after = options.iter().map(normal).collect::<Result<_, Error>>()?;
-    let decision = settle(image, resource, &current(image, resource)?, &after, validate_only)?;
-    options.keys().try_for_each(|name| check_is_for_one(resource, name))?;
+    let decision = decide_changes(image, resource, &current(image, resource)?, &after, validate_only)?;
+    options.keys().try_for_each(|name| check_cluster_wide(resource, name))?;
     Ok(decision)
 }
 
@@ -160,7 +161,7 @@ pub fn replace(
 ///
 /// # Errors
 /// [`Error::ConfigRefused`].
-pub fn check_is_for_one(resource: &Resource, name: &str) -> Result<(), Error> {
+pub fn check_cluster_wide(resource: &Resource, name: &str) -> Result<(), Error> {
     match resource {
         Resource::Broker(Some(broker)) if name == MIN_IN_SYNC => {
             let reason =
@@ -208,7 +209,7 @@ pub fn check_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Resul
 
 /// Rejects a change that disables remote storage, unless it explicitly allows the deletion of the remote data
 /// (KIP-950).
-fn check_turning_off(before: &BTreeMap<String, String>, after: &TopicConfig) -> Result<(), Error> {
+fn check_disabling_remote_storage(before: &BTreeMap<String, String>, after: &TopicConfig) -> Result<(), Error> {
     let was_on = before.get("remote.storage.enable").is_some_and(|value| value == "true");
     if was_on && !after.remote_storage_enable && !after.remote_log_delete_on_disable {
         let reason = "turning remote.storage.enable off deletes the data in the object store: also set remote.log.delete.on.disable=true, \
@@ -238,7 +239,7 @@ fn number(text: &str) -> i64 {
     text.trim().parse().unwrap_or(0)
 }
 
-/// Range that the broker allows for one of the [`LIMITED`] options.
+/// Range that the broker allows for one of the [`BOUNDED_GROUP_OPTIONS`] options.
 fn allowed(image: &Image, kind: &str, part: &str) -> RangeInclusive<i64> {
     let limit = |which: &str| {
         let name = format!("group.{kind}.{which}.{part}");
@@ -250,7 +251,7 @@ fn allowed(image: &Image, kind: &str, part: &str) -> RangeInclusive<i64> {
 
 /// Checks that a broker's defaults for groups are within its own limits.
 fn check_broker(image: &Image, options: &BTreeMap<String, String>) -> Result<(), Error> {
-    for (kind, part) in LIMITED {
+    for (kind, part) in BOUNDED_GROUP_OPTIONS {
         let (name, allowed) = (format!("group.{kind}.{part}"), allowed(image, kind, part));
         if let Some(value) = options.get(&name).filter(|value| !allowed.contains(&number(value))) {
             let (min, max) = allowed.into_inner();
@@ -264,9 +265,9 @@ fn check_broker(image: &Image, options: &BTreeMap<String, String>) -> Result<(),
 /// Checks the retention defaults for topics after a change of broker options: the local retention must not exceed the
 /// total one. [`check_topic`] checks topics with their own remote storage options.
 fn check_local_defaults(image: &Image, changes: &[Record]) -> Result<(), Error> {
-    let is_about_it =
+    let affects_retention =
         |change: &Record| matches!(change, Record::BrokerConfig(change) if change.name.contains("retention"));
-    if !changes.iter().any(is_about_it) {
+    if !changes.iter().any(affects_retention) {
         return Ok(());
     }
     let mut next = image.clone();
@@ -292,7 +293,7 @@ fn check_group(image: &Image, options: &BTreeMap<String, String>) -> Result<(), 
         definition
             .map_or(0, |definition| number(options.get(name).map_or(image.group_default(definition), String::as_str)))
     };
-    for (kind, part) in LIMITED {
+    for (kind, part) in BOUNDED_GROUP_OPTIONS {
         let (name, allowed) = (&format!("{kind}.{part}"), allowed(image, kind, part));
         if options.contains_key(name) && !allowed.contains(&of(name)) {
             let (min, max) = allowed.into_inner();
@@ -340,7 +341,7 @@ fn definition(resource: &Resource, name: &str) -> Result<&'static ConfigDef, Err
 
 /// For an option out of range, Kafka returns INVALID_REQUEST if it belongs to a broker, and INVALID_CONFIG if it
 /// belongs to a topic.
-fn of_broker(resource: &Resource, option: &str, error: Error) -> Error {
+fn map_broker_error(resource: &Resource, option: &str, error: Error) -> Error {
     match (resource, error) {
         (Resource::Broker(_), Error::InvalidConfig(error @ ConfigError::Value { .. })) => {
             Error::InvalidRequest { reason: error.named(option).to_string() }
@@ -389,7 +390,7 @@ fn apply(
         Operation::Delete => return Ok(None),
         Operation::Set(value) => value.clone(),
         Operation::Append(added) => {
-            list_only(definition)?;
+            check_is_list(definition)?;
             let stored = set.unwrap_or_else(inherited);
             let mut items = items(&stored);
             for item in appended(added) {
@@ -400,7 +401,7 @@ fn apply(
             items.join(",")
         }
         Operation::Subtract(removed) => {
-            list_only(definition)?;
+            check_is_list(definition)?;
             let stored = set.unwrap_or_else(inherited);
             let removed = items(removed);
             items(&stored).into_iter().filter(|item| !removed.contains(item)).collect::<Vec<_>>().join(",")
@@ -422,21 +423,21 @@ fn items(list: &str) -> Vec<&str> {
 /// Changes of partitions that follow from new options: a lower `min.insync.replicas` lets the high watermark move again,
 /// and `unclean.leader.election.enable` gives a leader to partitions without one.
 fn partition_changes(image: &Image, changes: &[Record]) -> Result<Vec<Record>, Error> {
-    let is_about_replicas = |change: &Record| match change {
+    let affects_replicas = |change: &Record| match change {
         Record::TopicConfig(TopicConfigRecord { name, .. }) | Record::BrokerConfig(BrokerConfigRecord { name, .. }) => {
             name == MIN_IN_SYNC || name == UNCLEAN_ELECTION
         }
         _ => false,
     };
-    if !changes.iter().any(is_about_replicas) {
+    if !changes.iter().any(affects_replicas) {
         return Ok(Vec::new());
     }
     let mut next = image.clone();
     next.replay_all(changes)?;
-    Ok(leaders::settle(&next, |_| Lost::None))
+    Ok(leaders::partition_changes(&next, |_| RecordLoss::None))
 }
 
-fn settle(
+fn decide_changes(
     image: &Image,
     resource: &Resource,
     before: &BTreeMap<String, String>,
@@ -446,7 +447,7 @@ fn settle(
     match resource {
         Resource::Topic(topic) => {
             let config = check_topic(image, after)?;
-            check_turning_off(before, &config)?;
+            check_disabling_remote_storage(before, &config)?;
             let topic = find(image, topic)?;
             check_keeps_state(&topic.name, &topic.config, &config)?;
         }

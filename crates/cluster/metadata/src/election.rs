@@ -13,7 +13,7 @@ use millstream_types::{BrokerId, PartitionIndex};
 
 /// Records that a broker has lost since it was in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lost {
+pub(crate) enum RecordLoss {
     None,
     /// The broker's machine failed, so the newest records may be missing.
     Newest(BrokerId),
@@ -21,8 +21,8 @@ pub(crate) enum Lost {
     All(BrokerId),
 }
 
-impl Lost {
-    fn is_of(self, broker: BrokerId) -> bool {
+impl RecordLoss {
+    fn affects(self, broker: BrokerId) -> bool {
         matches!(self, Self::Newest(lost) | Self::All(lost) if lost == broker)
     }
 
@@ -43,37 +43,37 @@ pub(crate) struct Election<'a> {
     pub image: &'a Image,
     /// Broker that leads if it is in sync.
     pub home: BrokerId,
-    pub lost: Lost,
+    pub lost: RecordLoss,
     /// Allows a leader that may not have all committed records, even if the topic does not.
     pub unclean: bool,
 }
 
 impl<'a> Election<'a> {
     pub(crate) const fn new(image: &'a Image, home: BrokerId) -> Self {
-        Self { image, home, lost: Lost::None, unclean: false }
+        Self { image, home, lost: RecordLoss::None, unclean: false }
     }
 
     /// Returns the next state of a partition that now has the in-sync replicas `isr`, without fenced ones.
     pub(crate) fn next(
         &self,
         topic: &Topic,
-        now: &Partition,
+        current: &Partition,
         replicas: Vec<BrokerId>,
         isr: Vec<BrokerId>,
     ) -> Partition {
-        let offline = now.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
-        let adding = now.adding_after(&replicas, &isr);
-        let mut next = Partition { replicas, isr, offline, adding, ..now.clone() };
+        let offline = current.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
+        let adding = current.adding_after(&replicas, &isr);
+        let mut next = Partition { replicas, isr, offline, adding, ..current.clone() };
         let required = topic.min_isr(&next);
         // Offline replicas stay as far as the minimum needs them. Otherwise the high watermark would stop, and reads with it.
         if next.isr.iter().filter(|one| !next.offline.contains(one)).count() >= required {
             next.isr.retain(|one| !next.offline.contains(one));
         }
-        let former = now.isr.iter().chain(&now.elr).copied();
+        let former = current.isr.iter().chain(&current.elr).copied();
         let has_left = |one: &BrokerId| next.replicas.contains(one) && !next.isr.contains(one);
-        next.elr = former.filter(|one| has_left(one) && !self.lost.is_of(*one)).collect();
+        next.elr = former.filter(|one| has_left(one) && !self.lost.affects(*one)).collect();
         if next.isr.is_empty() {
-            self.keep_last(now, &mut next);
+            self.keep_last_isr_member(current, &mut next);
         }
         self.elect(topic, &mut next);
         // The new leader can be a replica that was being added.
@@ -81,27 +81,27 @@ impl<'a> Election<'a> {
         if next.isr.len() >= required {
             next.elr.clear();
         }
-        if next.leader != now.leader {
-            next.leader_epoch = now.leader_epoch.next();
+        if next.leader != current.leader {
+            next.leader_epoch = current.leader_epoch.next();
         }
         if next.leader != BrokerId::NONE {
             next.log_reports.clear();
         }
-        if next != *now {
-            next.partition_epoch = now.partition_epoch + 1;
+        if next != *current {
+            next.partition_epoch = current.partition_epoch + 1;
         }
         next
     }
 
     /// Keeps one eligible replica in sync, although it is fenced: only such a replica may lead later.
-    fn keep_last(&self, now: &Partition, next: &mut Partition) {
+    fn keep_last_isr_member(&self, current: &Partition, next: &mut Partition) {
         if !next.elr.is_empty() {
             next.isr = vec![next.elr.remove(0)];
         } else if let Some(complete) = log_reports::most_complete(next) {
             next.isr = vec![complete];
-        } else if !matches!(self.lost, Lost::All(_)) || next.replicas.len() == 1 {
+        } else if !matches!(self.lost, RecordLoss::All(_)) || next.replicas.len() == 1 {
             // The replica that lost its newest records stays the candidate until another one reports a longer log.
-            next.isr = now.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
+            next.isr = current.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
         } else if next.log_reports.is_empty() {
             next.log_reports.push(LogReport::LOST_DISK);
         }
@@ -135,34 +135,34 @@ impl<'a> Election<'a> {
 }
 
 /// Records that change a partition from `now` to `next`.
-pub(crate) fn changes(topic: &Topic, index: PartitionIndex, now: &Partition, next: Partition) -> Vec<Record> {
-    if next == *now {
+pub(crate) fn changes(topic: &Topic, index: PartitionIndex, current: &Partition, next: Partition) -> Vec<Record> {
+    if next == *current {
         return Vec::new();
     }
     let change = Record::PartitionChange(PartitionChange {
         topic: topic.id,
         partition: index,
         partition_epoch: next.partition_epoch,
-        leader: (next.leader_epoch != now.leader_epoch).then_some((next.leader, next.leader_epoch)),
-        isr: (next.isr != now.isr).then_some(next.isr),
-        replicas: (next.replicas != now.replicas).then_some(next.replicas),
+        leader: (next.leader_epoch != current.leader_epoch).then_some((next.leader, next.leader_epoch)),
+        isr: (next.isr != current.isr).then_some(next.isr),
+        replicas: (next.replicas != current.replicas).then_some(next.replicas),
     });
-    let eligible = (next.elr != now.elr).then_some(Record::EligibleLeaders(EligibleLeaders {
+    let eligible = (next.elr != current.elr).then_some(Record::EligibleLeaders(EligibleLeaders {
         topic: topic.id,
         partition: index,
         replicas: next.elr,
     }));
-    let reports = (next.log_reports != now.log_reports).then_some(Record::LogReports {
+    let reports = (next.log_reports != current.log_reports).then_some(Record::LogReports {
         topic: topic.id,
         partition: index,
         reports: next.log_reports,
     });
-    let offline = (next.offline != now.offline).then_some(Record::OfflineReplicas {
+    let offline = (next.offline != current.offline).then_some(Record::OfflineReplicas {
         topic: topic.id,
         partition: index,
         replicas: next.offline,
     });
-    let adding = (next.adding != now.adding).then_some(Record::AddingReplicas {
+    let adding = (next.adding != current.adding).then_some(Record::AddingReplicas {
         topic: topic.id,
         partition: index,
         replicas: next.adding,

@@ -1,6 +1,6 @@
 //! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and KIP-903).
 
-use crate::election::{Election, Lost, changes};
+use crate::election::{Election, RecordLoss, changes};
 use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers, leaders};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -66,20 +66,20 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
             false => Err(IsrRefused::Invalid { reason: format!("{} is named twice", change.partition) }),
         };
         if matches!(outcome, Err(IsrRefused::Ineligible { .. })) {
-            records.push(outdate(change));
+            records.push(bump_partition_epoch(change));
         }
         outcomes.push((change.partition, outcome.map(|change| records.extend(change))));
     }
     // A broker that gets in sync may be a better home.
     if !leaders::has_complete_home(image) {
-        records = leaders::settled(image, records, |_| Lost::None)?;
+        records = leaders::with_partition_changes(image, records, |_| RecordLoss::None)?;
     }
     Ok(Decision::new(records, outcomes))
 }
 
 /// Raises the partition epoch, so that a refusal is final. The leader stops waiting for a refused replica, but an earlier
 /// attempt of the same request can still arrive after its time limit, when the broker is not fenced any more.
-fn outdate(change: &IsrChange) -> Record {
+fn bump_partition_epoch(change: &IsrChange) -> Record {
     Record::PartitionChange(PartitionChange {
         topic: change.partition.topic,
         partition: change.partition.partition,
@@ -92,11 +92,11 @@ fn outdate(change: &IsrChange) -> Record {
 
 fn next(image: &Image, sender: BrokerId, change: &IsrChange) -> Result<Vec<Record>, IsrRefused> {
     let topic = image.topic(change.partition.topic).ok_or(IsrRefused::UnknownPartition)?;
-    let now = topic.partition(change.partition.partition).ok_or(IsrRefused::UnknownPartition)?;
-    check(image, now, sender, change)?;
+    let current = topic.partition(change.partition.partition).ok_or(IsrRefused::UnknownPartition)?;
+    check(image, current, sender, change)?;
     let isr: Vec<BrokerId> = change.isr.iter().map(|(broker, _)| *broker).collect();
-    let next = Election::new(image, image.home()).next(topic, now, now.replicas.clone(), isr);
-    Ok(changes(topic, change.partition.partition, now, next))
+    let next = Election::new(image, image.home()).next(topic, current, current.replicas.clone(), isr);
+    Ok(changes(topic, change.partition.partition, current, next))
 }
 
 /// Checks a change in the order of Kafka's `ReplicationControlManager.validateAlterPartitionData`.

@@ -3,7 +3,7 @@
 //! The *home* broker leads every partition that it is in sync for. Coordinators, tasks and SQL run on it. When it
 //! fails or lacks an online replica of some partition, the running broker that can lead most partitions becomes the new home.
 
-use crate::election::{Election, Lost, changes};
+use crate::election::{Election, RecordLoss, changes};
 use crate::{Decision, Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -19,27 +19,27 @@ pub struct Elect {
 }
 
 /// Adds the changes of leaders and in-sync replicas that follow from records about brokers or replicas.
-pub(crate) fn settled(
+pub(crate) fn with_partition_changes(
     image: &Image,
     mut records: Vec<Record>,
-    lost: impl Fn(&Topic) -> Lost,
+    lost: impl Fn(&Topic) -> RecordLoss,
 ) -> Result<Vec<Record>, Error> {
     let mut next = image.clone();
     next.replay_all(&records)?;
-    records.extend(settle(&next, lost));
+    records.extend(partition_changes(&next, lost));
     Ok(records)
 }
 
 /// Changes of the home broker and of partitions that follow from the brokers' states in `image`.
-pub(crate) fn settle(image: &Image, lost: impl Fn(&Topic) -> Lost) -> Vec<Record> {
+pub(crate) fn partition_changes(image: &Image, lost: impl Fn(&Topic) -> RecordLoss) -> Vec<Record> {
     let home = next_home(image);
     let moved = (home != image.home()).then_some(Record::Home { broker: home });
     let partitions = image.topics().flat_map(|topic| {
         let election = Election { lost: lost(topic), ..Election::new(image, home) };
-        topic.partitions().flat_map(move |(index, now)| {
-            let replicas = election.lost.replicas(now);
-            let isr = now.isr.iter().copied().filter(|broker| image.is_alive(*broker)).collect();
-            changes(topic, index, now, election.next(topic, now, replicas, isr))
+        topic.partitions().flat_map(move |(index, current)| {
+            let replicas = election.lost.replicas(current);
+            let isr = current.isr.iter().copied().filter(|broker| image.is_alive(*broker)).collect();
+            changes(topic, index, current, election.next(topic, current, replicas, isr))
         })
     });
     moved.into_iter().chain(partitions).collect()
@@ -77,21 +77,21 @@ pub fn elect(image: &Image, request: Elect) -> Result<Decision<()>, Error> {
     let partition = request.partition;
     let topic = image.topic(partition.topic).ok_or(Error::UnknownTopicId { id: partition.topic })?;
     let missing = || Error::UnknownPartition { topic: topic.name.to_string(), partition: partition.partition };
-    let now = topic.partition(partition.partition).ok_or_else(missing)?;
-    let preferred = preferred(image, now);
-    let is_done = if request.unclean { now.leader != BrokerId::NONE } else { now.leader == preferred };
+    let current = topic.partition(partition.partition).ok_or_else(missing)?;
+    let preferred = preferred(image, current);
+    let is_done = if request.unclean { current.leader != BrokerId::NONE } else { current.leader == preferred };
     if is_done {
         return Ok(Decision::unchanged(()));
     }
     let election = Election { unclean: request.unclean, ..Election::new(image, preferred) };
-    let next = election.next(topic, now, now.replicas.clone(), now.isr.clone());
+    let next = election.next(topic, current, current.replicas.clone(), current.isr.clone());
     let is_elected = if request.unclean { next.leader != BrokerId::NONE } else { next.leader == preferred };
     if !is_elected {
         return Err(Error::InvalidRequest {
             reason: no_leader(topic, partition.partition, preferred, request.unclean),
         });
     }
-    Ok(Decision::new(changes(topic, partition.partition, now, next), ()))
+    Ok(Decision::new(changes(topic, partition.partition, current, next), ()))
 }
 
 /// Preferred leader of a partition: the home broker if it has a replica, otherwise the first replica.

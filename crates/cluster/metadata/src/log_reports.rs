@@ -6,7 +6,7 @@
 //! - A replica cannot see the loss after a power failure, or on a restored disk snapshot. All running replicas therefore report
 //!   their logs while a partition has no leader, and a log that continues that of an eligible replica takes its place.
 
-use crate::election::{Election, Lost, changes};
+use crate::election::{Election, RecordLoss, changes};
 use crate::record::LogReport;
 use crate::{Decision, Error, Image, Partition, Record, Topic, brokers};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
@@ -57,33 +57,38 @@ pub fn report_logs(image: &Image, request: &ReportLogs) -> Result<Decision<bool>
     brokers::check_epoch(image, request.broker, request.broker_epoch)?;
     let (mut records, mut are_current, mut seen) = (Vec::new(), true, BTreeSet::new());
     for (id, leader_epoch, report) in &request.logs {
-        let Some((topic, now)) = image.topic(id.topic).zip(image.partition(*id)) else { continue };
-        if now.leader_epoch != *leader_epoch {
+        let Some((topic, current)) = image.topic(id.topic).zip(image.partition(*id)) else { continue };
+        if current.leader_epoch != *leader_epoch {
             are_current = false;
-        } else if report.broker == request.broker && now.replicas.contains(&report.broker) && seen.insert(*id) {
-            records.extend(changes(topic, id.partition, now, next(image, topic, now, report.clone())));
+        } else if report.broker == request.broker && current.replicas.contains(&report.broker) && seen.insert(*id) {
+            records.extend(changes(topic, id.partition, current, next(image, topic, current, report.clone())));
         }
     }
     Ok(Decision::new(records, are_current))
 }
 
-fn next(image: &Image, topic: &Topic, now: &Partition, report: LogReport) -> Partition {
+fn next(image: &Image, topic: &Topic, current: &Partition, report: LogReport) -> Partition {
     let (broker, election) = (report.broker, Election::new(image, image.home()));
-    let leaves = report.has_lost_records && now.is_eligible(broker);
-    if !leaves && !now.needs_log_reports() {
-        return now.clone();
+    let leaves = report.has_lost_records && current.is_eligible(broker);
+    if !leaves && !current.needs_log_reports() {
+        return current.clone();
     }
-    let mut reported = now.clone();
+    let mut reported = current.clone();
     reported.log_reports.retain(|known| known.broker != broker);
     reported.log_reports.push(report);
-    let lost = if leaves { Lost::All(broker) } else { Lost::None };
-    let isr = now.isr.iter().copied().filter(|one| !leaves || *one != broker).collect();
-    let mut next = Election { lost, ..election }.next(topic, &reported, lost.replicas(now), isr);
+    let lost = if leaves { RecordLoss::All(broker) } else { RecordLoss::None };
+    let isr = current.isr.iter().copied().filter(|one| !leaves || *one != broker).collect();
+    let mut next = Election { lost, ..election }.next(topic, &reported, lost.replicas(current), isr);
     while let Some((short, long)) = shorter_eligible(&next) {
         // If committed records are missing, the longer log may lack some too. Another eligible replica has all of them.
         let has_better = long.high_watermark > short.log_end && next.isr.len() + next.elr.len() > 1;
         let isr = if has_better && !next.is_eligible(long.broker) { Vec::new() } else { vec![long.broker] };
-        next = Election { lost: Lost::Newest(short.broker), ..election }.next(topic, &next, next.replicas.clone(), isr);
+        next = Election { lost: RecordLoss::Newest(short.broker), ..election }.next(
+            topic,
+            &next,
+            next.replicas.clone(),
+            isr,
+        );
     }
     next
 }

@@ -286,38 +286,38 @@ fn leans_left<K, V>(link: &Link<K, V>) -> bool {
     link.as_ref().is_some_and(|node| height(&node.left) > height(&node.right))
 }
 
-fn measure<K, V>(node: &mut Node<K, V>) {
+fn update_height<K, V>(node: &mut Node<K, V>) {
     node.height = 1 + height(&node.left).max(height(&node.right));
 }
 
 fn rotate_right<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(mut top) = link.take() else { return };
     let lower = Arc::make_mut(&mut top);
-    let Some(mut riser) = lower.left.take() else {
+    let Some(mut new_root) = lower.left.take() else {
         *link = Some(top);
         return;
     };
-    let upper = Arc::make_mut(&mut riser);
+    let upper = Arc::make_mut(&mut new_root);
     lower.left = upper.right.take();
-    measure(lower);
+    update_height(lower);
     upper.right = Some(top);
-    measure(upper);
-    *link = Some(riser);
+    update_height(upper);
+    *link = Some(new_root);
 }
 
 fn rotate_left<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(mut top) = link.take() else { return };
     let lower = Arc::make_mut(&mut top);
-    let Some(mut riser) = lower.right.take() else {
+    let Some(mut new_root) = lower.right.take() else {
         *link = Some(top);
         return;
     };
-    let upper = Arc::make_mut(&mut riser);
+    let upper = Arc::make_mut(&mut new_root);
     lower.right = upper.left.take();
-    measure(lower);
+    update_height(lower);
     upper.left = Some(top);
-    measure(upper);
-    *link = Some(riser);
+    update_height(upper);
+    *link = Some(new_root);
 }
 
 #[cfg(test)]
@@ -336,7 +336,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_btree_map_holds(steps in prop::collection::vec((any::<bool>(), 0u8..64, any::<u16>()), 0..300)) {
+        fn the_map_matches_a_btree_map(steps in prop::collection::vec((any::<bool>(), 0u8..64, any::<u16>()), 0..300)) {
             let (mut map, mut model) = (Map::default(), BTreeMap::new());
             for (put, key, value) in steps {
                 let before = (map.clone(), model.clone());

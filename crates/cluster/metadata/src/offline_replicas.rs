@@ -3,7 +3,7 @@
 //! An offline replica can't join the in-sync replicas, and leads only if no other in-sync replica can. Its broker stays unfenced,
 //! and keeps serving its other partitions.
 
-use crate::election::{Election, Lost, changes};
+use crate::election::{Election, RecordLoss, changes};
 use crate::{Decision, Error, Image, Partition, Record, Topic, brokers, leaders};
 use millstream_types::{BrokerEpoch, BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -48,24 +48,24 @@ pub fn report_offline(image: &Image, request: &ReportOffline) -> Result<Decision
     let broker = brokers::check_epoch(image, request.broker, request.broker_epoch)?.id;
     let mut records = Vec::new();
     for (id, health) in &request.replicas {
-        let Some((topic, now)) = image.topic(id.topic).zip(image.partition(*id)) else { continue };
-        if now.replicas.contains(&broker) && health.changes(now, broker) {
-            records.extend(changes(topic, id.partition, now, next(image, topic, now, (broker, *health))));
+        let Some((topic, current)) = image.topic(id.topic).zip(image.partition(*id)) else { continue };
+        if current.replicas.contains(&broker) && health.changes(current, broker) {
+            records.extend(changes(topic, id.partition, current, next(image, topic, current, (broker, *health))));
         }
     }
-    Ok(Decision::new(leaders::settled(image, records, |_| Lost::None)?, ()))
+    Ok(Decision::new(leaders::with_partition_changes(image, records, |_| RecordLoss::None)?, ()))
 }
 
-fn next(image: &Image, topic: &Topic, now: &Partition, (broker, health): (BrokerId, ReplicaHealth)) -> Partition {
+fn next(image: &Image, topic: &Topic, current: &Partition, (broker, health): (BrokerId, ReplicaHealth)) -> Partition {
     let without = |list: &[BrokerId]| list.iter().copied().filter(|one| *one != broker).collect::<Vec<_>>();
-    let mut next = Partition { offline: without(&now.offline), ..now.clone() };
+    let mut next = Partition { offline: without(&current.offline), ..current.clone() };
     next.offline.extend((health != ReplicaHealth::Online).then_some(broker));
-    if health.ends_eligibility(now, broker) {
-        let election = Election { lost: Lost::Newest(broker), ..Election::new(image, image.home()) };
-        next = election.next(topic, &next, now.replicas.clone(), without(&now.isr));
+    if health.ends_eligibility(current, broker) {
+        let election = Election { lost: RecordLoss::Newest(broker), ..Election::new(image, image.home()) };
+        next = election.next(topic, &next, current.replicas.clone(), without(&current.isr));
     }
     // A leader forgets its requested in-sync replicas at every new state, so the epoch must outdate that request.
-    Partition { partition_epoch: now.partition_epoch + 1, ..next }
+    Partition { partition_epoch: current.partition_epoch + 1, ..next }
 }
 
 /// Records that restore the offline replicas of a topic from a snapshot.

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn items_keep_their_places_across_pages() {
+    fn items_keep_their_indexes_across_pages() {
         for len in [0, 1, PAGE_LEN - 1, PAGE_LEN, PAGE_LEN + 1, 3 * PAGE_LEN] {
             let mut list = numbers(len);
             assert_eq!((list.len(), list.is_empty()), (len, len == 0));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_of_one_partition_stand_in_different_racks() {
+    fn replicas_of_one_partition_are_in_different_racks() {
         let image =
             cluster(&[(1, Some("a"), false), (2, Some("a"), false), (3, Some("b"), false), (4, Some("c"), false)]);
         for placement in Placer::new(&image, 3).unwrap().place(0, 12, 0).unwrap() {

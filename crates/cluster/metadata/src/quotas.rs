@@ -17,10 +17,10 @@ pub const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 /// New connections per second.
 pub const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
-const OF_CLIENTS: [&str; 4] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
-const OF_ADDRESSES: [&str; 1] = [CONNECTION_CREATION_RATE];
+const CLIENT_QUOTAS: [&str; 4] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
+const IP_QUOTAS: [&str; 1] = [CONNECTION_CREATION_RATE];
 /// Quotas that must be whole numbers.
-const WHOLE: [&str; 3] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE];
+const INTEGER_QUOTAS: [&str; 3] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EntityKind {
@@ -176,7 +176,7 @@ fn entity(parts: &BTreeMap<String, Option<String>>) -> Result<Entity, Error> {
 }
 
 fn check(entity: &Entity, key: &str, value: f64) -> Result<(), Error> {
-    let known: &[&str] = if entity.contains_key(&EntityKind::Ip) { &OF_ADDRESSES } else { &OF_CLIENTS };
+    let known: &[&str] = if entity.contains_key(&EntityKind::Ip) { &IP_QUOTAS } else { &CLIENT_QUOTAS };
     if !known.contains(&key) {
         return Err(refused(format!(
             "invalid configuration key {key}; expected one of {} for such an entity",
@@ -188,7 +188,7 @@ fn check(entity: &Entity, key: &str, value: f64) -> Result<(), Error> {
     }
     #[expect(clippy::cast_precision_loss, reason = "the limit is compared with the nearest double")]
     let largest = if key == CONNECTION_CREATION_RATE { f64::from(i32::MAX) } else { i64::MAX as f64 };
-    let is_whole = WHOLE.contains(&key);
+    let is_whole = INTEGER_QUOTAS.contains(&key);
     if is_whole && value > largest {
         return Err(refused(format!("{key} is {value}; expected at most {largest}")));
     }

@@ -34,15 +34,15 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
     let factor = automatic_factor(image);
     let (mut load, mut records, mut count) = (Load::new(image), Vec::new(), 0);
     let election = Election::new(image, image.home());
-    let all = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| each(topic));
+    let all = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| partitions_of(topic));
     let home = Some(image.home()).filter(|home| image.is_alive(*home));
     let needs_more =
         |replicas: &[BrokerId]| replicas.len() < factor || home.is_some_and(|home| !replicas.contains(&home));
-    let small = all.filter(|(_, _, now)| needs_more(&now.replicas));
-    for (topic, index, now) in small {
-        let mut replicas = now.replicas.clone();
+    let small = all.filter(|(_, _, current)| needs_more(&current.replicas));
+    for (topic, index, current) in small {
+        let mut replicas = current.replicas.clone();
         while needs_more(&replicas) && load.add_replica(&mut replicas) {}
-        let change = changes(topic, index, now, election.next(topic, now, replicas, now.isr.clone()));
+        let change = changes(topic, index, current, election.next(topic, current, replicas, current.isr.clone()));
         count += usize::from(!change.is_empty());
         records.extend(change);
         if count == usize::try_from(PARTITIONS_MAX).unwrap_or(usize::MAX) {
@@ -59,11 +59,11 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
 pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Record>, Error> {
     let (mut load, mut records) = (Load::new(image), Vec::new());
     let election = Election::new(image, image.home());
-    for (topic, index, now) in image.topics().flat_map(|topic| each(topic)) {
-        if !now.replicas.contains(&broker) {
+    for (topic, index, current) in image.topics().flat_map(|topic| partitions_of(topic)) {
+        if !current.replicas.contains(&broker) {
             continue;
         }
-        let mut eligible = now.isr.iter().chain(&now.elr);
+        let mut eligible = current.isr.iter().chain(&current.elr);
         if eligible.clone().any(|one| *one == broker) && eligible.all(|one| *one == broker) {
             let reason = format!(
                 "broker {broker} has the only complete copy of {}-{index}; start it until another replica is in sync, or delete the topic",
@@ -72,14 +72,14 @@ pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Rec
             return Err(Error::InvalidRequest { reason });
         }
         let without = |list: &[BrokerId]| list.iter().copied().filter(|one| *one != broker).collect::<Vec<_>>();
-        let mut replicas = without(&now.replicas);
+        let mut replicas = without(&current.replicas);
         load.add_replica(&mut replicas);
-        records.extend(changes(topic, index, now, election.next(topic, now, replicas, without(&now.isr))));
+        records.extend(changes(topic, index, current, election.next(topic, current, replicas, without(&current.isr))));
     }
     Ok(records)
 }
 
-fn each(topic: &Topic) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
+fn partitions_of(topic: &Topic) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
     topic.partitions().map(move |(index, partition)| (topic, index, partition))
 }
 

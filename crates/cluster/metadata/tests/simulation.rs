@@ -48,23 +48,23 @@ fn all_histories_with_crashes_keep_two_records() {
 
 #[test]
 fn all_histories_after_a_late_isr_request_keep_a_record() {
-    use Event::{Apply, AskIsr, DelayIsr, Fence, Fetch, Unfence};
-    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0), DelayIsr(0), Fence(2)];
+    use Event::{Apply, DelayIsr, Fence, Fetch, RequestIsr, Unfence};
+    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), RequestIsr(0), DelayIsr(0), Fence(2)];
     explore((1, 1), Faults { records: 1, crashes: 2, delays: 1, ..Faults::default() }, &prefix);
 }
 
 #[test]
 fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
-    use Event::{Apply, AskIsr, Fence, Fetch, PowerFailure, Produce, Unfence};
+    use Event::{Apply, Fence, Fetch, PowerFailure, Produce, RequestIsr, Unfence};
     let committed = [Fence(2), Unfence(2), Apply(0), Produce(0), Fetch(1), Fetch(1)];
-    let prefix = [&committed[..], &[Fetch(2), Fetch(2), AskIsr(0), PowerFailure(2)]].concat();
+    let prefix = [&committed[..], &[Fetch(2), Fetch(2), RequestIsr(0), PowerFailure(2)]].concat();
     explore((2, 2), Faults { records: 1, crashes: 1, power_failures: 1, ..Faults::default() }, &prefix);
 }
 
 #[test]
 fn all_histories_with_a_disk_fault_during_an_isr_request_keep_a_record() {
-    use Event::{Apply, AskIsr, Fence, Fetch, Unfence};
-    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), AskIsr(0)];
+    use Event::{Apply, Fence, Fetch, RequestIsr, Unfence};
+    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), RequestIsr(0)];
     for min_isr in [(1, 1), (2, 2)] {
         explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 1, ..Faults::default() }, &prefix);
     }

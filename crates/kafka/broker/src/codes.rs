@@ -226,7 +226,7 @@ pub(crate) const fn producer_code(error: &millstream_txn::Error) -> ResponseErro
         E::InvalidProducerIdMapping { .. } => ResponseError::InvalidProducerIdMapping,
         E::ProducerFenced { .. } => ResponseError::ProducerFenced,
         E::ConcurrentTransactions { .. } => ResponseError::ConcurrentTransactions,
-        E::IdsUsedUp | E::CoordinatorNotAvailable { .. } => ResponseError::CoordinatorNotAvailable,
+        E::IdsExhausted | E::CoordinatorNotAvailable { .. } => ResponseError::CoordinatorNotAvailable,
         E::NotCoordinator { .. } => ResponseError::NotCoordinator,
         E::RecordTooLarge { .. } | E::CorruptRecord { .. } => ResponseError::UnknownServerError,
     }

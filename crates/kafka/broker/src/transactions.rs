@@ -13,7 +13,7 @@ use millstream_metadata::{Image, Topic};
 use millstream_partition::PartitionHandle;
 use millstream_protocol::ResponseError;
 use millstream_record::{BATCH_HEADER_BYTES, Batch};
-use millstream_txn::{Guard, Identity, Partition, Unverified, Version};
+use millstream_txn::{Guard, Identity, Partition, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,7 +90,7 @@ impl Broker {
         id: &str,
         topics: &[TopicProduceData],
     ) -> VerifiedPartitions {
-        let version = if call.version >= PRODUCE_TRANSACTION_V2_SINCE { Version::Bumping } else { Version::Classic };
+        let version = if call.version >= PRODUCE_TRANSACTION_V2_SINCE { Version::EpochBump } else { Version::Classic };
         let (unverified, mut answers) = self.unverified(call, image, topics, version);
         let Some(identity) = unverified.first().map(|first| first.identity) else { return VerifiedPartitions(answers) };
         let (own, strange): (Vec<UnverifiedPartition>, Vec<UnverifiedPartition>) =
@@ -136,7 +136,7 @@ impl Broker {
                     continue;
                 }
                 let identity = Identity { producer: first.producer_id(), epoch: first.producer_epoch() };
-                let request = Unverified {
+                let request = VerificationRequest {
                     producer: identity.producer,
                     epoch: identity.epoch,
                     first_sequence: first.base_sequence(),

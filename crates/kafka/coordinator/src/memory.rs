@@ -4,7 +4,7 @@
 use crate::port::{Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants};
 use async_trait::async_trait;
 use millstream_record::{Batch, Limits, split};
-use millstream_txn::{Guard, Marker, Partition, Producers, Sequenced, Unverified, Version};
+use millstream_txn::{Guard, Marker, Partition, Producers, Sequenced, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -130,7 +130,7 @@ impl CoordinatorLog for MemoryLog {
         self.append(vec![batch]).await
     }
 
-    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
+    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
         self.0.lock().producers.verify(request, TimestampMs(0))
     }
 

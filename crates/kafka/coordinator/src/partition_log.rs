@@ -6,7 +6,7 @@ use millstream_partition::{AppendOptions, Error, Isolation, Origin, PartitionHan
 use millstream_record::Batch;
 use millstream_replica::Error as ReplicaError;
 use millstream_storage::Error as StorageError;
-use millstream_txn::{Guard, Marker, Partition, Unverified, Version};
+use millstream_txn::{Guard, Marker, Partition, VerificationRequest, Version};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex};
 
 #[async_trait]
@@ -22,7 +22,7 @@ impl CoordinatorLog for PartitionHandle {
         appended.map(|_| ()).map_err(|error| append_error(&error))
     }
 
-    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
+    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
         Self::verify(self, request)
     }
 

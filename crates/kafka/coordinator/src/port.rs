@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_record::Batch;
-use millstream_txn::{Guard, Marker, Partition, Unverified, Version};
+use millstream_txn::{Guard, Marker, Partition, VerificationRequest, Version};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset};
 use std::ops::Range;
 
@@ -28,7 +28,7 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// `InvalidProducerEpoch`.
-    fn verify(&self, request: &Unverified) -> Result<Option<Guard>, millstream_txn::Error>;
+    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error>;
 
     /// Epoch in which this node leads the partition.
     fn leader_epoch(&self) -> LeaderEpoch;

@@ -11,7 +11,7 @@ use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
 use millstream_txn::{
     AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker, NO_SEQUENCE, Now,
-    Outcome, Partition, Shard, Transaction, Unverified, Version, Waiter,
+    Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
 use millstream_types::PartitionIndex;
 use std::collections::BTreeSet;
@@ -80,7 +80,7 @@ impl Handle {
         let mut request = InitRequest { id: id.to_owned(), timeout_ms, expected, fresh: None };
         loop {
             match self.decide(id, |shard, waiter, now| shard.init(&request, waiter, now)).await {
-                Err(Error::Transaction(TxnError::IdsUsedUp)) if request.fresh.is_none() => {
+                Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
                     request.fresh = Some(self.inner.producer_ids.next().await?);
                 }
                 answer => return answer,
@@ -149,7 +149,7 @@ impl Handle {
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
         match transactional_producer.version {
-            Version::Bumping => self.add_partitions(transactional_producer, partitions.clone()).await,
+            Version::EpochBump => self.add_partitions(transactional_producer, partitions.clone()).await,
             Version::Classic => self.check_added(transactional_producer, partitions),
         }
     }
@@ -180,7 +180,7 @@ impl Handle {
         let mut request = EndRequest { id, identity, outcome, version, fresh: None };
         loop {
             match self.decide(&transactional_producer.id, |shard, waiter, now| shard.end(&request, waiter, now)).await {
-                Err(Error::Transaction(TxnError::IdsUsedUp)) if request.fresh.is_none() => {
+                Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
                     request.fresh = Some(self.inner.producer_ids.next().await?);
                 }
                 answer => return answer,
@@ -210,7 +210,7 @@ impl Handle {
         let (slot, log) = self.inner.groups.slot_and_log_of(&group)?;
         let Identity { producer, epoch } = transactional_producer.identity;
         let bumps = transactional_producer.version.bumps();
-        let guard = log.verify(&Unverified { producer, epoch, first_sequence: NO_SEQUENCE, bumps })?;
+        let guard = log.verify(&VerificationRequest { producer, epoch, first_sequence: NO_SEQUENCE, bumps })?;
         if guard.is_some() {
             let partition = Partition { topic: OFFSETS_TOPIC.to_owned(), index: slot.index().0 };
             self.join_transaction(transactional_producer, &[partition].into_iter().collect()).await?;

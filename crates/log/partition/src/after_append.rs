@@ -3,7 +3,7 @@
 
 use crate::partition::Partition;
 use crate::producer_checkpoint;
-use crate::producers::{aborted, marker, sequenced, snapshot, stamp};
+use crate::producers::{aborted, expiry_timestamp, marker, sequenced, snapshot};
 use bytes::Bytes;
 use millstream_record::Batch;
 use millstream_storage::{AbortedTxn, Appended as Placed};
@@ -33,13 +33,13 @@ impl Written<'_> {
 
     /// Updates everything that depends on the log end after an append, on leaders and followers: aborted transactions,
     /// snapshots, the sync that the topic requires, and the replica state.
-    pub(crate) async fn settle(&self, partition: &Arc<Partition>) -> Result<(), millstream_storage::Error> {
-        let ProducerEffects { aborted, snapshots } = note_producers(partition, self);
+    pub(crate) async fn apply(&self, partition: &Arc<Partition>) -> Result<(), millstream_storage::Error> {
+        let ProducerEffects { aborted, snapshots } = apply_to_producers(partition, self);
         if !aborted.is_empty() {
             // This must happen before the high watermark passes the markers, because readers of committed records advance
             // past them then.
             partition.log.add_aborted(&aborted).await?;
-            partition.aborts_unnoted.store(false, Ordering::Release);
+            partition.has_unindexed_aborts.store(false, Ordering::Release);
         }
         // A snapshot implies that all aborted transactions below it are in the index.
         snapshots.into_iter().for_each(|(at, producers)| write_snapshot(partition, at, producers));
@@ -48,10 +48,10 @@ impl Written<'_> {
         {
             let mut replica = partition.replica.lock();
             if replica.appended(self.placed.next_offset) {
-                partition.tell(&replica);
+                partition.publish_high_watermark(&replica);
             }
         }
-        partition.observers.note(true);
+        partition.observers.apply_batch(true);
         Ok(())
     }
 }
@@ -69,7 +69,7 @@ pub(crate) async fn sync_due(partition: &Partition) -> Result<(), millstream_sto
 }
 
 /// Applies a batch to the producer state. Returns the transaction that it completes.
-pub(crate) fn note(
+pub(crate) fn apply_batch(
     producers: &mut Producers,
     batch: &Batch,
     base: Offset,
@@ -85,7 +85,7 @@ pub(crate) fn note(
 /// Producer state at one offset, as a Kafka snapshot and in full.
 struct ProducerSnapshots {
     snapshot: Bytes,
-    kept: Bytes,
+    full_state: Bytes,
 }
 
 /// Effects of batches on the producer state.
@@ -97,43 +97,43 @@ struct ProducerEffects {
 }
 
 /// Applies batches to the producer state.
-fn note_producers(partition: &Partition, written: &Written<'_>) -> ProducerEffects {
+fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerEffects {
     let placed = &written.placed;
     let bases = if placed.rolled { partition.log.segment_bases(placed.base_offset) } else { Vec::new() };
     let mut producers = partition.producers.lock();
-    let mut noted = ProducerEffects::default();
+    let mut effects = ProducerEffects::default();
     let mut is_transactional = false;
     for (base, batch) in written.iter() {
         if bases.contains(&base) {
             let known = ProducerSnapshots {
                 snapshot: snapshot(&producers),
-                kept: producer_checkpoint::encode(&producers.memory()),
+                full_state: producer_checkpoint::encode(&producers.memory()),
             };
-            noted.snapshots.push((base, known));
+            effects.snapshots.push((base, known));
         }
-        let completed = note(&mut producers, batch, base, stamp(batch, placed.append_time));
-        noted.aborted.extend(completed.as_ref().and_then(aborted));
+        let completed = apply_batch(&mut producers, batch, base, expiry_timestamp(batch, placed.append_time));
+        effects.aborted.extend(completed.as_ref().and_then(aborted));
         is_transactional |= batch.is_transactional();
     }
-    partition.producers_to.store(placed.next_offset.0, Ordering::Release);
-    if !noted.aborted.is_empty() {
-        partition.aborts_unnoted.store(true, Ordering::Release);
+    partition.producer_state_end.store(placed.next_offset.0, Ordering::Release);
+    if !effects.aborted.is_empty() {
+        partition.has_unindexed_aborts.store(true, Ordering::Release);
     }
     if is_transactional {
-        partition.note_unstable(&producers);
+        partition.update_first_unstable(&producers);
     }
-    noted
+    effects
 }
 
 /// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its offset or a later one.
 fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshots) {
     let log = partition.log.clone();
     // No truncation can be running: it needs the writer's `Turn`, which the caller holds.
-    let Ok(untruncated) = partition.producer_files.clone().try_read_owned() else { return };
+    let Ok(truncation_guard) = partition.producer_files.clone().try_read_owned() else { return };
     partition.runtime.tasks.spawn("producer snapshot", async move {
-        let _untruncated = untruncated;
+        let _truncation_guard = truncation_guard;
         let written = async {
-            log.keep_producers(at, producers.kept).await?;
+            log.store_producer_state(at, producers.full_state).await?;
             log.write_producer_snapshot(at, producers.snapshot).await
         };
         if let Err(error) = written.await {

@@ -25,7 +25,7 @@ pub trait ColdReader: Send + Sync + 'static {
 
     /// Fails if the store has lost records from `offsets.start` to `needed`. Other reads would skip them. The rest of
     /// `offsets` only completes the error message.
-    async fn check_holds(
+    async fn check_coverage(
         &self,
         partition: TopicPartition,
         offsets: Range<Offset>,

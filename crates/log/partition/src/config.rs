@@ -21,7 +21,7 @@ pub struct Config {
     /// Interval of the flusher. It bounds the records that a power failure can lose and that recovery has to check.
     pub flush_interval: Duration,
     /// Interval at which a failed disk is tested for writes.
-    pub revive_interval: Duration,
+    pub reopen_interval: Duration,
     /// Interval at which the checkpoint files are written.
     pub checkpoint_interval: Duration,
     /// Time after which an inactive idempotent producer expires: Kafka's `producer.id.expiration.ms`.
@@ -108,7 +108,7 @@ impl Config {
             open_parallel: 16,
             retention_interval: Duration::from_secs(300),
             flush_interval: Duration::from_secs(5),
-            revive_interval: Duration::from_secs(3),
+            reopen_interval: Duration::from_secs(3),
             checkpoint_interval: Duration::from_secs(60),
             producer_expiry: Duration::from_secs(86_400),
             move_bytes_per_second: f64::MAX,

@@ -64,7 +64,7 @@ pub struct Folders {
     runtime: Runtime,
     identity: FolderIdentity,
     boot: Option<String>,
-    places: Mutex<ReplicaLocations>,
+    locations: Mutex<ReplicaLocations>,
     /// The first folder's record of the other folders, as last written.
     stored: tokio::sync::Mutex<Record>,
     /// Last known path of each directory id.
@@ -89,7 +89,7 @@ impl Folders {
             runtime: runtime.clone(),
             identity: layout.identity,
             boot: boot.map(str::to_owned),
-            places: Mutex::default(),
+            locations: Mutex::default(),
             last_seen: stored.directories.clone(),
             stored: tokio::sync::Mutex::new(stored),
         };
@@ -102,12 +102,12 @@ impl Folders {
             }
         }
         for folder in empty {
-            let are_there = folders.has_replicas(folder).await;
-            let outcome = folders.open_other(folder, are_there).await;
+            let are_present = folders.has_replicas(folder).await;
+            let outcome = folders.open_other(folder, are_present).await;
             folders.note_outcome(folder, outcome).await?;
         }
         let record = folders.stored.lock().await.clone();
-        *folders.places.lock() = ReplicaLocations::new(&record, folders.all.len(), |id| folders.number_of(id));
+        *folders.locations.lock() = ReplicaLocations::new(&record, folders.all.len(), |id| folders.index_of(id));
         Ok(folders)
     }
 
@@ -120,8 +120,8 @@ impl Folders {
                 let stored = self.stored.lock().await;
                 // The partitions belong to the folder that was last at this path.
                 let last = stored.directories.iter().find(|(_, path)| **path == folder.path);
-                if let Some((id, _)) = last.filter(|(id, _)| self.number_of(**id).is_none()) {
-                    folder.assume(*id);
+                if let Some((id, _)) = last.filter(|(id, _)| self.index_of(**id).is_none()) {
+                    folder.set_id(*id);
                 }
                 folder.fail(error.to_string());
                 Ok(())
@@ -133,8 +133,8 @@ impl Folders {
     /// Returns whether the folder is known to hold replicas.
     async fn has_replicas(&self, folder: &Folder) -> bool {
         let stored = self.stored.lock().await;
-        let is_it = |id: &DirectoryId| match self.number_of(*id) {
-            Some(number) => number == folder.place,
+        let is_it = |id: &DirectoryId| match self.index_of(*id) {
+            Some(number) => number == folder.index,
             None => stored.directories.get(id) == Some(&folder.path),
         };
         stored.replicas.values().any(is_it)
@@ -142,36 +142,36 @@ impl Folders {
 
     /// Reopens a folder that was offline.
     pub(crate) async fn reopen(&self, folder: &Folder) -> Result<(), Error> {
-        if folder.place == 0 {
+        if folder.index == 0 {
             // The folder must not be created again: its content is missing.
             folder.check_present().await.map_err(|cause| Error::io(&folder.path, io::Error::other(cause)))?;
             return folder.open_first(self.boot.as_deref()).await;
         }
-        let are_there = self.has_replicas(folder).await;
-        self.open_other(folder, are_there).await
+        let are_present = self.has_replicas(folder).await;
+        self.open_other(folder, are_present).await
     }
 
-    async fn open_other(&self, folder: &Folder, are_there: bool) -> Result<(), Error> {
-        folder.open(&self.runtime, (&self.identity, self.boot.as_deref()), are_there).await?;
-        let same = self.all.iter().find(|other| other.place != folder.place && self.id_of(other) == folder.id());
+    async fn open_other(&self, folder: &Folder, are_present: bool) -> Result<(), Error> {
+        folder.open(&self.runtime, (&self.identity, self.boot.as_deref()), are_present).await?;
+        let same = self.all.iter().find(|other| other.index != folder.index && self.id_of(other) == folder.id());
         match same {
             Some(other) => Err(Error::SameFolder { first: other.path.clone(), second: folder.path.clone() }),
             None => Ok(()),
         }
     }
 
-    fn number_of(&self, id: DirectoryId) -> Option<usize> {
-        self.all.iter().find(|folder| self.id_of(folder) == Some(id)).map(|folder| folder.place)
+    fn index_of(&self, id: DirectoryId) -> Option<usize> {
+        self.all.iter().find(|folder| self.id_of(folder) == Some(id)).map(|folder| folder.index)
     }
 
     /// Directory id, or `None` if the folder was never read.
     pub(crate) fn id_of(&self, folder: &Folder) -> Option<DirectoryId> {
-        folder.id().or((folder.place == 0).then_some(self.identity.directory))
+        folder.id().or((folder.index == 0).then_some(self.identity.directory))
     }
 
     /// Returns whether the id belongs to a current or former data folder of this node.
     pub(crate) fn knows(&self, id: DirectoryId) -> bool {
-        self.number_of(id).is_some() || self.last_seen.contains_key(&id)
+        self.index_of(id).is_some() || self.last_seen.contains_key(&id)
     }
 
     pub(crate) fn all(&self) -> &[Arc<Folder>] {
@@ -198,51 +198,51 @@ impl Folders {
         self.all.iter().map(status).collect()
     }
 
-    pub(crate) fn place(&self, replica: TopicPartition) -> Option<ReplicaLocation> {
-        self.places.lock().get(replica)
+    pub(crate) fn location(&self, replica: TopicPartition) -> Option<ReplicaLocation> {
+        self.locations.lock().get(replica)
     }
 
     /// Replicas that are assigned to the folder.
     pub(crate) fn replicas_in(&self, folder: &Folder) -> Vec<TopicPartition> {
-        let places = self.places.lock();
-        places
+        let locations = self.locations.lock();
+        locations
             .iter()
-            .filter(|(_, place)| *place == ReplicaLocation::In(folder.place))
+            .filter(|(_, place)| *place == ReplicaLocation::In(folder.index))
             .map(|(replica, _)| replica)
             .collect()
     }
 
     /// Records that a replica was found in a folder. Returns the other folder if the replica was already found in one.
     pub(crate) fn found(&self, replica: TopicPartition, folder: &Folder) -> Option<Arc<Folder>> {
-        self.places.lock().found(replica, folder.place).map(|other| self.all[other].clone())
+        self.locations.lock().found(replica, folder.index).map(|other| self.all[other].clone())
     }
 
     /// Folder in which a replica was found or created.
-    pub(crate) fn seen(&self, replica: TopicPartition) -> Option<usize> {
-        self.places.lock().seen(replica)
+    pub(crate) fn found_in(&self, replica: TopicPartition) -> Option<usize> {
+        self.locations.lock().found_in(replica)
     }
 
     /// Directory id of the folder that holds the replica, if it is known.
     pub(crate) fn directory_of(&self, replica: TopicPartition) -> Option<DirectoryId> {
-        match self.place(replica) {
+        match self.location(replica) {
             None => self.id_of(self.first()),
             Some(ReplicaLocation::In(number)) => self.id_of(&self.all[number]),
-            Some(ReplicaLocation::Gone(id)) => Some(id),
-            Some(ReplicaLocation::Twice(..)) => None,
+            Some(ReplicaLocation::MissingFolder(id)) => Some(id),
+            Some(ReplicaLocation::Duplicated(..)) => None,
         }
     }
 
     /// Records that a missing replica belongs to the folder with that directory id.
-    pub(crate) fn expect(&self, replica: TopicPartition, id: DirectoryId) {
-        let place = self.number_of(id).map_or(ReplicaLocation::Gone(id), ReplicaLocation::In);
-        self.places.lock().set(replica, place);
+    pub(crate) fn expect_in(&self, replica: TopicPartition, id: DirectoryId) {
+        let place = self.index_of(id).map_or(ReplicaLocation::MissingFolder(id), ReplicaLocation::In);
+        self.locations.lock().set(replica, place);
     }
 
-    pub(crate) fn settle(&self, replica: TopicPartition, place: ReplicaLocation) {
-        let mut places = self.places.lock();
+    pub(crate) fn set_location(&self, replica: TopicPartition, place: ReplicaLocation) {
+        let mut locations = self.locations.lock();
         match place {
-            ReplicaLocation::In(folder) => places.settle(replica, folder),
-            other => places.set(replica, other),
+            ReplicaLocation::In(folder) => locations.set_only_folder(replica, folder),
+            other => locations.set(replica, other),
         }
     }
 
@@ -250,41 +250,41 @@ impl Folders {
     pub(crate) async fn choose(&self, replicas: impl IntoIterator<Item = TopicPartition>, avoid: &[usize]) {
         let mut new = Vec::new();
         {
-            let mut places = self.places.lock();
+            let mut locations = self.locations.lock();
             let usable = self.usable(avoid);
             for replica in replicas {
-                if places.get(replica).is_none() {
-                    places.choose(replica, &usable);
+                if locations.get(replica).is_none() {
+                    locations.choose(replica, &usable);
                     new.push(replica);
                 }
             }
         }
         let Err(error) = self.store().await else { return };
         tracing::error!(%error, "could not write the list of partitions per data folder; new partitions are created in the first folder");
-        let mut places = self.places.lock();
-        new.into_iter().for_each(|replica| places.settle(replica, 0));
+        let mut locations = self.locations.lock();
+        new.into_iter().for_each(|replica| locations.set_only_folder(replica, 0));
     }
 
     /// Returns which folders can take new replicas. Folders with recent write failures are used only if there are no
     /// others.
     fn usable(&self, avoid: &[usize]) -> Vec<bool> {
-        let is_online = |folder: &Arc<Folder>| folder.is_online() && !avoid.contains(&folder.place);
-        let is_well = |folder: &Arc<Folder>| is_online(folder) && !folder.is_suspect.load(Ordering::Acquire);
-        let well: Vec<bool> = self.all.iter().map(is_well).collect();
+        let is_online = |folder: &Arc<Folder>| folder.is_online() && !avoid.contains(&folder.index);
+        let is_healthy = |folder: &Arc<Folder>| is_online(folder) && !folder.is_suspect.load(Ordering::Acquire);
+        let well: Vec<bool> = self.all.iter().map(is_healthy).collect();
         if well.contains(&true) { well } else { self.all.iter().map(is_online).collect() }
     }
 
     pub(crate) fn forget(&self, replicas: impl IntoIterator<Item = TopicPartition>) {
-        let mut places = self.places.lock();
-        replicas.into_iter().for_each(|replica| places.forget(replica));
+        let mut locations = self.locations.lock();
+        replicas.into_iter().for_each(|replica| locations.forget(replica));
     }
 
     /// Removes replicas of partitions that no longer exist.
-    pub(crate) fn retain(&self, is_ours: impl Fn(TopicPartition) -> bool) {
-        let mut places = self.places.lock();
+    pub(crate) fn retain(&self, is_local: impl Fn(TopicPartition) -> bool) {
+        let mut locations = self.locations.lock();
         let gone: Vec<TopicPartition> =
-            places.iter().map(|(replica, _)| replica).filter(|replica| !is_ours(*replica)).collect();
-        gone.into_iter().for_each(|replica| places.forget(replica));
+            locations.iter().map(|(replica, _)| replica).filter(|replica| !is_local(*replica)).collect();
+        gone.into_iter().for_each(|replica| locations.forget(replica));
     }
 
     /// Writes the record of the other folders to the first folder if it has changed.
@@ -305,11 +305,11 @@ impl Folders {
 
     fn record(&self) -> Record {
         let mut record = Record::default();
-        for (replica, place) in self.places.lock().iter() {
+        for (replica, place) in self.locations.lock().iter() {
             let id = match place {
                 ReplicaLocation::In(folder) => self.all[folder].id(),
-                ReplicaLocation::Gone(id) => Some(id),
-                ReplicaLocation::Twice(..) => None,
+                ReplicaLocation::MissingFolder(id) => Some(id),
+                ReplicaLocation::Duplicated(..) => None,
             };
             record.replicas.extend(id.map(|id| (replica, id)));
         }
@@ -327,16 +327,16 @@ impl Folders {
 
     /// Returns whether the folder of the replica is offline or missing.
     pub(crate) fn is_offline(&self, replica: TopicPartition) -> bool {
-        match self.place(replica) {
+        match self.location(replica) {
             None => !self.first().is_online(),
             Some(ReplicaLocation::In(number)) => !self.all[number].is_online(),
-            Some(ReplicaLocation::Gone(_) | ReplicaLocation::Twice(..)) => true,
+            Some(ReplicaLocation::MissingFolder(_) | ReplicaLocation::Duplicated(..)) => true,
         }
     }
 
     /// Returns the folder of the replica, or the reason why the replica cannot be served from it.
     pub(crate) fn folder_of(&self, replica: TopicPartition, name: &str) -> Result<Arc<Folder>, Error> {
-        match self.place(replica) {
+        match self.location(replica) {
             None => Ok(self.first().clone()),
             Some(ReplicaLocation::In(number)) => {
                 let folder = &self.all[number];
@@ -345,10 +345,10 @@ impl Folders {
                     Some(cause) => Err(Error::FolderOffline { name: name.into(), path: folder.path.clone(), cause }),
                 }
             }
-            Some(ReplicaLocation::Gone(id)) => {
+            Some(ReplicaLocation::MissingFolder(id)) => {
                 Err(Error::FolderGone { name: name.into(), path: self.last_path(id), id, record: self.record_path() })
             }
-            Some(ReplicaLocation::Twice(first, second)) => Err(Error::TwoFolders {
+            Some(ReplicaLocation::Duplicated(first, second)) => Err(Error::TwoFolders {
                 name: name.into(),
                 first: self.all[first].path.clone(),
                 second: self.all[second].path.clone(),
@@ -363,8 +363,8 @@ impl Folders {
     /// Logs which folders are offline and how many partitions they hold.
     pub(crate) fn report(&self) {
         let mut gone: BTreeMap<DirectoryId, usize> = BTreeMap::new();
-        for (_, place) in self.places.lock().iter() {
-            if let ReplicaLocation::Gone(id) = place {
+        for (_, place) in self.locations.lock().iter() {
+            if let ReplicaLocation::MissingFolder(id) = place {
                 *gone.entry(id).or_default() += 1;
             }
         }

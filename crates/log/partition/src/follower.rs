@@ -56,7 +56,7 @@ impl Fetchers {
             } else if partition.log.missing().is_empty() {
                 inbox.put(partition.id, Some(partition.clone()));
             } else {
-                writer::begin(partition, "missing records", fetch_missing(partition.clone(), inbox.clone()));
+                writer::run_eagerly(partition, "missing records", fetch_missing(partition.clone(), inbox.clone()));
             }
         }
     }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 pub struct PartitionHandle(pub(crate) Arc<Partition>);
 
 /// Compression of the topic, or `None` if batches are stored as the producer sent them.
-fn stored(config: &TopicConfig) -> Option<Compression> {
+fn stored_compression(config: &TopicConfig) -> Option<Compression> {
     let at = |codec, level| Some(Compression { codec, level });
     match config.compression_type.as_str() {
         "producer" => None,
@@ -67,7 +67,7 @@ impl PartitionHandle {
 
     /// Current rules of the topic for batches from clients.
     #[must_use]
-    pub fn door_rules(&self) -> ValidationRules {
+    pub fn validation_rules(&self) -> ValidationRules {
         let config = self.0.log.config();
         let now = self.0.runtime.clock.now().0;
         let before = now.saturating_sub(config.message_timestamp_before_max_ms);
@@ -79,7 +79,7 @@ impl PartitionHandle {
             append_time: config.log_append_time,
             // A batch header contains the latest timestamp of its records, but not the earliest.
             walk_compressed: !config.log_append_time && config.message_timestamp_before_max_ms < i64::MAX,
-            stored: stored(&config),
+            stored: stored_compression(&config),
             ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
         }
     }
@@ -112,7 +112,12 @@ impl PartitionHandle {
     }
 
     /// Waits until every in-sync replica has the appended records, for at most `limit` after `begun`.
-    pub(crate) async fn confirmed(&self, appended: &Appended, begun: Duration, limit: Duration) -> Result<(), Error> {
+    pub(crate) async fn wait_until_committed(
+        &self,
+        appended: &Appended,
+        begun: Duration,
+        limit: Duration,
+    ) -> Result<(), Error> {
         let partition = &self.0;
         let confirmed = async {
             loop {
@@ -201,7 +206,7 @@ impl PartitionHandle {
             return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: before, start, end }));
         }
         maintenance::delete_before(partition, before).await.map_err(|error| partition.failed(error))?;
-        Ok(partition.take_log_start())
+        Ok(partition.update_log_start())
     }
 
     /// Size of the log on local disk in bytes.
@@ -260,7 +265,7 @@ impl PartitionHandle {
     /// `Storage`.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, Error> {
         self.0.log.delete_before(start).await.map_err(|error| self.0.failed(error))?;
-        Ok(self.0.take_log_start())
+        Ok(self.0.update_log_start())
     }
 
     /// Records that the object store has everything below `offset`.
@@ -273,7 +278,7 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// `Storage`.
-    pub async fn leave_store(&self) -> Result<Offset, Error> {
+    pub async fn start_at_local_start(&self) -> Result<Offset, Error> {
         let start = self.start_at(self.bounds().local_start).await?;
         self.0.tiered_to.store(Offset::ZERO.0, Ordering::Release);
         Ok(start)
@@ -308,13 +313,13 @@ impl PartitionHandle {
         {
             let mut producers = partition.producers.lock();
             *producers = loaded;
-            partition.producers_to.store(partition.log.log_end().0, Ordering::Release);
-            partition.note_unstable(&producers);
+            partition.producer_state_end.store(partition.log.log_end().0, Ordering::Release);
+            partition.update_first_unstable(&producers);
         }
         let mut replica = partition.replica.lock();
         replica.start_at(partition.log.log_start());
         replica.appended(partition.log.log_end());
-        partition.tell(&replica);
+        partition.publish_high_watermark(&replica);
         Ok(())
     }
 

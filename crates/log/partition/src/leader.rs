@@ -40,7 +40,7 @@ impl PartitionHandle {
     /// # Errors
     /// As [`PartitionHandle::read`]. `Replica` also if the broker has no replica of the partition.
     pub async fn fetch_as_replica(&self, fetch: &FollowerFetch) -> Result<FollowerRead, Error> {
-        if let Some(end) = self.note_replica(fetch)? {
+        if let Some(end) = self.update_follower_position(fetch)? {
             return Ok(FollowerRead::Diverged(end));
         }
         let FetchPosition { offset: from, leader_epoch, .. } = fetch.position;
@@ -54,7 +54,7 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// As [`PartitionHandle::fetch_as_replica`].
-    pub fn note_replica(&self, fetch: &FollowerFetch) -> Result<Option<EpochEnd>, Error> {
+    pub fn update_follower_position(&self, fetch: &FollowerFetch) -> Result<Option<EpochEnd>, Error> {
         let FetchPosition { offset, leader_epoch, last_fetched_epoch, .. } = fetch.position;
         let partition = &self.0;
         if last_fetched_epoch != LeaderEpoch::NONE {
@@ -68,7 +68,7 @@ impl PartitionHandle {
                 return Ok(Some(end));
             }
         }
-        partition.note_follower(fetch)?;
+        partition.record_follower_fetch(fetch)?;
         Ok(None)
     }
 
@@ -100,7 +100,7 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// `Timeout` after `limit`; `Replica` if this broker does not lead the partition any more; `Closed`.
-    pub async fn deleted_everywhere(&self, start: Offset, limit: Duration) -> Result<Offset, Error> {
+    pub async fn wait_for_low_watermark(&self, start: Offset, limit: Duration) -> Result<Offset, Error> {
         let partition = &self.0;
         let deleted = async {
             loop {
@@ -126,7 +126,7 @@ impl PartitionHandle {
 
 impl Partition {
     /// Records a follower's position, which can complete waiting appends and change the in-sync replicas.
-    fn note_follower(&self, fetch: &FollowerFetch) -> Result<(), Error> {
+    fn record_follower_fetch(&self, fetch: &FollowerFetch) -> Result<(), Error> {
         let FollowerFetch { broker, broker_epoch, position, .. } = *fetch;
         let fetched = Fetched {
             broker,
@@ -144,7 +144,7 @@ impl Partition {
             .and_then(|()| replica.fetched(&fetched, self.isr_changes.lag_max, now));
         let progress = noted.map_err(|error| self.refused(error))?;
         if progress.is_advanced {
-            self.tell(&replica);
+            self.publish_high_watermark(&replica);
         }
         if progress.needs_isr_change {
             self.isr_changes.add(self.id);
@@ -160,7 +160,7 @@ impl Partition {
     }
 
     /// Tells waiting appends and followers that the role or the replicas have changed.
-    pub(crate) fn tell_role(&self, replica: &Replica, change: Change) {
+    pub(crate) fn notify_role_change(&self, replica: &Replica, change: Change) {
         if change == Change::None {
             return;
         }

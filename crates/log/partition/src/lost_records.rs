@@ -19,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 type Report = (TopicPartition, LeaderEpoch, LogReport);
 
 /// Keeps a replica that was just opened from taking a role if it has lost records that others may have.
-pub(crate) fn note(shared: &Shared, topic: &Topic, id: TopicPartition, slot: &Slot) {
+pub(crate) fn hold_back_if_lost(shared: &Shared, topic: &Topic, id: TopicPartition, slot: &Slot) {
     let has_others = topic.partition(id.partition).is_some_and(|state| state.replicas.len() > 1);
     if has_others && shared.cluster.is_some() && describe(shared, id, slot).is_some_and(|log| log.has_lost_records) {
         shared.unreported_losses.lock().insert(id);
@@ -46,7 +46,7 @@ pub(crate) async fn report_losses(shared: &Shared) {
     for id in lost {
         shared.unreported_losses.lock().remove(&id);
         let Some(replica) = roles::open(shared, id) else { continue };
-        roles::give_role(shared, &replica.0);
+        roles::apply_assignment(shared, &replica.0);
         if replica.0.replica.lock().assignment().isr.is_empty() {
             tracing::error!(partition = %replica.0.name, "the last in-sync replica has lost records; another replica leads once all replicas run, if it has every committed record. Otherwise restore the files, or run `millstream cluster accept-loss`");
         }
@@ -65,7 +65,7 @@ async fn report_for_elections(shared: Arc<Shared>) {
     let (mut images, mut opened) = (shared.image.clone(), shared.changes.subscribe());
     loop {
         let image = images.borrow_and_update().clone();
-        let (reports, is_complete) = awaited(&shared, &image);
+        let (reports, is_complete) = pending_reports(&shared, &image);
         if !send(&shared, reports).await {
             continue;
         }
@@ -80,12 +80,12 @@ async fn report_for_elections(shared: Arc<Shared>) {
 
 /// Returns the reports that the controller needs for an election and does not have, and whether no log had to be left out
 /// because it can still change.
-fn awaited(shared: &Shared, image: &Image) -> (Vec<Report>, bool) {
+fn pending_reports(shared: &Shared, image: &Image) -> (Vec<Report>, bool) {
     let (mut reports, mut is_complete) = (Vec::new(), true);
     for topic in image.topics() {
         for (index, state) in topic.partitions().filter(|(_, state)| state.needs_log_reports()) {
             let id = TopicPartition::new(topic.id, index);
-            if roles::open(shared, id).is_none_or(|replica| is_at_rest(&replica.0, state.leader_epoch)) {
+            if roles::open(shared, id).is_none_or(|replica| is_quiescent(&replica.0, state.leader_epoch)) {
                 reports.extend(report(shared, image, id).filter(|(_, _, log)| !state.log_reports.contains(log)));
             } else {
                 is_complete = false;
@@ -96,7 +96,7 @@ fn awaited(shared: &Shared, image: &Image) -> (Vec<Report>, bool) {
 }
 
 /// Returns whether a replica has left its role from before `epoch`, in which it could still acknowledge or truncate records.
-fn is_at_rest(partition: &Partition, epoch: LeaderEpoch) -> bool {
+fn is_quiescent(partition: &Partition, epoch: LeaderEpoch) -> bool {
     let has_role = partition.replica.lock().leader_epoch() == epoch;
     has_role && !writer::is_busy(partition)
 }
@@ -126,8 +126,8 @@ fn describe(shared: &Shared, id: TopicPartition, slot: &Slot) -> Option<LogRepor
             let (log, bounds) = (replica.log(), replica.bounds());
             let mut epochs: Vec<_> = log.epochs().iter().filter(|(_, start)| *start < bounds.log_end).collect();
             // Without its first epoch, the list would make the log seem to start later.
-            let is_whole = epochs.first().is_some_and(|(_, start)| *start <= bounds.log_start);
-            if !is_whole && epochs.len() < LogReport::EPOCHS_MAX {
+            let has_first_epoch = epochs.first().is_some_and(|(_, start)| *start <= bounds.log_start);
+            if !has_first_epoch && epochs.len() < LogReport::EPOCHS_MAX {
                 epochs.insert(0, (LeaderEpoch::NONE, bounds.log_start));
             }
             Some(LogReport {
@@ -140,7 +140,7 @@ fn describe(shared: &Shared, id: TopicPartition, slot: &Slot) -> Option<LogRepor
             })
         }
         Slot::Failed(error) => (error.kind() == ErrorKind::Corrupt).then(|| {
-            let stored = shared.known_ends.lock().get(&(id.topic.to_string(), id.partition.0)).copied();
+            let stored = shared.committed_ends.lock().get(&(id.topic.to_string(), id.partition.0)).copied();
             let (last_epoch, high_watermark) = (LeaderEpoch::NONE, stored.unwrap_or_default());
             LogReport {
                 broker,

@@ -28,11 +28,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Number of logs from which one sync of the whole file system is cheaper than a sync per file.
-const TOGETHER_MIN: usize = 16;
+const GROUP_SYNC_LOGS_MIN: usize = 16;
 
 /// Bytes since the last checkpoint from which a sync of the whole file system is also used for fewer logs. The kernel's
 /// writeback threads do the work at a lower cost than fsync.
-const TOGETHER_BYTES_MIN: u64 = 64 << 20;
+const GROUP_SYNC_BYTES_MIN: u64 = 64 << 20;
 
 /// Bytes since the last checkpoint from which a flush triggers a checkpoint. Recovery after a crash reads these bytes
 /// twice.
@@ -48,12 +48,12 @@ type Round = for<'a> fn(&'a Arc<Shared>, &'a Arc<Folder>) -> Pin<Box<dyn Future<
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     let config = &shared.config;
     let rounds: [(&'static str, Duration, Round); 5] = [
-        ("retention", config.retention_interval, |shared, folder| Box::pin(retain(shared, folder))),
+        ("retention", config.retention_interval, |shared, folder| Box::pin(apply_retention(shared, folder))),
         ("producer expiry", PRODUCER_EXPIRY_INTERVAL, |shared, folder| {
             Box::pin(async move { expire_producers(shared, folder) })
         }),
         ("flusher", config.flush_interval, |shared, folder| Box::pin(flush(shared, folder))),
-        ("revival", config.revive_interval, |shared, folder| {
+        ("revival", config.reopen_interval, |shared, folder| {
             Box::pin(async move {
                 reopen::reopen(shared, folder).await;
             })
@@ -61,8 +61,10 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
         ("checkpoints", config.checkpoint_interval, |shared, folder| Box::pin(checkpoint_now(shared, folder))),
     ];
     for folder in shared.folders.all() {
-        spawn_prompt_flusher(shared, folder);
-        shared.tasks.spawn_until_stopped("high watermarks", high_watermarks::keep(shared.clone(), folder.clone()));
+        spawn_flush_ms_timer(shared, folder);
+        shared
+            .tasks
+            .spawn_until_stopped("high watermarks", high_watermarks::write_on_change(shared.clone(), folder.clone()));
         for (name, interval, round) in rounds {
             let (owned, folder, shutdown) = (shared.clone(), folder.clone(), shared.tasks.shutdown());
             // Shutdown interrupts the wait between two rounds, but not a round.
@@ -81,10 +83,10 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 }
 
 /// Minimum interval of the check for logs whose `flush.ms` has passed.
-const FLUSH_LOOK_MIN: Duration = Duration::from_millis(10);
+const FLUSH_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Syncs logs whose `flush.ms` is shorter than the interval of the flusher.
-fn spawn_prompt_flusher(shared: &Arc<Shared>, folder: &Arc<Folder>) {
+fn spawn_flush_ms_timer(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let (owned, folder, shutdown) = (shared.clone(), folder.clone(), shared.tasks.shutdown());
     shared.tasks.spawn("prompt flusher", async move {
         loop {
@@ -94,18 +96,18 @@ fn spawn_prompt_flusher(shared: &Arc<Shared>, folder: &Arc<Folder>) {
             tokio::select! {
                 biased;
                 () = shutdown.requested() => return,
-                () = owned.runtime.clock.sleep(interval.clamp(FLUSH_LOOK_MIN, owned.config.flush_interval)) => {}
+                () = owned.runtime.clock.sleep(interval.clamp(FLUSH_CHECK_INTERVAL_MIN, owned.config.flush_interval)) => {}
             }
             let due = all.iter().map(|handle| &handle.0.log).filter(|log| log.flush_due());
             for log in due {
-                tell_flushed(log.flush().await);
+                log_flush_error(log.flush().await);
             }
         }
     });
 }
 
 /// Logs a failed flush, unless the topic was deleted meanwhile.
-fn tell_flushed(outcome: Result<(), LogError>) {
+fn log_flush_error(outcome: Result<(), LogError>) {
     match outcome {
         Ok(()) | Err(LogError::Deleted { .. }) => {}
         Err(error) => tracing::warn!(%error, "a log was not flushed"),
@@ -113,14 +115,14 @@ fn tell_flushed(outcome: Result<(), LogError>) {
 }
 
 /// Deletes records according to the retention settings of their topics.
-pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
+pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     if !folder.is_online() {
         return;
     }
     let now = shared.runtime.clock.now();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
-        if shared.cleaners.has(partition.id) || !partition.replica.lock().is_leader() {
+        if shared.cleaners.is_compacting(partition.id) || !partition.replica.lock().is_leader() {
             // A log that is being compacted is handled in the next round. Followers delete what their leader has deleted.
             continue;
         }
@@ -131,7 +133,7 @@ pub(crate) async fn retain(shared: &Arc<Shared>, folder: &Arc<Folder>) {
         if let Err(error) = retained.await {
             tracing::warn!(partition = %partition.name, %error, "retention did not finish; the next round tries again");
         }
-        partition.take_log_start();
+        partition.update_log_start();
     }
     refill(shared, folder).await;
 }
@@ -157,7 +159,7 @@ fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
 pub(crate) async fn delete_before(partition: &Partition, start: Offset) -> Result<(), LogError> {
     let (log, disk, folder) = (&partition.log, &*partition.runtime.disk, &partition.folder.path);
     let delete = async || {
-        producers::keep_before(partition, start).await?;
+        producers::checkpoint_before_deletion(partition, start).await?;
         log.delete_before(start).await.map(drop)
     };
     let (mut deleted, mut released) = (delete().await, 0);
@@ -189,28 +191,28 @@ pub(crate) async fn flush(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let time = shared.metrics.histogram(&LOG_FLUSH_TIME, &[]);
     let (all, begun) = (shared.open_in(folder), shared.runtime.clock.elapsed());
     for handle in &all {
-        if let Err(error) = handle.0.log.rest().await {
+        if let Err(error) = handle.0.log.trim_preallocation().await {
             tracing::warn!(partition = %handle.0.name, %error, "could not remove the preallocated zeros after the last record of a log");
         }
     }
     let unflushed = all.iter().map(|handle| &handle.0.log).filter(|log| log.unflushed_records() > 0).cloned();
     // Logs with their own flush settings are synced one by one, so that their callers do not wait for a sync of the
     // whole file system. With many such logs, the shared sync is faster.
-    let (mut alone, mut together): (Vec<Log>, Vec<Log>) =
+    let (mut individual, mut grouped): (Vec<Log>, Vec<Log>) =
         unflushed.partition(|log| log.config().flush_messages < i64::MAX);
-    if alone.len() >= TOGETHER_MIN {
-        together.append(&mut alone);
+    if individual.len() >= GROUP_SYNC_LOGS_MIN {
+        grouped.append(&mut individual);
     }
-    if together.len() >= TOGETHER_MIN || unchecked_bytes(&all) >= TOGETHER_BYTES_MIN {
-        let outcomes = on_disk(shared, async move { Log::flush_all(&together).await }).await;
-        outcomes.into_iter().flatten().for_each(tell_flushed);
+    if grouped.len() >= GROUP_SYNC_LOGS_MIN || unchecked_bytes(&all) >= GROUP_SYNC_BYTES_MIN {
+        let outcomes = run_on_disk_pool(shared, async move { Log::flush_all(&grouped).await }).await;
+        outcomes.into_iter().flatten().for_each(log_flush_error);
         time.observe(shared.runtime.clock.elapsed().saturating_sub(begun));
     } else {
-        alone.extend(together);
+        individual.extend(grouped);
     }
-    for log in alone {
+    for log in individual {
         let begun = shared.runtime.clock.elapsed();
-        tell_flushed(log.flush().await);
+        log_flush_error(log.flush().await);
         time.observe(shared.runtime.clock.elapsed().saturating_sub(begun));
     }
     if unchecked_bytes(&all) >= UNCHECKED_BYTES_MAX {
@@ -219,7 +221,7 @@ pub(crate) async fn flush(shared: &Arc<Shared>, folder: &Arc<Folder>) {
 }
 
 /// Runs `work` as one job on the disk pool. Returns `None` after a panic, which is logged.
-pub(crate) async fn on_disk<T: Send + 'static>(
+pub(crate) async fn run_on_disk_pool<T: Send + 'static>(
     shared: &Shared,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {
@@ -241,36 +243,39 @@ pub(crate) async fn checkpoint_now(shared: &Arc<Shared>, folder: &Arc<Folder>) {
         return;
     }
     let handles = shared.open_in(folder);
-    let untruncated: Vec<_> =
+    let truncation_guard: Vec<_> =
         handles.iter().map(|handle| handle.0.producer_files.clone().try_read_owned().ok()).collect();
-    let to_keep: Vec<_> = handles
+    let state_to_checkpoint: Vec<_> = handles
         .iter()
-        .zip(&untruncated)
-        .map(|(handle, untruncated)| untruncated.as_ref().and_then(|_| producers::to_keep(&handle.0)))
+        .zip(&truncation_guard)
+        .map(|(handle, truncation_guard)| {
+            truncation_guard.as_ref().and_then(|_| producers::state_to_checkpoint(&handle.0))
+        })
         .collect();
     let sizes: Vec<u64> = handles.iter().map(|handle| handle.0.log.size()).collect();
-    let places: Vec<Option<Offset>> = to_keep.iter().map(|kept| kept.as_ref().map(|(at, _)| *at)).collect();
+    let places: Vec<Option<Offset>> = state_to_checkpoint.iter().map(|kept| kept.as_ref().map(|(at, _)| *at)).collect();
     let logs: Vec<Log> = handles.iter().map(|handle| handle.0.log.clone()).collect();
-    let outcomes = on_disk(shared, async move {
-        if logs.len() >= TOGETHER_MIN {
-            return Log::checkpoint_all(&logs, to_keep).await;
+    let outcomes = run_on_disk_pool(shared, async move {
+        if logs.len() >= GROUP_SYNC_LOGS_MIN {
+            return Log::checkpoint_all(&logs, state_to_checkpoint).await;
         }
         let mut outcomes = Vec::new();
-        for (log, kept) in logs.iter().zip(to_keep) {
+        for (log, kept) in logs.iter().zip(state_to_checkpoint) {
             outcomes.push(checkpoint_one(log, kept).await);
         }
         outcomes
     });
     let outcomes = outcomes.await.into_iter().flatten();
-    drop(untruncated);
+    drop(truncation_guard);
     for (((handle, at), size), outcome) in handles.iter().zip(places).zip(sizes).zip(outcomes) {
         match outcome {
             Ok(()) => {
                 let partition = &handle.0;
                 partition.checkpointed_bytes.store(size, Ordering::Release);
-                partition
-                    .kept_at
-                    .store(at.map_or(partition.kept_at.load(Ordering::Acquire), |at| at.0), Ordering::Release);
+                partition.producer_checkpoint_offset.store(
+                    at.map_or(partition.producer_checkpoint_offset.load(Ordering::Acquire), |at| at.0),
+                    Ordering::Release,
+                );
             }
             Err(error) => tracing::warn!(%error, "could not write a recovery point; recovery will take longer"),
         }
@@ -283,7 +288,7 @@ pub(crate) async fn checkpoint_now(shared: &Arc<Shared>, folder: &Arc<Folder>) {
 
 async fn checkpoint_one(log: &Log, kept: Option<(Offset, Bytes)>) -> Result<(), LogError> {
     if let Some((at, producers)) = kept {
-        log.keep_producers(at, producers).await?;
+        log.store_producer_state(at, producers).await?;
     }
     log.checkpoint().await
 }
@@ -297,7 +302,7 @@ fn unchecked_bytes(handles: &[PartitionHandle]) -> u64 {
 }
 
 /// Rewrites Kafka's checkpoint files of a data folder after a partition was added or removed.
-pub(crate) async fn note_partitions(shared: &Arc<Shared>, folder: &Arc<Folder>) {
+pub(crate) async fn rewrite_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) {
     let _checkpointing = folder.checkpointing.lock().await;
     if folder.is_online()
         && let Err(error) = write_checkpoints(shared, folder).await
@@ -334,7 +339,7 @@ async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result
 }
 
 /// Updates the gauges of the broker.
-pub(crate) fn count(shared: &Shared) {
+pub(crate) fn update_gauges(shared: &Shared) {
     let partitions = shared.partitions.read();
     let (mut leaders, mut behind, mut below_min, mut failed) = (0, 0, 0, 0);
     let folders_offline = shared.folders.all().iter().filter(|folder| !folder.is_online()).count();
@@ -395,8 +400,8 @@ async fn close(shared: &Shared, folder: &Folder, handles: &[PartitionHandle]) ->
     let producers: Vec<Bytes> = handles.iter().map(|handle| producers::snapshot(&handle.0.producers.lock())).collect();
     handles.iter().for_each(|handle| handle.0.close());
     let logs: Vec<Log> = handles.iter().map(|handle| handle.0.log.clone()).collect();
-    let closed = on_disk(shared, async move {
-        if logs.len() >= TOGETHER_MIN {
+    let closed = run_on_disk_pool(shared, async move {
+        if logs.len() >= GROUP_SYNC_LOGS_MIN {
             return Log::close_all(&logs, producers).await;
         }
         let mut outcomes = Vec::new();

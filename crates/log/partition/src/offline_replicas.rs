@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Pause between two checks. A change is reported when two checks in a row have found it.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time for which a failed write counts if no other write follows. Followers and producers retry more often.
-const FAILURE_LASTS: Duration = Duration::from_secs(10);
+const FAILURE_EXPIRY: Duration = Duration::from_secs(10);
 
 /// Outcome of the last write to a log.
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(crate) struct LastWrite {
 
 impl LastWrite {
     pub(crate) fn failed(&self, error: &LogError, now: Duration) {
-        self.failed_until.store((now + FAILURE_LASTS).as_secs(), Ordering::Relaxed);
+        self.failed_until.store((now + FAILURE_EXPIRY).as_secs(), Ordering::Relaxed);
         self.had_io_error.store(error.kind() != ErrorKind::Exhausted, Ordering::Relaxed);
     }
 

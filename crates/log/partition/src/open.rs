@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Number of partitions that are opened by one job on the disk pool.
-const PARTITIONS_PER_TRIP: usize = 16;
+const PARTITIONS_PER_JOB: usize = 16;
 
 /// State in which a partition's files were left, which decides the recovery.
 #[derive(Debug, Clone, Copy)]
@@ -30,36 +30,38 @@ pub(crate) enum ShutdownState {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PartitionOperation {
     /// Opens partitions that are not open, and applies their state and options.
-    Settle(ShutdownState),
+    Open(ShutdownState),
     /// Reopens partitions that were closed after a disk failure.
     Reopen(Recovery),
 }
 
 /// Runs an operation on partitions, several per job on the disk pool, because each takes dozens of small file
 /// operations. Returns the number of partitions that are writable afterwards.
-pub(crate) async fn in_trips(
+pub(crate) async fn run_in_batches(
     shared: &Arc<Shared>,
     work: Vec<(Arc<Topic>, PartitionIndex)>,
-    deed: PartitionOperation,
+    operation: PartitionOperation,
 ) -> usize {
     let usable = Arc::new(AtomicUsize::new(0));
-    let mut trips = Vec::new();
-    for chunk in work.chunks(PARTITIONS_PER_TRIP) {
+    let mut jobs = Vec::new();
+    for chunk in work.chunks(PARTITIONS_PER_JOB) {
         let (owned, chunk, usable) = (shared.clone(), chunk.to_vec(), usable.clone());
-        let trip = async move {
+        let job = async move {
             for (topic, index) in chunk {
-                let is_usable = match deed {
-                    PartitionOperation::Settle(left) => settle(owned.clone(), topic, index, left).await,
+                let is_usable = match operation {
+                    PartitionOperation::Open(shutdown_state) => {
+                        open_and_assign(owned.clone(), topic, index, shutdown_state).await
+                    }
                     PartitionOperation::Reopen(recovery) => reopen(&owned, &topic, index, recovery).await,
                 };
                 usable.fetch_add(usize::from(is_usable), Ordering::Relaxed);
             }
         };
         let disk = shared.runtime.disk.clone();
-        trips.push(async move { disk.run(Box::pin(trip)).await });
+        jobs.push(async move { disk.run(Box::pin(job)).await });
     }
     let parallel = shared.config.open_parallel;
-    let outcomes: Vec<std::io::Result<()>> = futures::stream::iter(trips).buffer_unordered(parallel).collect().await;
+    let outcomes: Vec<std::io::Result<()>> = futures::stream::iter(jobs).buffer_unordered(parallel).collect().await;
     for error in outcomes.into_iter().filter_map(Result::err) {
         tracing::error!(%error, "opening partitions panicked; some are not served; this is a bug in Millstream");
     }
@@ -76,28 +78,35 @@ pub(crate) async fn reopen(
 ) -> bool {
     let id = TopicPartition::new(topic.id, index);
     shared.partitions.write().remove(&id);
-    if !settle(shared.clone(), topic.clone(), index, ShutdownState::Known(recovery)).await {
+    if !open_and_assign(shared.clone(), topic.clone(), index, ShutdownState::Known(recovery)).await {
         return false;
     }
     let handle = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => handle.clone(),
         Some(Slot::Failed(_)) | None => return false,
     };
-    handle.0.log.write_again().await.is_ok()
+    handle.0.log.rewrite_unsynced().await.is_ok()
 }
 
 /// Opens the partition if necessary, and applies its state and options. Returns whether it is open afterwards.
-async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, left: ShutdownState) -> bool {
+async fn open_and_assign(
+    shared: Arc<Shared>,
+    topic: Arc<Topic>,
+    index: PartitionIndex,
+    shutdown_state: ShutdownState,
+) -> bool {
     let id = TopicPartition::new(topic.id, index);
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
         // The log may have files that need a recovery, which only `folders/reopen.rs` runs.
-        Some(Slot::Failed(error)) if matches!(left, ShutdownState::New) && is_of_the_disk(error) => return false,
+        Some(Slot::Failed(error)) if matches!(shutdown_state, ShutdownState::New) && is_disk_error(error) => {
+            return false;
+        }
         Some(Slot::Failed(_)) | None => None,
     };
     let opened = match open {
         Some(replica) => Ok(replica),
-        None => open_somewhere(&shared, &topic, index, left).await.map(PartitionHandle),
+        None => open_in_usable_folder(&shared, &topic, index, shutdown_state).await.map(PartitionHandle),
     };
     let slot = match opened {
         Ok(replica) => Slot::Open(replica),
@@ -114,41 +123,41 @@ async fn settle(shared: Arc<Shared>, topic: Arc<Topic>, index: PartitionIndex, l
         Slot::Failed(_) => None,
     };
     // A log that only moved between data folders stayed open, so it cannot have lost records.
-    if !matches!(left, ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)) {
-        lost_records::note(&shared, &topic, id, &slot);
+    if !matches!(shutdown_state, ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)) {
+        lost_records::hold_back_if_lost(&shared, &topic, id, &slot);
     }
     if let Some(replica) = &opened {
-        roles::give_role(&shared, replica);
+        roles::apply_assignment(&shared, replica);
     }
     shared.partitions.write().insert(id, slot);
     // An image that arrived before the replica was inserted into the map has not been applied to it.
     if let Some(replica) = &opened {
-        roles::give_role(&shared, replica);
+        roles::apply_assignment(&shared, replica);
     }
     opened.is_some()
 }
 
 /// Opens the partition in its data folder. A new partition that does not fit there is created in another folder.
-async fn open_somewhere(
+async fn open_in_usable_folder(
     shared: &Arc<Shared>,
     topic: &Topic,
     index: PartitionIndex,
-    left: ShutdownState,
+    shutdown_state: ShutdownState,
 ) -> Result<Arc<Partition>, Error> {
     let id = TopicPartition::new(topic.id, index);
     let name = millstream_storage::folder_name(&topic.name, index);
     let mut avoid = Vec::new();
     loop {
         let folder = shared.folders.folder_of(id, &name)?;
-        let error = match open_partition(shared, topic, (index, &folder), left).await {
+        let error = match open_partition(shared, topic, (index, &folder), shutdown_state).await {
             Ok(partition) => return Ok(partition),
             Err(error) => error,
         };
         folder.is_suspect.store(true, Ordering::Release);
-        avoid.push(folder.place);
-        let has_others = shared.folders.all().iter().any(|other| other.is_online() && !avoid.contains(&other.place));
-        let goes_elsewhere = matches!(left, ShutdownState::New) && is_of_the_disk(&error) && has_others;
-        if !goes_elsewhere || !scan::unmake(shared, &folder, (&topic.name, id)).await {
+        avoid.push(folder.index);
+        let has_others = shared.folders.all().iter().any(|other| other.is_online() && !avoid.contains(&other.index));
+        let tries_other_folder = matches!(shutdown_state, ShutdownState::New) && is_disk_error(&error) && has_others;
+        if !tries_other_folder || !scan::remove_failed_replica(shared, &folder, (&topic.name, id)).await {
             return Err(error);
         }
         tracing::warn!(partition = name, folder = %folder.path.display(), %error, "could not create a partition in a data folder; trying another one");
@@ -158,7 +167,7 @@ async fn open_somewhere(
 }
 
 /// Returns whether the error may disappear once the disk works again.
-pub(crate) fn is_of_the_disk(error: &Error) -> bool {
+pub(crate) fn is_disk_error(error: &Error) -> bool {
     matches!(error, Error::Storage { .. } | Error::Io { .. } | Error::FolderOffline { .. })
         && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted)
 }
@@ -167,25 +176,25 @@ async fn open_partition(
     shared: &Arc<Shared>,
     topic: &Topic,
     (index, folder): (PartitionIndex, &Arc<Folder>),
-    left: ShutdownState,
+    shutdown_state: ShutdownState,
 ) -> Result<Arc<Partition>, Error> {
     let dir = folder.path.clone();
     let id = LogId { dir, topic: topic.name.to_string(), partition: TopicPartition::new(topic.id, index) };
-    shared.moves.place(shared, folder, (&topic.name, index, id.partition)).await?;
+    shared.moves.promote(shared, folder, (&topic.name, index, id.partition)).await?;
     let name = millstream_storage::folder_name(&topic.name, index);
     let failed = |error| Error::Storage { name: name.as_str().into(), source: Arc::new(error) };
-    let recovery = match left {
+    let recovery = match shutdown_state {
         ShutdownState::AtStart => folder.recovery(),
         ShutdownState::New => Recovery::CLEAN,
         ShutdownState::Known(recovery) => recovery,
     };
     let config = synced_topics::log_config(shared, topic);
     let opened = Log::open(shared.runtime.clone(), id.clone(), config.clone(), recovery).await;
-    let is_anew = matches!(opened, Err(LogError::WrongTopic { .. }));
+    let is_recreated = matches!(opened, Err(LogError::WrongTopic { .. }));
     let log = match opened {
         // The topic was deleted and created again while this broker was offline. These files belong to the old topic.
         Err(LogError::WrongTopic { .. }) => {
-            scan::set_aside(shared, folder, &name).await?;
+            scan::rename_as_stray(shared, folder, &name).await?;
             Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN).await.map_err(failed)?
         }
         opened => opened.map_err(failed)?,
@@ -195,7 +204,7 @@ async fn open_partition(
     if log.unflushed_records() >= log.config().flush_messages {
         log.flush().await.map_err(failed)?;
     }
-    let high_watermark = check_end(shared, &log, (topic, index), (left, recovery)).await.map_err(failed)?;
+    let high_watermark = check_end(shared, &log, (topic, index), (shutdown_state, recovery)).await.map_err(failed)?;
     let partition = Partition::new(Parts {
         topic: topic.name.clone(),
         runtime: shared.runtime.clone(),
@@ -209,8 +218,8 @@ async fn open_partition(
     });
     let partition = partition.await?;
     shared.closed_logs.lock().remove(&partition.id);
-    if !is_anew {
-        shared.cleaners.restore(&partition);
+    if !is_recreated {
+        shared.cleaners.restore_offset(&partition);
     }
     Ok(partition)
 }
@@ -220,7 +229,7 @@ async fn check_end(
     shared: &Shared,
     log: &Log,
     (topic, index): (&Topic, PartitionIndex),
-    (left, recovery): (ShutdownState, Recovery),
+    (shutdown_state, recovery): (ShutdownState, Recovery),
 ) -> Result<Offset, LogError> {
     let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
     let closed = shared.closed_logs.lock().get(&TopicPartition::new(topic.id, index)).copied();
@@ -229,14 +238,14 @@ async fn check_end(
         // Other replicas may have committed these records with this one. An only replica skips their offsets.
         log.continue_at(closed.log_end, replicas > 1).await?;
     }
-    let known_end = shared.known_ends.lock().remove(&(topic.id.to_string(), index.0));
+    let committed_end = shared.committed_ends.lock().remove(&(topic.id.to_string(), index.0));
     // A partition that was assigned to this broker after its start has no files yet.
-    let known_end = known_end.filter(|_| !matches!(left, ShutdownState::New));
-    if let Some(known_end) = known_end.filter(|known_end| log.log_end() < *known_end) {
-        continue_log(log, known_end, (recovery, replicas)).await?;
+    let committed_end = committed_end.filter(|_| !matches!(shutdown_state, ShutdownState::New));
+    if let Some(committed_end) = committed_end.filter(|committed_end| log.log_end() < *committed_end) {
+        continue_log(log, committed_end, (recovery, replicas)).await?;
     }
     let stored = shared.high_watermarks.lock().remove(&(topic.name.to_string(), index.0));
-    Ok(closed.map(|closed| closed.high_watermark).or(known_end).or(stored).unwrap_or(Offset::ZERO))
+    Ok(closed.map(|closed| closed.high_watermark).or(committed_end).or(stored).unwrap_or(Offset::ZERO))
 }
 
 /// Continues a log after a high watermark that an earlier process stored, so that no offset is used twice.

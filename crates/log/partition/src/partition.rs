@@ -44,12 +44,12 @@ pub(crate) struct Partition {
     /// Changed only by the writer, in log order.
     pub(crate) producers: Mutex<Producers>,
     /// Offset up to which the log is applied to `producers`. Changed under the same lock.
-    pub(crate) producers_to: AtomicI64,
+    pub(crate) producer_state_end: AtomicI64,
     /// Set while `producers` contains aborted transactions that are missing in the log's index of aborted transactions.
     /// Changed under the same lock.
-    pub(crate) aborts_unnoted: AtomicBool,
+    pub(crate) has_unindexed_aborts: AtomicBool,
     /// Offset of the producer state in the last checkpoint.
-    pub(crate) kept_at: AtomicI64,
+    pub(crate) producer_checkpoint_offset: AtomicI64,
     /// Read-locked while producer state is on its way to a file, and write-locked while the log is truncated, so that no
     /// file describes records that were removed.
     pub(crate) producer_files: Arc<tokio::sync::RwLock<()>>,
@@ -63,7 +63,7 @@ pub(crate) struct Partition {
     pub(crate) high_watermark: watch::Sender<Offset>,
     pub(crate) closed: AtomicBool,
     /// Set while the replica moves to another data folder, and afterwards. Callers have to retry errors of this log.
-    pub(crate) is_leaving: AtomicBool,
+    pub(crate) is_moving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
     /// First local offset of the leader, as this follower last heard it.
@@ -96,8 +96,8 @@ impl Partition {
         let id = log.id().partition;
         let name: Arc<str> = millstream_storage::folder_name(&topic, id.partition).into();
         let failed = |error| Error::Storage { name: name.clone(), source: Arc::new(error) };
-        let (producers, kept_at) = producers::load(&log).await.map_err(failed)?;
-        let producers_to = AtomicI64::new(log.log_end().0);
+        let (producers, producer_checkpoint_offset) = producers::load(&log).await.map_err(failed)?;
+        let producer_state_end = AtomicI64::new(log.log_end().0);
         let checkpointed_bytes = log.size();
         let replica = Replica::new(local, log.log_start(), log.log_end(), high_watermark);
         let high_watermark = watch::Sender::new(replica.high_watermark());
@@ -118,15 +118,15 @@ impl Partition {
             isr_changes,
             follower_fetched: Notify::new(),
             producers: Mutex::new(producers),
-            producers_to,
-            aborts_unnoted: AtomicBool::new(false),
-            kept_at: AtomicI64::new(kept_at.0),
+            producer_state_end,
+            has_unindexed_aborts: AtomicBool::new(false),
+            producer_checkpoint_offset: AtomicI64::new(producer_checkpoint_offset.0),
             producer_files: Arc::default(),
             checkpointed_bytes: AtomicU64::new(checkpointed_bytes),
             first_unstable: AtomicI64::new(first_unstable),
             high_watermark,
             closed: AtomicBool::new(false),
-            is_leaving: AtomicBool::new(false),
+            is_moving: AtomicBool::new(false),
             has_earlier_records: AtomicBool::new(checkpointed_bytes > 0),
             counted_damage: AtomicI64::new(0),
             last_write: LastWrite::default(),
@@ -141,24 +141,24 @@ impl Partition {
         self.log.set_config(config.clone());
         let mut replica = self.replica.lock();
         let change = replica.assign(assignment).ok()?;
-        self.tell(&replica);
-        self.tell_role(&replica, change);
+        self.publish_high_watermark(&replica);
+        self.notify_role_change(&replica, change);
         Some(change)
     }
 
     /// Publishes the high watermark if it has moved.
-    pub(crate) fn tell(&self, replica: &Replica) {
+    pub(crate) fn publish_high_watermark(&self, replica: &Replica) {
         let now = replica.high_watermark();
         if self.first_unstable.load(Ordering::Acquire) != STABLE {
             let mut producers = self.producers.lock();
             producers.replicated_to(now);
-            self.note_unstable(&producers);
+            self.update_first_unstable(&producers);
         }
         let mut moved = false;
-        self.high_watermark.send_if_modified(|told| {
-            moved = *told != now && !self.closed.load(Ordering::Acquire);
+        self.high_watermark.send_if_modified(|published| {
+            moved = *published != now && !self.closed.load(Ordering::Acquire);
             if moved {
-                *told = now;
+                *published = now;
             }
             // Waking has a cost even without receivers. A new receiver reads the current value, because the change
             // happens under the lock.
@@ -175,17 +175,17 @@ impl Partition {
     }
 
     /// Updates the first offset of the oldest open transaction.
-    pub(crate) fn note_unstable(&self, producers: &Producers) {
+    pub(crate) fn update_first_unstable(&self, producers: &Producers) {
         let first = producers.first_unstable().map_or(STABLE, |offset| offset.0);
         self.first_unstable.store(first, Ordering::Release);
     }
 
     /// Updates the replica's log start offset after records were deleted.
-    pub(crate) fn take_log_start(&self) -> Offset {
+    pub(crate) fn update_log_start(&self) -> Offset {
         let mut replica = self.replica.lock();
         let before = replica.log_start();
         replica.start_at(self.log.log_start());
-        self.tell(&replica);
+        self.publish_high_watermark(&replica);
         if replica.log_start() > before {
             // Followers delete the same records.
             self.observers.note(true);
@@ -226,7 +226,7 @@ impl Partition {
     }
 
     pub(crate) fn failed(&self, error: millstream_storage::Error) -> Error {
-        if self.is_leaving.load(Ordering::Acquire) {
+        if self.is_moving.load(Ordering::Acquire) {
             return Error::Closed { name: self.name.clone() };
         }
         Error::Storage { name: self.name.clone(), source: Arc::new(error) }

@@ -7,7 +7,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use millstream_txn::{Memory, ProducerMemory, Remembered};
+use millstream_txn::{BatchMetadata, FullProducerState, Memory};
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 #[must_use]
@@ -58,8 +58,8 @@ fn read(content: &mut Bytes) -> Result<Memory, TryGetError> {
     Ok(memory)
 }
 
-fn producer(content: &mut Bytes) -> Result<ProducerMemory, TryGetError> {
-    let mut producer = ProducerMemory {
+fn producer(content: &mut Bytes) -> Result<FullProducerState, TryGetError> {
+    let mut producer = FullProducerState {
         producer_id: ProducerId(content.try_get_i64()?),
         epoch: ProducerEpoch(content.try_get_i16()?),
         coordinator_epoch: content.try_get_i32()?,
@@ -68,7 +68,7 @@ fn producer(content: &mut Bytes) -> Result<ProducerMemory, TryGetError> {
         batches: Vec::new(),
     };
     for _ in 0..content.try_get_i32()? {
-        producer.batches.push(Remembered {
+        producer.batches.push(BatchMetadata {
             last_sequence: content.try_get_i32()?,
             last_offset: Offset(content.try_get_i64()?),
             offset_delta: content.try_get_i32()?,
@@ -83,13 +83,13 @@ mod tests {
     use super::*;
 
     fn memory(producers: i64) -> Memory {
-        let batch = |at: i64| Remembered {
+        let batch = |at: i64| BatchMetadata {
             last_sequence: 9,
             last_offset: Offset(at),
             offset_delta: 3,
             timestamp: TimestampMs(1_000 + at),
         };
-        let producer = |id: i64| ProducerMemory {
+        let producer = |id: i64| FullProducerState {
             producer_id: ProducerId(id),
             epoch: ProducerEpoch(2),
             batches: (0..id).map(batch).collect(),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_is_decoded_and_nothing_shorter_is() {
+    fn the_encoding_round_trips_and_truncation_is_detected() {
         for producers in [0, 1, 6] {
             let content = encode(&memory(producers));
             assert_eq!(decode(content.clone()), Some(memory(producers)));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_lies_takes_no_memory() {
+    fn a_wrong_count_allocates_no_memory() {
         assert_eq!(decode(Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0, 0])), None);
     }
 }

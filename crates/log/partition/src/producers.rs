@@ -5,7 +5,8 @@ use crate::producer_checkpoint;
 use bytes::Bytes;
 use millstream_record::{Batch, Limits, split};
 use millstream_storage::{
-    AbortedTxn, Error, KnownProducers, Log, ProducerSnapshotEntry, decode_producer_snapshot, encode_producer_snapshot,
+    AbortedTxn, EncodedProducerState, Error, Log, ProducerSnapshotEntry, decode_producer_snapshot,
+    encode_producer_snapshot,
 };
 use millstream_txn::{Completed, Marker, Outcome, Producers, Sequenced, SnapshotEntry};
 use millstream_types::{Offset, ProducerId, TimestampMs};
@@ -55,14 +56,14 @@ pub(crate) fn aborted(completed: &Completed) -> Option<AbortedTxn> {
 pub(crate) async fn load(log: &Log) -> Result<(Producers, Offset), Error> {
     let end = log.log_end();
     let first = first_on_disk(log);
-    let (mut producers, mut kept_at) = newest(log, end).await?;
-    let mut from = kept_at.max(first);
+    let (mut producers, mut producer_checkpoint_offset) = load_newest(log, end).await?;
+    let mut from = producer_checkpoint_offset.max(first);
     if !log.forget_aborted_from(from).await? {
         tracing::warn!(folder = %log.folder().display(), "an index of aborted transactions is damaged; the whole log is read again for it");
-        log.forget_kept_producers().await?;
+        log.remove_producer_state().await?;
         log.remove_producer_snapshots(|_| true).await?;
         // The damaged index may have lost any marker. Markers in deleted segments cannot be read again.
-        (producers, from, kept_at) = (Producers::new(), first, Offset::NONE);
+        (producers, from, producer_checkpoint_offset) = (Producers::new(), first, Offset::NONE);
         log.forget_aborted_from(first).await?;
     }
     let mut found = Vec::new();
@@ -76,7 +77,7 @@ pub(crate) async fn load(log: &Log) -> Result<(Producers, Offset), Error> {
     if !found.is_empty() {
         log.add_aborted(&found).await?;
     }
-    Ok((producers, kept_at))
+    Ok((producers, producer_checkpoint_offset))
 }
 
 /// First offset on disk, including records below the log start offset.
@@ -87,9 +88,9 @@ fn first_on_disk(log: &Log) -> Offset {
 /// Loads the producer state of the last checkpoint, or Kafka's newest snapshot if the checkpoint is missing or too old.
 /// The snapshot may be newer, but has only the last batch of each producer: the retry of an earlier batch would look
 /// like a gap.
-async fn newest(log: &Log, end: Offset) -> Result<(Producers, Offset), Error> {
+async fn load_newest(log: &Log, end: Offset) -> Result<(Producers, Offset), Error> {
     let kept = log
-        .kept_producers()
+        .take_producer_state()
         .and_then(|(at, content)| Some((Producers::recall(&producer_checkpoint::decode(content)?), at)));
     let Some((producers, at)) = kept else { return newest_snapshot(log, end).await };
     // The records between the checkpoint and the first offset on disk are gone.
@@ -129,30 +130,31 @@ fn apply(producers: &mut Producers, records: Bytes, from: Offset) -> Vec<Aborted
 
 /// Producer state for the next checkpoint, with its offset. Returns `None` if the last checkpoint has it already, or if
 /// an aborted transaction in it is not in the log's index yet.
-pub(crate) fn to_keep(partition: &Partition) -> Option<(Offset, Bytes)> {
+pub(crate) fn state_to_checkpoint(partition: &Partition) -> Option<(Offset, Bytes)> {
     let producers = partition.producers.lock();
-    let at = partition.producers_to.load(Ordering::Acquire);
-    let is_due = at != partition.kept_at.load(Ordering::Acquire) && !partition.aborts_unnoted.load(Ordering::Acquire);
+    let at = partition.producer_state_end.load(Ordering::Acquire);
+    let is_due = at != partition.producer_checkpoint_offset.load(Ordering::Acquire)
+        && !partition.has_unindexed_aborts.load(Ordering::Acquire);
     is_due.then(|| (Offset(at), producer_checkpoint::encode(&producers.memory())))
 }
 
 /// Must be called before the log start offset moves to `start`. If that deletes all records, this saves the producer
 /// state first, because producers may still retry their last batches.
-pub(crate) async fn keep_before(partition: &Partition, start: Offset) -> Result<(), Error> {
-    let _untruncated = partition.producer_files.read().await;
+pub(crate) async fn checkpoint_before_deletion(partition: &Partition, start: Offset) -> Result<(), Error> {
+    let _truncation_guard = partition.producer_files.read().await;
     if start == partition.log.log_end()
-        && let Some((at, content)) = to_keep(partition)
+        && let Some((at, content)) = state_to_checkpoint(partition)
     {
-        partition.log.keep_producers(at, content).await?;
-        partition.kept_at.store(at.0, Ordering::Release);
+        partition.log.store_producer_state(at, content).await?;
+        partition.producer_checkpoint_offset.store(at.0, Ordering::Release);
     }
     Ok(())
 }
 
 /// Complete producer state at the log end.
-pub(crate) fn known(partition: &Partition) -> KnownProducers {
+pub(crate) fn encode_state(partition: &Partition) -> EncodedProducerState {
     let producers = partition.producers.lock();
-    KnownProducers { snapshot: snapshot(&producers), kept: producer_checkpoint::encode(&producers.memory()) }
+    EncodedProducerState { snapshot: snapshot(&producers), kept: producer_checkpoint::encode(&producers.memory()) }
 }
 
 /// Encodes a snapshot file.
@@ -187,6 +189,6 @@ fn stored(entry: &SnapshotEntry) -> ProducerSnapshotEntry {
 }
 
 /// Timestamp that decides when the producer expires.
-pub(crate) fn stamp(batch: &Batch, append_time: Option<TimestampMs>) -> TimestampMs {
+pub(crate) fn expiry_timestamp(batch: &Batch, append_time: Option<TimestampMs>) -> TimestampMs {
     append_time.unwrap_or_else(|| batch.max_timestamp())
 }

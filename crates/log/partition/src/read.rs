@@ -21,23 +21,23 @@ impl PartitionHandle {
         let bounds = partition.bounds();
         let below = bounds.end(request.isolation);
         if request.from >= below {
-            return Ok(nothing(bounds));
+            return Ok(empty_read(bounds));
         }
         match partition.read_local(request, below).await {
-            Ok(read) => Ok(of_slice(read, bounds)),
+            Ok(read) => Ok(from_slice(read, bounds)),
             Err(millstream_storage::Error::NotLocal { local_start, .. }) => {
                 match Box::pin(read_cold(partition, request, Bounds { local_start, ..bounds })).await? {
                     Some(read) => Ok(read),
                     None => {
                         let local = Box::pin(partition.read_local(ReadRequest { from: local_start, ..request }, below));
-                        local.await.map(|read| of_slice(read, bounds)).map_err(|error| partition.failed(error))
+                        local.await.map(|read| from_slice(read, bounds)).map_err(|error| partition.failed(error))
                     }
                 }
             }
             // Retention or DeleteRecords may have moved the log start offset after the check, without an update of the
             // replica yet.
             Err(millstream_storage::Error::OutOfRange { offset, start, end }) => {
-                partition.take_log_start();
+                partition.update_log_start();
                 Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset, start, end }))
             }
             Err(error) => {
@@ -88,7 +88,8 @@ impl PartitionHandle {
     async fn first_at(&self, time: TimestampMs, bounds: Bounds) -> Result<Option<OffsetAt>, Error> {
         let partition = &*self.0;
         if let Some(cold) = partition.cold.as_ref().filter(|_| bounds.log_start < bounds.local_start) {
-            let held = cold.check_holds(partition.id, bounds.log_start..bounds.local_start, bounds.local_start).await;
+            let held =
+                cold.check_coverage(partition.id, bounds.log_start..bounds.local_start, bounds.local_start).await;
             held.map_err(|error| failed_cold(partition, error))?;
             let found =
                 cold.offset_for_time(partition.id, time).await.map_err(|error| failed_cold(partition, error))?;
@@ -108,13 +109,13 @@ impl PartitionHandle {
     }
 }
 
-fn of_slice((slice, aborted): (Slice, Vec<AbortedTxn>), bounds: Bounds) -> Read {
+fn from_slice((slice, aborted): (Slice, Vec<AbortedTxn>), bounds: Bounds) -> Read {
     let len = slice.len();
     let records = slice.records.filter(|range| range.len > 0).map(Chunk::File).into_iter().collect();
     Read { records, len, bounds, aborted }
 }
 
-const fn nothing(bounds: Bounds) -> Read {
+const fn empty_read(bounds: Bounds) -> Read {
     Read { records: Vec::new(), len: 0, bounds, aborted: Vec::new() }
 }
 
@@ -126,10 +127,10 @@ async fn read_cold(partition: &Partition, request: ReadRequest, bounds: Bounds) 
         return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: from, start, end }));
     };
     if max_bytes == 0 && !at_least_one {
-        return Ok(Some(nothing(bounds)));
+        return Ok(Some(empty_read(bounds)));
     }
     let failed = |error| failed_cold(partition, error);
-    cold.check_holds(partition.id, from..bounds.local_start.max(from + 1), from + 1).await.map_err(failed)?;
+    cold.check_coverage(partition.id, from..bounds.local_start.max(from + 1), from + 1).await.map_err(failed)?;
     let bytes = cold.read(partition.id, from, max_bytes).await.map_err(failed)?.unwrap_or_default();
     let batches = split(bytes.clone()).map_err(|error| failed(damaged(&error)))?;
     let first = batches.first().map_or(bounds.local_start, Batch::base_offset);
@@ -143,7 +144,7 @@ async fn read_cold(partition: &Partition, request: ReadRequest, bounds: Bounds) 
         aborted.sort_by_key(|txn| txn.last_offset);
         aborted.dedup();
     }
-    Ok(Some(Read { len: bytes.len(), records: vec![Chunk::Bytes(bytes)], aborted, ..nothing(bounds) }))
+    Ok(Some(Read { len: bytes.len(), records: vec![Chunk::Bytes(bytes)], aborted, ..empty_read(bounds) }))
 }
 
 fn damaged(error: &millstream_record::Error) -> ColdError {

@@ -55,14 +55,14 @@ impl Roles {
         self.wait_for_registration().await;
         let (shared, image) = (&self.shared, self.image.borrow().clone());
         for folder in shared.folders.all().iter().filter(|folder| folder.is_online()) {
-            match scan::begin(shared, &image, folder).await {
-                Err(error) if folder.place == 0 => return Err(error),
+            match scan::run(shared, &image, folder).await {
+                Err(error) if folder.index == 0 => return Err(error),
                 Err(error) => drop(folder.fail(error.to_string())),
                 Ok(()) => {}
             }
         }
         let is_known = |id: TopicPartition| {
-            image.topic(id.topic).is_some_and(|topic| is_ours(&shared.config, topic, id.partition))
+            image.topic(id.topic).is_some_and(|topic| is_local(&shared.config, topic, id.partition))
         };
         shared.folders.retain(is_known);
         log_dir_moves::resolve(shared, true).await;
@@ -109,30 +109,31 @@ impl Roles {
         let (shared, mut changes, mut has_new_leaders) = (self.shared.clone(), LogChanges::default(), false);
         let gone: Vec<TopicId> = self.applied.keys().copied().filter(|topic| image.topic(*topic).is_none()).collect();
         for topic in gone.into_iter().filter_map(|topic| self.applied.remove(&topic)) {
-            changes.removed.extend(ours(&shared.config, &topic).map(|index| (topic.clone(), index)));
+            changes.removed.extend(local_partitions(&shared.config, &topic).map(|index| (topic.clone(), index)));
         }
         for topic in image.topics() {
             if self.applied.get(&topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
                 continue;
             }
             let before = self.applied.insert(topic.id, topic.clone());
-            for index in ours(&shared.config, topic) {
+            for index in local_partitions(&shared.config, topic) {
                 match open(&shared, TopicPartition::new(topic.id, index)) {
                     Some(_) if before.as_ref().is_some_and(|before| is_unchanged(before, topic, index)) => {}
-                    Some(replica) => has_new_leaders |= give_role(&shared, &replica.0),
+                    Some(replica) => has_new_leaders |= apply_assignment(&shared, &replica.0),
                     None => changes.assigned.push((topic.clone(), index)),
                 }
             }
-            let before = before.into_iter().flat_map(|before| ours(&shared.config, &before).collect::<Vec<_>>());
-            for index in before.filter(|index| !is_ours(&shared.config, topic, *index)) {
+            let before =
+                before.into_iter().flat_map(|before| local_partitions(&shared.config, &before).collect::<Vec<_>>());
+            for index in before.filter(|index| !is_local(&shared.config, topic, *index)) {
                 if let Some(replica) = open(&shared, TopicPartition::new(topic.id, index)) {
-                    give_role(&shared, &replica.0);
+                    apply_assignment(&shared, &replica.0);
                 }
                 changes.removed.push((topic.clone(), index));
             }
         }
         if changes.is_empty() || has_new_leaders {
-            maintenance::count(&shared);
+            maintenance::update_gauges(&shared);
             shared.changed();
         }
         changes
@@ -172,8 +173,8 @@ pub(crate) async fn run_log_changes(shared: Arc<Shared>) {
     }
 }
 
-async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: ShutdownState) {
-    let _settling = shared.settling.lock().await;
+async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, shutdown_state: ShutdownState) {
+    let _open_guard = shared.open_lock.lock().await;
     for (topic, index) in changes.removed {
         remove(shared, &topic, index).await;
     }
@@ -181,8 +182,8 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, left: ShutdownSt
     let mut assigned = changes.assigned;
     assigned.retain(|(topic, index)| is_assigned(shared, TopicPartition::new(topic.id, *index)));
     shared.folders.choose(assigned.iter().map(|(topic, index)| TopicPartition::new(topic.id, *index)), &[]).await;
-    open::in_trips(shared, assigned, PartitionOperation::Settle(left)).await;
-    maintenance::count(shared);
+    open::run_in_batches(shared, assigned, PartitionOperation::Open(shutdown_state)).await;
+    maintenance::update_gauges(shared);
     shared.changed();
 }
 
@@ -209,10 +210,10 @@ async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
 
 /// Returns whether the latest image assigns the partition to this broker.
 fn is_assigned(shared: &Shared, id: TopicPartition) -> bool {
-    shared.image.borrow().topic(id.topic).is_some_and(|topic| is_ours(&shared.config, topic, id.partition))
+    shared.image.borrow().topic(id.topic).is_some_and(|topic| is_local(&shared.config, topic, id.partition))
 }
 
-pub(crate) fn is_ours(config: &Config, topic: &Topic, index: PartitionIndex) -> bool {
+pub(crate) fn is_local(config: &Config, topic: &Topic, index: PartitionIndex) -> bool {
     topic.partition(index).is_some_and(|partition| partition.replicas.contains(&config.local))
 }
 
@@ -222,7 +223,7 @@ fn is_unchanged(before: &Topic, now: &Topic, index: PartitionIndex) -> bool {
     Arc::ptr_eq(&before.config, &now.config) && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
 }
 
-pub(crate) fn ours<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {
+pub(crate) fn local_partitions<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {
     topic.partitions().filter(|(_, partition)| partition.replicas.contains(&config.local)).map(|(index, _)| index)
 }
 
@@ -235,12 +236,12 @@ pub(crate) fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandl
 
 /// Applies the state and the options that a partition has in the latest image to its replica. Returns whether the leader
 /// has changed.
-pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
+pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> bool {
     if shared.unreported_losses.lock().contains(&partition.id) {
         return false;
     }
     // Without the lock, one of two callers could apply an older image after a newer one.
-    let _giving = shared.giving_role.lock();
+    let _guard = shared.assignment_lock.lock();
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();
     let state = topic.as_ref().and_then(|topic| Some((topic, topic.partition(partition.id.partition)?)));
     let Some((topic, state)) = state else { return false };
@@ -275,7 +276,7 @@ pub(crate) fn give_role(shared: &Shared, partition: &Arc<Partition>) -> bool {
 /// Starts the epoch of a new leader at the end of its log, after the last write of its earlier role.
 fn begin_epoch(partition: &Arc<Partition>, epoch: LeaderEpoch) {
     let owned = partition.clone();
-    writer::begin(partition, "leader epoch", async move {
+    writer::run_eagerly(partition, "leader epoch", async move {
         let turn = writer::pause(&owned).await;
         let is_current = {
             let replica = owned.replica.lock();

@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     /// High watermarks from the checkpoints of the last process. Entries are removed as logs are opened.
     pub(crate) high_watermarks: Mutex<checkpoint_file::Offsets>,
     /// Checkpointed high watermarks by topic id. A log never assigns an offset below its entry.
-    pub(crate) known_ends: Mutex<checkpoint_file::Offsets>,
+    pub(crate) committed_ends: Mutex<checkpoint_file::Offsets>,
     /// Logs that were closed after a disk failure, until they are open again.
     pub(crate) closed_logs: Mutex<BTreeMap<TopicPartition, reopen::ClosedLog>>,
     /// Replicas that have lost records. They get no role until the controller knows that.
@@ -76,9 +76,9 @@ pub(crate) struct Shared {
     pub(crate) fetchers: Fetchers,
     pub(crate) log_changes: PendingLogChanges,
     /// Held while a replica gets its role.
-    pub(crate) giving_role: Mutex<()>,
+    pub(crate) assignment_lock: Mutex<()>,
     /// Held while logs are opened or removed.
-    pub(crate) settling: tokio::sync::Mutex<()>,
+    pub(crate) open_lock: tokio::sync::Mutex<()>,
     pub(crate) tasks: Tasks,
 }
 
@@ -116,7 +116,7 @@ impl Partitions {
             image,
             partitions: RwLock::default(),
             high_watermarks: Mutex::default(),
-            known_ends: Mutex::default(),
+            committed_ends: Mutex::default(),
             closed_logs: Mutex::default(),
             unreported_losses: Mutex::default(),
             synced_topics: Mutex::default(),
@@ -127,8 +127,8 @@ impl Partitions {
             changes: watch::Sender::new(0),
             fetchers,
             log_changes: PendingLogChanges::default(),
-            giving_role: Mutex::default(),
-            settling: tokio::sync::Mutex::new(()),
+            assignment_lock: Mutex::default(),
+            open_lock: tokio::sync::Mutex::new(()),
             tasks,
         });
         let known = Arc::downgrade(&shared);
@@ -142,7 +142,7 @@ impl Partitions {
         let mut roles = Roles::new(shared.clone());
         roles.begin().await?;
         roles.open_all().await;
-        log_dir_moves::begin_anew(&shared);
+        log_dir_moves::restart_interrupted(&shared);
         shared.tasks.spawn("roles follow the image", roles.run());
         shared.tasks.spawn("logs follow the image", roles::run_log_changes(shared.clone()));
         maintenance::spawn(&shared);
@@ -166,8 +166,8 @@ impl Partitions {
             None => {}
         }
         let image = self.0.image.borrow();
-        let is_ours = image.partition(partition).is_some_and(|state| state.replicas.contains(&self.0.config.local));
-        Err(if is_ours { Error::NotOpen { partition } } else { Error::NotHere { partition } })
+        let is_local = image.partition(partition).is_some_and(|state| state.replicas.contains(&self.0.config.local));
+        Err(if is_local { Error::NotOpen { partition } } else { Error::NotHere { partition } })
     }
 
     /// Looks up a partition by topic name. Returns `None` if the partition does not exist on any broker.
@@ -248,11 +248,11 @@ impl Partitions {
 
     /// Applies retention now instead of at the next interval.
     pub async fn retain_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| maintenance::retain(&self.0, folder))).await;
+        join_all(self.0.folders.all().iter().map(|folder| maintenance::apply_retention(&self.0, folder))).await;
     }
 
     /// Reopens logs now that were closed after a disk failure. Returns the number of reopened logs.
-    pub async fn revive_now(&self) -> usize {
+    pub async fn reopen_failed_now(&self) -> usize {
         join_all(self.0.folders.all().iter().map(|folder| reopen::reopen(&self.0, folder))).await.into_iter().sum()
     }
 

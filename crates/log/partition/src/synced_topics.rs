@@ -70,16 +70,16 @@ async fn update(shared: &Shared, controller: &dyn Controller, stored: &mut BTree
     *stored = next;
     let released = &std::mem::replace(&mut *shared.synced_topics.lock(), wanted.clone()) - &wanted;
     for replica in shared.open().iter().filter(|replica| released.contains(&replica.id().topic)) {
-        roles::give_role(shared, &replica.0);
+        roles::apply_assignment(shared, &replica.0);
     }
 }
 
 /// Makes the logs of a topic sync every write, and syncs their earlier records. Returns whether that worked for all of them.
 async fn sync_logs(shared: &Shared, topic: &Topic) -> bool {
-    for index in roles::ours(&shared.config, topic) {
+    for index in roles::local_partitions(&shared.config, topic) {
         let Some(replica) = roles::open(shared, TopicPartition::new(topic.id, index)) else { return false };
         // The task that applies images may not have reached this replica yet.
-        roles::give_role(shared, &replica.0);
+        roles::apply_assignment(shared, &replica.0);
         if replica.0.log.flush().await.is_err() {
             return false;
         }

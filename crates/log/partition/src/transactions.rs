@@ -2,7 +2,7 @@
 
 use crate::{AbortedTxn, AppendOptions, Appended, Bounds, Error, Isolation, Origin, PartitionHandle, ReadRequest};
 use millstream_record::{Batch, BatchBuilder, Codec};
-use millstream_txn::{Guard, Marker, SnapshotEntry, Unverified, Version};
+use millstream_txn::{Guard, Marker, SnapshotEntry, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 
 impl PartitionHandle {
@@ -11,9 +11,9 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// `InvalidProducerEpoch`.
-    pub fn verify(&self, asked: &Unverified) -> Result<Option<Guard>, millstream_txn::Error> {
+    pub fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
         let now = self.0.runtime.clock.now();
-        self.0.producers.lock().verify(asked, now)
+        self.0.producers.lock().verify(request, now)
     }
 
     /// Ends the transaction of a producer in this partition. Repeating a marker is allowed.

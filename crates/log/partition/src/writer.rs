@@ -12,7 +12,7 @@
 //!
 //! Dropping a caller's future loses no append: a drain that blocks never belongs to that future.
 
-use crate::after_append::{Written, note, sync_due};
+use crate::after_append::{Written, apply_batch, sync_due};
 use crate::config::{APPENDS_QUEUED_MAX, WRITE_BYTES_MAX};
 use crate::folders::health;
 use crate::handle::PartitionHandle;
@@ -38,7 +38,7 @@ pub(crate) struct Queue {
     waiting: VecDeque<Entry>,
     draining: bool,
     /// Tasks that wait for the writer to pause, in order.
-    heirs: VecDeque<oneshot::Sender<Turn>>,
+    turn_waiters: VecDeque<oneshot::Sender<Turn>>,
 }
 
 struct Entry {
@@ -123,7 +123,7 @@ impl Appending {
             let handle = self.partition();
             if !handle.is_committed(&appended)? {
                 // Boxed to keep the future small. A partition without other replicas never gets here.
-                Box::pin(handle.confirmed(&appended, self.begun, self.timeout)).await?;
+                Box::pin(handle.wait_until_committed(&appended, self.begun, self.timeout)).await?;
             }
         }
         Ok(appended)
@@ -151,7 +151,7 @@ pub(crate) async fn pause(partition: &Arc<Partition>) -> Turn {
                 return Turn(Some(partition.clone()));
             }
             let (given, turn) = oneshot::channel();
-            queue.heirs.push_back(given);
+            queue.turn_waiters.push_back(given);
             turn
         };
         // The writer passes on its turn between two writes. If it panicked instead, try again.
@@ -181,7 +181,7 @@ impl Turn {
 
 /// Runs a future that completes at its first poll in most cases. Otherwise it continues in a task, so that it does not
 /// end with the caller. The task polls the future again and registers its own waker.
-pub(crate) fn begin(partition: &Partition, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn run_eagerly(partition: &Partition, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
     let mut work = Box::pin(work);
     if work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
         partition.runtime.tasks.spawn(name, work);
@@ -208,7 +208,7 @@ impl Drop for Draining {
             queue.draining = false;
             // Callers notice that their sender was dropped.
             queue.waiting.clear();
-            queue.heirs.clear();
+            queue.turn_waiters.clear();
         }
     }
 }
@@ -226,8 +226,8 @@ async fn drain(partition: Arc<Partition>, mut entries: VecDeque<Entry>) {
 /// was passed to another task.
 fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
     let mut queue = partition.queue.lock();
-    while let Some(heir) = queue.heirs.pop_front() {
-        match heir.send(Turn(Some(partition.clone()))) {
+    while let Some(waiter) = queue.turn_waiters.pop_front() {
+        match waiter.send(Turn(Some(partition.clone()))) {
             Ok(()) => return None,
             // The receiver is gone.
             Err(mut turn) => drop(turn.0.take()),
@@ -249,11 +249,11 @@ fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
 /// Writes appends in order, with as few writes as possible.
 async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
     while !entries.is_empty() {
-        let Accepted { epoch, new, known } = accept(partition, &mut entries);
+        let Accepted { epoch, new, duplicates } = accept(partition, &mut entries);
         write_accepted(partition, epoch, new).await;
-        if !known.is_empty() {
+        if !duplicates.is_empty() {
             // Boxed because it is rare, to keep the future of every append small.
-            Box::pin(answer_known(partition, known)).await;
+            Box::pin(answer_duplicates(partition, duplicates)).await;
         }
     }
 }
@@ -265,14 +265,14 @@ struct Accepted {
     epoch: LeaderEpoch,
     new: Vec<Entry>,
     /// Appends that contain only duplicates.
-    known: Vec<Entry>,
+    duplicates: Vec<Entry>,
 }
 
 /// Takes the next appends that can be written together. An append that depends on earlier ones and does not simply
 /// continue their sequence waits until they are in the log: rejections and duplicates are decided only against the log.
 fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
     let mut accepted = Vec::with_capacity(entries.len());
-    let mut known = Vec::new();
+    let mut duplicates = Vec::new();
     let mut run = Run::default();
     let mut epoch = None;
     while let Some((mut entry, follows)) = run.next(entries) {
@@ -288,7 +288,7 @@ fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
             Err(error) => Err(error),
         };
         match checked {
-            Ok(()) if entry.batches.is_empty() => known.push(entry),
+            Ok(()) if entry.batches.is_empty() => duplicates.push(entry),
             Ok(()) => {
                 // Only later entries are checked against the run, so the last entry need not be added.
                 if !entries.is_empty() {
@@ -300,7 +300,7 @@ fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
             Err(error) => drop(entry.answer.send(Err(error))),
         }
     }
-    Accepted { epoch: epoch.unwrap_or(LeaderEpoch::NONE), new: accepted, known }
+    Accepted { epoch: epoch.unwrap_or(LeaderEpoch::NONE), new: accepted, duplicates }
 }
 
 /// Last batch of each producer among appends that are to be written together. `None` stands for a marker.
@@ -341,10 +341,10 @@ fn check_replica(partition: &Partition, entry: &Entry) -> Result<LeaderEpoch, Er
 /// Checks an append against the producer state and removes batches that are already in the log.
 fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error> {
     let (guard, version) = (entry.guard, entry.version);
-    let check = |known: &Producers, batch: &Batch| {
+    let check = |duplicates: &Producers, batch: &Batch| {
         let verdict = match (sequenced(batch), marker(batch)) {
-            (Some(sequenced), _) => known.check(&sequenced, guard),
-            (None, Some(marker)) => known.check_marker(&marker, version).map(|()| Verdict::Accept),
+            (Some(sequenced), _) => duplicates.check(&sequenced, guard),
+            (None, Some(marker)) => duplicates.check_marker(&marker, version).map(|()| Verdict::Accept),
             (None, None) => Ok(Verdict::Accept),
         };
         verdict.map_err(|source| Error::Producer { name: partition.name.clone(), source })
@@ -361,11 +361,11 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
     let mut ahead: BTreeMap<ProducerId, Producers> = BTreeMap::new();
     for batch in std::mem::take(&mut entry.batches) {
         let producer = batch.producer_id();
-        let known = ahead.entry(producer).or_insert_with(|| producers.only(producer));
-        match check(known, &batch)? {
+        let duplicates = ahead.entry(producer).or_insert_with(|| producers.only(producer));
+        match check(duplicates, &batch)? {
             Verdict::Duplicate(duplicate) => entry.duplicate = entry.duplicate.or(Some(duplicate)),
             Verdict::Accept => {
-                note(known, &batch, Offset::ZERO, batch.max_timestamp());
+                note(duplicates, &batch, Offset::ZERO, batch.max_timestamp());
                 entry.batches.push(batch);
             }
         }
@@ -375,7 +375,7 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
 
 /// Answers appends whose batches are already in the log. The first attempt may have been interrupted before the sync
 /// that the topic requires, so the sync is repeated.
-async fn answer_known(partition: &Arc<Partition>, entries: Vec<Entry>) {
+async fn answer_duplicates(partition: &Arc<Partition>, entries: Vec<Entry>) {
     match sync_due(partition).await {
         Ok(()) => entries.into_iter().for_each(|entry| answer_duplicate(partition, entry)),
         Err(error) => refuse(partition, entries, error),
@@ -423,7 +423,7 @@ async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
         let checked =
             check_replica(partition, &entry).and_then(|epoch| check_producers(partition, &mut entry).map(|()| epoch));
         match checked {
-            Ok(_) if entry.batches.is_empty() => answer_known(partition, vec![entry]).await,
+            Ok(_) if entry.batches.is_empty() => answer_duplicates(partition, vec![entry]).await,
             Ok(epoch) => {
                 if let Err((error, entries)) = try_write(partition, epoch, vec![entry]).await {
                     refuse(partition, entries, error);
@@ -462,7 +462,7 @@ async fn try_write(
         Ok(placed) => placed,
         Err(error) => return Err((error, entries)),
     };
-    match (Written { batches: &batches, placed, are_replicated: false }).settle(partition).await {
+    match (Written { batches: &batches, placed, are_replicated: false }).apply(partition).await {
         Ok(()) => {
             answer_all(partition, entries, &batches, &placed, epoch);
             Ok(())

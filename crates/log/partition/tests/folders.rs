@@ -87,7 +87,7 @@ async fn put(disk: &SimDisk, path: &Path, content: Bytes) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_partitions_go_where_the_fewest_are_and_are_found_there_again() {
+async fn new_partitions_go_to_the_emptiest_folder_and_stay_there() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, topics(6)).await;
     let placed = node.by_folder(6);
@@ -138,7 +138,7 @@ async fn a_folder_that_fails_takes_its_own_partitions_offline_and_comes_back() {
     }
     disk.set_fault_in(Path::new("disk2"), Some(Fault::WriteError));
     node.partitions.flush_now().await;
-    assert_eq!(node.partitions.revive_now().await, 0);
+    assert_eq!(node.partitions.reopen_failed_now().await, 0);
     assert_eq!(node.failed(), ["disk2"]);
     for (folder, numbers) in node.by_folder(6) {
         for number in numbers {
@@ -155,7 +155,7 @@ async fn a_folder_that_fails_takes_its_own_partitions_offline_and_comes_back() {
     assert_ne!(node.folder_of(6), "disk2", "no log is created in an unwritable folder");
     node.write(6, "a").await.unwrap();
     disk.set_fault_in(Path::new("disk2"), None);
-    assert_eq!(node.partitions.revive_now().await, 2);
+    assert_eq!(node.partitions.reopen_failed_now().await, 2);
     assert_eq!(node.failed(), [""; 0]);
     for (folder, numbers) in node.by_folder(6) {
         for number in numbers {
@@ -213,7 +213,7 @@ async fn a_removed_disk_is_detected_and_takes_no_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_folder_that_a_node_is_started_without_is_named_until_it_is_there_again() {
+async fn a_missing_folder_is_reported_until_it_returns() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, topics(3)).await;
     for number in 0..3 {
@@ -240,7 +240,7 @@ async fn a_folder_that_a_node_is_started_without_is_named_until_it_is_there_agai
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_folder_where_one_was_is_no_new_folder_while_its_topics_are_there() {
+async fn an_emptied_folder_is_refused_while_its_topics_exist() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS[..2], topics(2)).await;
     let lost = node.by_folder(2)["disk2"][0];
@@ -251,7 +251,7 @@ async fn an_empty_folder_where_one_was_is_no_new_folder_while_its_topics_are_the
     let error = node.of(lost).err().unwrap().to_string();
     assert!(error.contains("mount its disk"), "{error}");
     node.decide(&[Record::RemoveTopic { topic: topic(lost) }]).await;
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(node.failed(), [""; 0], "nobody misses what was in it");
     node.decide(&new_topic(5)).await;
     assert_eq!(node.folder_of(5), "disk2");
@@ -284,13 +284,13 @@ async fn a_partition_in_two_folders_is_served_from_neither_and_both_are_named() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_made_again_while_a_folder_was_away_is_told_from_the_old_one() {
+async fn a_recreated_topic_ignores_old_files_in_a_returning_folder() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS[..2], topics(2)).await;
     let old = node.by_folder(2)["disk2"][0];
     node.write(old, "old").await.unwrap();
     disk.set_fault_in(Path::new("disk2"), Some(Fault::Missing));
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     node.decide(&[Record::RemoveTopic { topic: topic(old) }]).await;
     let mut again = new_topic(9);
     let Record::Topic(record) = &mut again[0] else { panic!("a topic comes first") };
@@ -298,7 +298,7 @@ async fn a_topic_made_again_while_a_folder_was_away_is_told_from_the_old_one() {
     node.decide(&again).await;
     node.write(9, "new").await.unwrap();
     disk.set_fault_in(Path::new("disk2"), None);
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!((node.failed().len(), node.read(9).await), (0, vec!["new".to_owned()]));
     let names: Vec<String> =
         disk.read_dir(Path::new("disk2")).await.unwrap().into_iter().map(|(name, _)| name).collect();
@@ -327,13 +327,13 @@ async fn invalid_folder_settings_are_fatal() {
     let node = start(&disk, &FOLDERS, topics(1)).await;
     assert_eq!(node.failed(), ["disk2"], "what is damaged is offline, and others go on");
     put_instead(text).await;
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(node.failed(), [""; 0]);
     node.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_folder_without_room_is_passed_over_for_new_partitions() {
+async fn new_partitions_skip_a_full_folder() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS[..2], topics(1)).await;
     disk.set_fault_in(Path::new("disk2"), Some(Fault::Full));
@@ -341,10 +341,10 @@ async fn a_folder_without_room_is_passed_over_for_new_partitions() {
     assert_eq!(node.folder_of(1), "data", "its turn was disk2's");
     node.write(1, "a").await.unwrap();
     assert!(!disk.exists(Path::new("disk2/t1-0")).await.unwrap(), "nothing of it is left there");
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(node.failed(), [""; 0], "what is in a full folder can be read");
     disk.set_fault_in(Path::new("disk2"), None);
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     node.decide(&new_topic(2)).await;
     assert_eq!(node.folder_of(2), "disk2");
     assert_eq!(node.of(2).unwrap().bounds().log_end, Offset(0));

@@ -43,7 +43,7 @@ async fn fill(node: &Node) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_latest_record_of_each_key_is_kept_and_known_to_be_across_restarts() {
+async fn compaction_and_its_offset_survive_restarts() {
     let disk = Arc::new(SimDisk::new());
     let node = Node::start(&disk, image(&COMPACTED)).await;
     fill(&node).await;
@@ -74,7 +74,7 @@ async fn the_latest_record_of_each_key_is_kept_and_known_to_be_across_restarts()
 }
 
 #[tokio::test(start_paused = true)]
-async fn compaction_comes_by_itself_and_leaves_other_topics_alone() {
+async fn background_compaction_touches_only_compacted_topics() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&COMPACTED)).await;
     fill(&node).await;
     node.runtime.clock.sleep(Duration::from_secs(16)).await;
@@ -154,7 +154,7 @@ async fn fail_a_sync(node: &Node, disk: &SimDisk, fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_whose_disk_failed_comes_back_by_itself() {
+async fn a_failed_log_is_reopened_automatically() {
     for fault in [Fault::WriteError, Fault::Full] {
         let disk = Arc::new(SimDisk::new());
         let node = Node::start(&disk, image(&[])).await;
@@ -186,7 +186,7 @@ async fn a_log_whose_disk_failed_comes_back_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn logs_that_hold_much_are_synced_together_but_for_those_that_are_waited_for() {
+async fn group_sync_skips_logs_with_their_own_flush_settings() {
     let mut image = image(&[]);
     let (other, prompt) = (TopicId(Uuid::from_u128(0x7002)), TopicId(Uuid::from_u128(0x7003)));
     add_topic(&mut image, other, "other", &[]);
@@ -211,7 +211,7 @@ async fn logs_that_hold_much_are_synced_together_but_for_those_that_are_waited_f
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_logs_are_synced_together_though_each_is_waited_for() {
+async fn group_sync_includes_many_logs_with_their_own_flush_settings() {
     let mut image = image(&[]);
     let prompt: Vec<TopicId> = (0..16).map(|number| TopicId(Uuid::from_u128(0x8000 + number))).collect();
     for (number, topic) in prompt.iter().enumerate() {
@@ -245,7 +245,7 @@ async fn a_failed_sync_takes_one_log_offline_and_no_other() {
     let handle = node.partitions.get(TopicPartition::new(other, PartitionIndex(0))).unwrap();
     let options = AppendOptions::new(Origin::Client);
     handle.append(vec![batch(&["c"])], options).await.unwrap();
-    assert_eq!(node.partitions.revive_now().await, 1);
+    assert_eq!(node.partitions.reopen_failed_now().await, 1);
     assert!(handle.is_same(&node.partitions.get(handle.id()).unwrap()), "the other log was not touched");
     assert_eq!(node.append(batch(&["d"])).await.unwrap().base_offset, Offset(1));
     node.kill().await;
@@ -259,7 +259,7 @@ async fn a_topic_deleted_while_its_log_is_offline_stays_deleted() {
     fail_a_sync(&node, &disk, Fault::WriteError).await;
     node.decide(&[Record::RemoveTopic { topic: TOPIC }]).await;
     disk.set_fault(None);
-    assert_eq!(node.partitions.revive_now().await, 0);
+    assert_eq!(node.partitions.reopen_failed_now().await, 0);
     assert!(node.partitions.get(node::T0).is_err());
 }
 
@@ -274,20 +274,20 @@ async fn records_are_synced_when_flush_ms_has_passed() {
 }
 
 fn stored_in(node: &Node) -> Option<Codec> {
-    node.t0().door_rules().stored.map(|stored| stored.codec)
+    node.t0().validation_rules().stored.map(|stored| stored.codec)
 }
 
 #[tokio::test(start_paused = true)]
 async fn batch_validation_follows_the_topic_config() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[("compression.type", "uncompressed")])).await;
     assert_eq!(stored_in(&node), Some(Codec::None));
-    assert!(!node.t0().door_rules().walk_compressed);
+    assert!(!node.t0().validation_rules().walk_compressed);
     for (name, codec) in [("producer", None), ("zstd", Some(Codec::Zstd)), ("gzip", Some(Codec::Gzip))] {
         node.decide(&[set(TOPIC, "compression.type", name)]).await;
         assert_eq!(stored_in(&node), codec, "{name}");
     }
     node.decide(&[set(TOPIC, "message.timestamp.before.max.ms", "1000")]).await;
-    let rules = node.t0().door_rules();
+    let rules = node.t0().validation_rules();
     let now = node.runtime.clock.now().0;
     assert!(rules.walk_compressed, "a record's own time is in its compressed batch");
     assert_eq!(rules.timestamps, Some(now - 1000..=now + 3_600_000));

@@ -25,7 +25,7 @@ fn disk() -> Arc<SimDisk> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_appended_is_read_back_with_its_offsets() {
+async fn appended_records_are_read_with_their_offsets() {
     let node = Node::start(&disk(), image(&[])).await;
     let first = node.append(batch(&["a", "b"])).await.unwrap();
     let second = node.append(batch(&["c"])).await.unwrap();
@@ -38,7 +38,7 @@ async fn what_is_appended_is_read_back_with_its_offsets() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_ends_at_the_high_watermark_and_refuses_what_is_not_there() {
+async fn reads_end_at_the_high_watermark_and_check_their_range() {
     let node = Node::start(&disk(), image(&[])).await;
     node.append(batch(&["a"])).await.unwrap();
     let end = node.t0().read(ReadRequest::new(Offset(1), 100)).await.unwrap();
@@ -50,7 +50,7 @@ async fn a_read_ends_at_the_high_watermark_and_refuses_what_is_not_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_bound_a_read_but_for_its_first_batch() {
+async fn max_bytes_limits_a_read_except_its_first_batch() {
     let node = Node::start(&disk(), image(&[])).await;
     for value in ["a", "b", "c"] {
         node.append(batch(&[value])).await.unwrap();
@@ -68,7 +68,7 @@ async fn bytes_bound_a_read_but_for_its_first_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retried_batch_is_answered_as_the_first_time_and_not_written_again() {
+async fn a_retried_batch_is_deduplicated() {
     let node = Node::start(&disk(), image(&[])).await;
     let first = node.append(sequenced(9, 0, 0, &["a", "b"])).await.unwrap();
     node.append(sequenced(9, 0, 2, &["c"])).await.unwrap();
@@ -105,7 +105,7 @@ async fn several_batches_of_one_producer_in_one_append_follow_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_an_orderly_end_nothing_is_checked_and_producers_are_remembered() {
+async fn a_clean_shutdown_skips_recovery_and_keeps_producer_state() {
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
@@ -114,7 +114,7 @@ async fn after_an_orderly_end_nothing_is_checked_and_producers_are_remembered() 
     assert!(file(&disk, "data/.kafka_cleanshutdown").is_some());
     let node = Node::start(&disk, image(&[])).await;
     assert!(file(&disk, "data/.kafka_cleanshutdown").is_none());
-    assert_eq!(node.t0().log().opening().segments_checked, 0);
+    assert_eq!(node.t0().log().recovery_report().segments_checked, 0);
     assert!(node.append(sequenced(9, 0, 0, &["a"])).await.unwrap().duplicate, "not only the last batch is known");
     assert!(node.append(sequenced(9, 0, 1, &["b"])).await.unwrap().duplicate);
     node.append(sequenced(9, 0, 2, &["c"])).await.unwrap();
@@ -122,7 +122,7 @@ async fn after_an_orderly_end_nothing_is_checked_and_producers_are_remembered() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_kill_everything_is_there_and_producers_are_remembered() {
+async fn a_kill_keeps_records_and_producer_state() {
     let disk = disk();
     let node = Node::start(&disk, image(&[("segment.bytes", "300")])).await;
     for sequence in 0..20 {
@@ -137,7 +137,7 @@ async fn after_a_kill_everything_is_there_and_producers_are_remembered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_kill_a_producer_is_remembered_whose_records_were_deleted() {
+async fn producer_state_survives_record_deletion_and_a_kill() {
     // Deletes one record, then the whole segment.
     for deleted in [Offset(1), Offset(2)] {
         let disk = disk();
@@ -157,7 +157,7 @@ async fn after_a_kill_a_producer_is_remembered_whose_records_were_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_power_cut_what_was_flushed_is_there_once() {
+async fn flushed_records_survive_a_power_cut_exactly_once() {
     let overrides = [("flush.messages", "1")];
     for seed in 0..20_u64 {
         let disk = disk();
@@ -181,7 +181,7 @@ async fn after_a_power_cut_what_was_flushed_is_there_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_fails_the_append_and_no_more() {
+async fn a_full_disk_fails_only_the_append() {
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
@@ -191,12 +191,12 @@ async fn a_full_disk_fails_the_append_and_no_more() {
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a"]));
     let refusal = || node.partitions.folders()[0].refusal.clone();
     assert!(refusal().is_some_and(|cause| cause.contains("free some space")), "{:?}", refusal());
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert!(refusal().is_some(), "it is still full");
     disk.set_fault(None);
     node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]));
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(refusal(), None);
 }
 
@@ -209,11 +209,11 @@ async fn a_disk_without_room_for_a_large_batch_refuses_writes_until_it_has_room(
     let large = "x".repeat(400 << 10);
     node.append(sequenced(9, 0, 1, &[&large])).await.unwrap_err();
     let refusal = || node.partitions.folders()[0].refusal.clone();
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert!(refusal().is_some_and(|cause| cause.contains("307200 bytes are free")), "{:?}", refusal());
     node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
     disk.set_fault(Some(Fault::NearlyFull(1 << 20)));
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(refusal(), None);
     node.append(sequenced(9, 0, 2, &[&large])).await.unwrap();
 }
@@ -232,7 +232,7 @@ async fn internal_readers_resume_at_the_new_log_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_of_the_node_are_refused_damaged_batches_and_no_others() {
+async fn internal_readers_get_all_but_damaged_batches() {
     for damaged in [0, 1, 2, 3] {
         let disk = disk();
         // A segment holds two batches, so the last two of the four are in the active segment.
@@ -267,7 +267,7 @@ async fn readers_of_the_node_are_refused_damaged_batches_and_no_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_fits_no_segment_does_not_fail_those_beside_it() {
+async fn an_oversized_batch_fails_alone() {
     let node = Node::start(&disk(), image(&[("segment.bytes", "200")])).await;
     let large = "x".repeat(500);
     let (handle, options) = (node.t0(), AppendOptions::new(Origin::Internal));
@@ -292,7 +292,7 @@ async fn waiting_readers_wake_on_new_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_topic_sends_everyone_away_and_leaves_no_folder() {
+async fn deleting_a_topic_fails_waiters_and_removes_its_folder() {
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;
     let handle = node.t0();
@@ -308,7 +308,7 @@ async fn a_deleted_topic_sends_everyone_away_and_leaves_no_folder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_made_again_while_away_does_not_get_the_old_records() {
+async fn a_topic_recreated_during_downtime_starts_empty() {
     let disk = disk();
     let node = Node::start(&disk, image(&[])).await;
     node.append(batch(&["old"])).await.unwrap();
@@ -328,7 +328,7 @@ async fn a_topic_made_again_while_away_does_not_get_the_old_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_is_made_is_opened_and_its_options_are_followed() {
+async fn a_new_topic_is_opened_with_its_options() {
     let node = Node::start(&disk(), image(&[])).await;
     let id = TopicId(Uuid::from_u128(0x7003));
     let mut next = image(&[]);
@@ -339,9 +339,9 @@ async fn a_topic_that_is_made_is_opened_and_its_options_are_followed() {
     let (ready, _) =
         tokio::join!(node.partitions.ready(partition, limit), async { node.image.send_replace(Arc::new(next)) });
     let handle = ready.unwrap();
-    assert_eq!(handle.door_rules().batch_bytes_max, 1_048_588);
+    assert_eq!(handle.validation_rules().batch_bytes_max, 1_048_588);
     node.decide(&[set(id, "max.message.bytes", "500")]).await;
-    assert_eq!(handle.door_rules().batch_bytes_max, 500);
+    assert_eq!(handle.validation_rules().batch_bytes_max, 500);
 }
 
 #[tokio::test(start_paused = true)]
@@ -383,7 +383,7 @@ async fn deleted_records_are_gone_for_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_segments_go_when_their_time_has_come() {
+async fn retention_deletes_expired_segments() {
     let overrides = [("segment.bytes", "150"), ("retention.ms", "60000")];
     let node = Node::start(&disk(), image(&overrides)).await;
     let now = node.runtime.clock.now().0;
@@ -420,7 +420,7 @@ async fn offsets_are_found_by_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_brokers_time_is_stamped_and_told() {
+async fn log_append_time_is_set_and_returned() {
     let node = Node::start(&disk(), image(&[("message.timestamp.type", "LogAppendTime")])).await;
     let now = node.runtime.clock.now();
     let appended = node.append(at(5, &["x"])).await.unwrap();
@@ -455,7 +455,7 @@ impl ColdReader for MemoryColdReader {
         Ok(Some(bytes.clone()))
     }
 
-    async fn check_holds(&self, _: TopicPartition, _: std::ops::Range<Offset>, _: Offset) -> Result<(), ColdError> {
+    async fn check_coverage(&self, _: TopicPartition, _: std::ops::Range<Offset>, _: Offset) -> Result<(), ColdError> {
         Ok(())
     }
 
@@ -469,7 +469,7 @@ impl ColdReader for MemoryColdReader {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_local_is_read_from_the_cold_reader() {
+async fn offloaded_records_come_from_the_cold_reader() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
     let shelf =
@@ -495,7 +495,7 @@ async fn what_is_not_local_is_read_from_the_cold_reader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_damaged_here_is_read_from_the_cold_reader_where_that_has_it() {
+async fn the_cold_reader_replaces_damaged_local_records() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
     let shelf =
@@ -525,7 +525,7 @@ async fn what_is_damaged_here_is_read_from_the_cold_reader_where_that_has_it() {
 /// one. Some appends are dropped. Each producer's records must be in the log once and in order, without gaps in the
 /// offsets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_appenders_keep_order_though_some_go_away() {
+async fn appends_keep_their_order_despite_cancellations() {
     const PRODUCERS: i64 = 32;
     const BATCHES: i32 = 40;
     let folder = tempfile::tempdir().unwrap();

@@ -5,7 +5,7 @@ use crate::node::{Node, image, values};
 use millstream_partition::{AppendOptions, Isolation, Origin, PartitionHandle, ReadRequest};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Random, SeededRandom, SimDisk};
-use millstream_txn::{Marker, Outcome, SnapshotEntry, Unverified, Version};
+use millstream_txn::{Marker, Outcome, SnapshotEntry, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -116,7 +116,7 @@ impl Simulation {
         producer.sent.clear();
         let (producer, epoch) = (ProducerId(*id), ProducerEpoch(producer.epoch));
         let marker = Marker { producer, epoch, coordinator_epoch: 0, outcome };
-        handle.end_transaction(&marker, Version::Bumping).await.unwrap();
+        handle.end_transaction(&marker, Version::EpochBump).await.unwrap();
     }
 
     /// Each producer retries its last batches, which must be recognized.
@@ -133,9 +133,9 @@ impl Simulation {
     }
 }
 
-fn unverified(sent: &Sent) -> Unverified {
+fn unverified(sent: &Sent) -> VerificationRequest {
     let (producer, epoch) = (ProducerId(sent.producer), ProducerEpoch(sent.epoch));
-    Unverified { producer, epoch, first_sequence: sent.sequence, bumps: true }
+    VerificationRequest { producer, epoch, first_sequence: sent.sequence, bumps: true }
 }
 
 async fn facts(node: &Node) -> Facts {
@@ -245,7 +245,7 @@ async fn a_missing_or_corrupt_producer_checkpoint_is_ignored() {
 }
 
 #[tokio::test]
-async fn a_start_after_a_kill_reads_what_was_written_since_the_checkpoint() {
+async fn recovery_reads_only_from_the_checkpoint_on() {
     let disk = Arc::new(SimDisk::new());
     let mut world = Simulation::new(1);
     let node = Node::start(&disk, image(&[])).await;
@@ -292,7 +292,7 @@ async fn producer_state_omits_records_lost_in_a_power_cut() {
 }
 
 #[tokio::test]
-async fn producers_are_known_after_all_their_records_went() {
+async fn producer_state_outlives_its_records() {
     for is_asked_for in [true, false] {
         let disk = Arc::new(SimDisk::new());
         let mut world = Simulation::new(1);

@@ -15,7 +15,7 @@ use millstream_partition::{
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_replica::Acks;
 use millstream_runtime::{Disk, Fault};
-use millstream_txn::{Marker, Outcome, Unverified, Version};
+use millstream_txn::{Marker, Outcome, VerificationRequest, Version};
 use millstream_types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
     TopicPartition,
@@ -39,7 +39,7 @@ fn values(content: &bytes::Bytes) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn followers_have_what_was_acknowledged() {
+async fn followers_have_all_acknowledged_records() {
     let cluster = Cluster::start(&[A, B, C], &[("segment.bytes", "2000")]).await;
     for number in 0..50 {
         let appended = cluster.append(A, batch(&[&number.to_string()]), Acks::All).await.unwrap();
@@ -63,7 +63,7 @@ async fn records_that_the_new_leader_does_not_have_are_removed() {
     }
     cluster.elect(B, &[B]).await;
     cluster.append(B, batch(&["new"]), Acks::Leader).await.unwrap();
-    cluster.mend();
+    cluster.heal();
     cluster.equal(T).await;
     assert_eq!(values(&content(&cluster.on(A, T)).await), ["both", "new"]);
     assert_eq!(cluster.on(A, T).epochs(), cluster.on(B, T).epochs());
@@ -90,7 +90,7 @@ async fn a_late_fetch_makes_the_current_session_name_its_position_again() {
     let position =
         FetchPosition { partition: T, offset: Offset(0), log_start: Offset(0), leader_epoch, last_fetched_epoch };
     let late = FollowerFetch { broker: B, broker_epoch: BrokerEpoch(1), position, max_bytes: 0, at_least_one: false };
-    leader.note_replica(&late).unwrap();
+    leader.update_follower_position(&late).unwrap();
     assert_eq!(session.take(), [T]);
 }
 
@@ -104,8 +104,12 @@ fn transactional(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch
 /// Writes a record of a transaction that the coordinator has verified.
 async fn write(cluster: &Cluster, leader: BrokerId, producer: i64, epoch: i16, value: &str) {
     let replica = cluster.on(leader, T);
-    let asked =
-        Unverified { producer: ProducerId(producer), epoch: ProducerEpoch(epoch), first_sequence: 0, bumps: true };
+    let asked = VerificationRequest {
+        producer: ProducerId(producer),
+        epoch: ProducerEpoch(epoch),
+        first_sequence: 0,
+        bumps: true,
+    };
     let guard = replica.verify(&asked).unwrap();
     let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
     replica.append(vec![transactional(producer, epoch, 0, value)], options).await.unwrap();
@@ -113,7 +117,7 @@ async fn write(cluster: &Cluster, leader: BrokerId, producer: i64, epoch: i16, v
 
 async fn end(cluster: &Cluster, leader: BrokerId, producer: i64, epoch: i16, outcome: Outcome) {
     let marker = Marker { producer: ProducerId(producer), epoch: ProducerEpoch(epoch), coordinator_epoch: 0, outcome };
-    cluster.on(leader, T).end_transaction(&marker, Version::Bumping).await.unwrap();
+    cluster.on(leader, T).end_transaction(&marker, Version::EpochBump).await.unwrap();
 }
 
 /// Returns the values and the list of aborted transactions that a `read_committed` consumer gets.
@@ -162,7 +166,7 @@ async fn producer_state_of_removed_records_is_forgotten() {
         cluster.append(A, sequenced(9, 0, sequence, &["removed"]), Acks::Leader).await.unwrap();
     }
     cluster.elect(B, &[B]).await;
-    cluster.mend();
+    cluster.heal();
     cluster.equal(T).await;
     cluster.elect(A, &[A, B]).await;
     let next = cluster.append(A, sequenced(9, 0, 1, &["again"]), Acks::All).await.unwrap();
@@ -266,9 +270,9 @@ async fn a_disk_that_returns_without_its_newest_records_does_not_lead() {
         let cluster = Cluster::start(&[A, B], &[]).await;
         cluster.append(A, batch(&["acknowledged"]), Acks::All).await.unwrap();
         cluster.disk(A).set_fault(Some(fault));
-        cluster.partitions(A).revive_now().await;
+        cluster.partitions(A).reopen_failed_now().await;
         cluster.disk(A).crash(|_| 0);
-        cluster.partitions(A).revive_now().await;
+        cluster.partitions(A).reopen_failed_now().await;
         assert_eq!(cluster.state(T).leader, B);
         cluster.equal(T).await;
         assert_eq!(split(content(&cluster.on(A, T)).await).unwrap().len(), 1);
@@ -291,7 +295,7 @@ async fn a_full_disk_moves_all_leaders_until_it_has_ample_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_follower_goes_on_where_it_was() {
+async fn a_restarted_follower_resumes() {
     let mut cluster = Cluster::start(&[A, B], &[]).await;
     for round in 0..4 {
         cluster.append(A, sequenced(9, 0, round, &["record"]), Acks::All).await.unwrap();

@@ -4,7 +4,7 @@ use crate::node::{Node, batch, image};
 use millstream_partition::{AppendOptions, Error, Isolation, Origin, ReadRequest, TimeQuery};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, SimDisk};
-use millstream_txn::{Error as TxnError, Guard, Marker, Outcome, Unverified, Version};
+use millstream_txn::{Error as TxnError, Guard, Marker, Outcome, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ fn part(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch {
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
 
-fn unverified(producer: i64, epoch: i16, first_sequence: i32) -> Unverified {
+fn unverified(producer: i64, epoch: i16, first_sequence: i32) -> VerificationRequest {
     let (producer, epoch) = (ProducerId(producer), ProducerEpoch(epoch));
-    Unverified { producer, epoch, first_sequence, bumps: true }
+    VerificationRequest { producer, epoch, first_sequence, bumps: true }
 }
 
 fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
@@ -39,7 +39,7 @@ impl Node {
     }
 
     async fn end(&self, producer: i64, epoch: i16, outcome: Outcome) -> i64 {
-        let ended = self.t0().end_transaction(&marker(producer, epoch, outcome), Version::Bumping).await;
+        let ended = self.t0().end_transaction(&marker(producer, epoch, outcome), Version::EpochBump).await;
         ended.unwrap().base_offset.0
     }
 
@@ -86,7 +86,7 @@ async fn only_a_verified_producer_begins_a_transaction() {
 }
 
 #[tokio::test]
-async fn readers_of_committed_records_stop_before_what_is_open_and_skip_what_was_aborted() {
+async fn read_committed_stops_at_open_and_skips_aborted_transactions() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     node.append(batch(&["plain"])).await.unwrap();
     node.write_transactional(1, 0, 0).await;
@@ -226,8 +226,8 @@ async fn a_marker_of_an_old_coordinator_is_refused() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     node.write_transactional(1, 0, 0).await;
     let newer = Marker { coordinator_epoch: 3, ..marker(1, 1, Outcome::Commit) };
-    node.t0().end_transaction(&newer, Version::Bumping).await.unwrap();
-    let zombie = node.t0().end_transaction(&marker(1, 2, Outcome::Abort), Version::Bumping).await.unwrap_err();
+    node.t0().end_transaction(&newer, Version::EpochBump).await.unwrap();
+    let zombie = node.t0().end_transaction(&marker(1, 2, Outcome::Abort), Version::EpochBump).await.unwrap_err();
     assert!(matches!(zombie, Error::Producer { source: TxnError::CoordinatorFenced { .. }, .. }), "{zombie}");
     let producer = &node.t0().active_producers()[0];
     assert_eq!((producer.epoch, producer.coordinator_epoch), (ProducerEpoch(1), 3));
@@ -235,7 +235,7 @@ async fn a_marker_of_an_old_coordinator_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_producer_that_was_silent_for_long_may_begin_anywhere() {
+async fn an_expired_producer_may_use_any_sequence() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     let send = |sequence| {
         let mut builder = BatchBuilder::new(Codec::None).producer(ProducerId(1), ProducerEpoch(0), sequence);

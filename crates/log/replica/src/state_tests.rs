@@ -65,7 +65,7 @@ fn leading_starts_the_epoch_at_the_log_end() {
 }
 
 #[test]
-fn an_assignment_changes_what_it_says() {
+fn an_assignment_returns_its_change() {
     let table = [
         (assignment(OTHER, 2, &[ME, OTHER], &[OTHER]), Change::Follows { leader: OTHER, epoch: LeaderEpoch(2) }),
         (
@@ -155,7 +155,7 @@ fn a_new_leader_knows_the_high_watermark_after_its_followers_have_fetched() {
 }
 
 #[test]
-fn a_stranger_is_no_follower() {
+fn a_fetch_of_a_non_replica_is_refused() {
     let mut leader = replica(0, &[alone(1)]);
     let refused = Error::NotAReplica { broker: OTHER, epoch: LeaderEpoch(1) };
     assert_eq!(fetch(&mut leader, OTHER, 1), Err(refused));

@@ -49,7 +49,7 @@ pub struct Checkpoint {
 
 /// Reason why a checkpoint cannot be used.
 #[derive(Debug, PartialEq, Eq)]
-enum Unusable {
+enum CheckpointError {
     /// A newer version of Millstream wrote the file.
     Newer(String),
     /// The content is damaged. The checkpoint can be derived from the log again.
@@ -64,8 +64,8 @@ impl Checkpoint {
         let content = disk.read(&path).await.map_err(Error::io("read", &path))?;
         match Self::parse(&content) {
             Ok(checkpoint) => Ok(Some(checkpoint)),
-            Err(Unusable::Newer(problem)) => Err(Error::format(&path, problem)),
-            Err(Unusable::Damaged(problem)) => {
+            Err(CheckpointError::Newer(problem)) => Err(Error::format(&path, problem)),
+            Err(CheckpointError::Damaged(problem)) => {
                 tracing::warn!(file = %path.display(), problem, "a checkpoint is damaged; it is derived from the log again");
                 Ok(None)
             }
@@ -104,27 +104,29 @@ impl Checkpoint {
         text
     }
 
-    fn parse(content: &[u8]) -> Result<Self, Unusable> {
-        let text = std::str::from_utf8(content).map_err(|error| Unusable::Damaged(error.to_string()))?;
+    fn parse(content: &[u8]) -> Result<Self, CheckpointError> {
+        let text = std::str::from_utf8(content).map_err(|error| CheckpointError::Damaged(error.to_string()))?;
         let mut lines = text.lines();
         match lines.next() {
             Some(VERSION) => {}
             Some(version) if version.parse::<u16>().is_ok() => {
-                return Err(Unusable::Newer(format!(
+                return Err(CheckpointError::Newer(format!(
                     "its version is {version:?}, expected 0: start the Millstream version that wrote it"
                 )));
             }
-            version => return Err(Unusable::Damaged(format!("its first line is {version:?}; expected a version"))),
+            version => {
+                return Err(CheckpointError::Damaged(format!("its first line is {version:?}; expected a version")));
+            }
         }
         // A changed digit of the log start offset would delete records.
         if let Some((covered, crc)) = text.rsplit_once(CRC)
             && crc.trim().parse::<u32>().ok() != Some(crc32c(&[covered.as_bytes()]))
         {
-            return Err(Unusable::Damaged("its CRC does not fit its lines".to_owned()));
+            return Err(CheckpointError::Damaged("its CRC does not fit its lines".to_owned()));
         }
         let mut field = |name: &str| {
             let value = lines.next().and_then(|line| line.strip_prefix(name)).and_then(offset);
-            value.ok_or_else(|| Unusable::Damaged(format!("it has no {name} of at least 0")))
+            value.ok_or_else(|| CheckpointError::Damaged(format!("it has no {name} of at least 0")))
         };
         let mut checkpoint =
             Self { log_start: field(LOG_START)?, recovery_point: field(RECOVERY_POINT)?, ..Self::default() };
@@ -159,7 +161,7 @@ mod tests {
     use millstream_runtime::SimDisk;
 
     #[tokio::test]
-    async fn what_is_written_is_read() {
+    async fn the_encoding_round_trips() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("t-0")).await.unwrap();
         let (segments, missing) = (vec![Offset(0), Offset(8)], vec![Offset(2)..Offset(4), Offset(5)..Offset(6)]);
@@ -185,16 +187,16 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_refused_in_words() {
+    fn a_newer_version_is_refused_with_a_message() {
         let problem = Checkpoint::parse(b"1\nlog-start-offset 0\n").unwrap_err();
-        assert!(matches!(&problem, Unusable::Newer(text) if text.contains("expected 0")), "{problem:?}");
+        assert!(matches!(&problem, CheckpointError::Newer(text) if text.contains("expected 0")), "{problem:?}");
     }
 
     #[test]
     fn damage_is_distinguished_from_a_newer_version() {
         let negative = &b"0\nlog-start-offset -1\nrecovery-point-offset 0\n"[..];
         for damaged in [&b""[..], b"\xff\0", b"garbage", b"0\n", &[0; 60], negative] {
-            assert!(matches!(Checkpoint::parse(damaged), Err(Unusable::Damaged(_))), "{damaged:?}");
+            assert!(matches!(Checkpoint::parse(damaged), Err(CheckpointError::Damaged(_))), "{damaged:?}");
         }
     }
 }

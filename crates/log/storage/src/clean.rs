@@ -18,7 +18,7 @@ mod shell;
 mod transactions;
 
 pub use dirty::Dirty;
-pub(crate) use dirty::{LogFacts, SegmentFacts, assess};
+pub(crate) use dirty::{LogSummary, SegmentSummary, assess};
 pub(crate) use groups::{Sizes, group};
 pub(crate) use keys::KeyMap;
 pub use round::LastRecord;

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn assigning_drops_what_contradicts() {
+    fn assigning_drops_conflicting_epochs() {
         let mut log = epochs(&[(1, 0), (3, 10), (4, 25)]);
         assert!(!log.assign(LeaderEpoch(4), Offset(30)));
         assert!(log.assign(LeaderEpoch(5), Offset(20)));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_the_start_moves_the_epoch_it_falls_in() {
+    fn truncating_the_start_moves_the_first_epoch() {
         let mut log = epochs(&[(1, 0), (3, 10), (4, 25)]);
         assert!(log.truncate_start(Offset(12)));
         assert_eq!(log, epochs(&[(3, 12), (4, 25)]));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_the_end_forgets_what_began_there() {
+    fn truncating_the_end_drops_later_epochs() {
         let mut log = epochs(&[(1, 0), (3, 10)]);
         assert!(log.truncate_end(Offset(10)));
         assert_eq!(log, epochs(&[(1, 0)]));

@@ -16,7 +16,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The stored bytes differ from what was written.
-    #[error("{} is damaged at byte {position}{}: {problem}; {}", path.display(), in_words(offsets.as_ref()), repair(path))]
+    #[error("{} is damaged at byte {position}{}: {problem}; {}", path.display(), describe_offsets(offsets.as_ref()), repair(path))]
     Corrupt {
         path: PathBuf,
         /// Position in the file.
@@ -114,7 +114,7 @@ impl Error {
     }
 }
 
-fn in_words(offsets: Option<&Range<Offset>>) -> String {
+fn describe_offsets(offsets: Option<&Range<Offset>>) -> String {
     match offsets {
         None => String::new(),
         Some(Range { start, end }) if end.0 - start.0 <= 1 => format!(" (offset {start})"),

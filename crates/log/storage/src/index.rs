@@ -127,7 +127,7 @@ impl<E: Entry> Index<E> {
 
     /// Opens the file for a single use. Active indexes are in memory, and thousands of partitions would need two more
     /// open files each.
-    async fn file_once(&self) -> Result<Arc<dyn DiskFile>, Error> {
+    async fn open_temporarily(&self) -> Result<Arc<dyn DiskFile>, Error> {
         match self.file.get() {
             Some(file) => Ok(file.clone()),
             None => self.open().await,
@@ -140,7 +140,7 @@ impl<E: Entry> Index<E> {
 
     /// Creates the empty file, as Kafka does for a new segment.
     pub async fn create(&self) -> Result<(), Error> {
-        let file = self.file_once().await?;
+        let file = self.open_temporarily().await?;
         if file.is_empty() { Ok(()) } else { file.truncate(0).await.map_err(Error::io("empty", &self.path)) }
     }
 
@@ -196,7 +196,7 @@ impl<E: Entry> Index<E> {
 
     /// Loads the entries of the file into memory, so that new ones can be added.
     pub async fn activate(&self) -> Result<Vec<E>, Error> {
-        let file = self.file_once().await?;
+        let file = self.open_temporarily().await?;
         let len = usize::try_from(file.len()).unwrap_or(usize::MAX);
         let entries = self.read(&file, 0, len / E::BYTES).await?;
         let mut memory = self.memory.lock();
@@ -241,7 +241,7 @@ impl<E: Entry> Index<E> {
 
     async fn rewrite(&self) -> Result<(), Error> {
         let Some(out) = self.entries_from(0) else { return Ok(()) };
-        let file = self.file_once().await?;
+        let file = self.open_temporarily().await?;
         file.truncate(0).await.map_err(Error::io("empty", &self.path))?;
         file.append(&[out]).await.map_err(Error::io("write", &self.path))?;
         Ok(())
@@ -268,7 +268,7 @@ impl<E: Entry> Index<E> {
         if self.is_stale.load(Ordering::Acquire) {
             return self.store_all().await;
         }
-        let file = self.file_once().await?;
+        let file = self.open_temporarily().await?;
         let stored = usize::try_from(file.len()).unwrap_or(usize::MAX) / E::BYTES;
         match self.entries_from(stored) {
             Some(out) if !out.is_empty() => {
@@ -293,7 +293,7 @@ impl<E: Entry> Index<E> {
     }
 
     pub async fn sync(&self) -> Result<(), Error> {
-        self.file_once().await?.sync().await.map_err(Error::io("sync", &self.path))
+        self.open_temporarily().await?.sync().await.map_err(Error::io("sync", &self.path))
     }
 
     /// Returns the encoded entries, for copies of a segment.
@@ -301,7 +301,7 @@ impl<E: Entry> Index<E> {
         if let Some(entries) = self.entries_from(0) {
             return Ok(entries);
         }
-        let file = self.file_once().await?;
+        let file = self.open_temporarily().await?;
         file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX)).await.map_err(Error::io("read", &self.path))
     }
 }

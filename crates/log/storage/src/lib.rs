@@ -38,8 +38,9 @@ pub use clean::{Cleaned, CleaningBudget, Dirty, LastRecord};
 pub use epochs::{EpochEnd, Epochs};
 pub use error::Error;
 pub use log::{
-    Appended, ClosedSegment, CopyProgress, KnownProducers, LocalSegment, Log, LogCopy, LogId, Opening, Recovery,
-    Scrubbed, Slice, copy_folder, discard_copy, empty_moved, is_whole_copy, place_copy, probe_folder, remove_deleted,
+    Appended, ClosedSegment, CopyProgress, EncodedProducerState, LocalSegment, Log, LogCopy, LogId, Recovery,
+    RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved, is_complete_copy, probe_folder,
+    promote_copy, remove_deleted,
 };
 pub use names::{folder_name, parse_deleted_folder_name, parse_folder_name, parse_future_folder_name};
 pub use pace::Pace;

@@ -24,13 +24,13 @@ mod truncate;
 
 pub use append::Appended;
 pub use copy::{
-    CopyProgress, KnownProducers, LogCopy, copy_folder, discard_copy, empty_moved, is_whole_copy, place_copy,
+    CopyProgress, EncodedProducerState, LogCopy, copy_folder, discard_copy, empty_moved, is_complete_copy, promote_copy,
 };
 pub use delete::remove_deleted;
 pub(crate) use listing::Listing;
-pub(crate) use missing::{Expectation, PROBLEM as MISSING, add as add_missing, find as find_missing};
+pub(crate) use missing::{ExpectedFiles, PROBLEM as MISSING, add as add_missing, find as find_missing};
 pub use offline::probe_folder;
-pub use open::{Opening, Recovery};
+pub use open::{Recovery, RecoveryReport};
 pub use read::Slice;
 pub use scrub::Scrubbed;
 pub use segments::LocalSegment;
@@ -81,7 +81,7 @@ struct Shared {
     runtime: Runtime,
     id: LogId,
     folder: PathBuf,
-    opening: Opening,
+    recovery_report: RecoveryReport,
     config: Mutex<Arc<TopicConfig>>,
     /// Serializes changes of segments. Held during I/O.
     writer: tokio::sync::Mutex<()>,
@@ -91,7 +91,7 @@ struct Shared {
     checkpointer: tokio::sync::Mutex<()>,
     /// Serializes the removal and replacement of segments. Taken after `writer` if both are needed. Appends do not wait
     /// for it.
-    sweeper: tokio::sync::Mutex<()>,
+    removal_lock: tokio::sync::Mutex<()>,
     /// Write-locked while a compacted segment and its aborted transactions are swapped in. Readers that need a
     /// consistent view of both take the read lock.
     swapping: tokio::sync::RwLock<()>,
@@ -117,7 +117,7 @@ struct State {
     /// Base offsets of the segments that a compaction is replacing. The checkpoint omits their sizes.
     replaced: Range<Offset>,
     /// Offset of the stored producer state, or zero if no usable state is stored.
-    kept_to: Offset,
+    producer_state_offset: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
     epochs: Epochs,
@@ -132,7 +132,7 @@ struct State {
     folder_changes: u64,
     folder_synced: u64,
     /// Set if `partition.metadata` may be unsynced. It must be synced before any checkpoint is written.
-    claim_unsynced: bool,
+    is_metadata_unsynced: bool,
     failed: Option<String>,
     /// Set by a regular close, which also sets `failed`.
     closed: bool,
@@ -176,8 +176,8 @@ impl Log {
 
     /// Returns the findings of the recovery that opened the log.
     #[must_use]
-    pub fn opening(&self) -> &Opening {
-        &self.0.opening
+    pub fn recovery_report(&self) -> &RecoveryReport {
+        &self.0.recovery_report
     }
 
     /// Returns the topic configuration of the log.
@@ -411,7 +411,7 @@ impl Shared {
             self.checkpoint_at(&state, state.recovery_point)
         };
         if self.state.lock().stored != wanted {
-            self.sync_claim().await?;
+            self.sync_partition_metadata().await?;
             if self.state.lock().folder_is_unsynced() {
                 // If a power failure removed the name of a new folder, the log start offset would be lost with it.
                 self.runtime.disk.sync_dir(&self.id.dir).await.map_err(Error::io("sync", &self.id.dir))?;
@@ -439,10 +439,10 @@ impl Shared {
         }
     }
 
-    async fn sync_claim(&self) -> Result<(), Error> {
-        if self.state.lock().claim_unsynced {
+    async fn sync_partition_metadata(&self) -> Result<(), Error> {
+        if self.state.lock().is_metadata_unsynced {
             partition_metadata::sync(&*self.runtime.disk, &self.folder).await?;
-            self.state.lock().claim_unsynced = false;
+            self.state.lock().is_metadata_unsynced = false;
         }
         Ok(())
     }

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_folder_is_told_from_a_topic_that_ends_alike() {
+    fn a_deleted_folder_differs_from_a_topic_with_that_suffix() {
         let name = deleted_folder_name("orders", PartitionIndex(3), 0xabc);
         assert_eq!(name, "orders-3.00000000000000000000000000000abc-delete");
         assert!(is_deleted_folder(&name));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_copied_into_is_known_by_its_name() {
+    fn a_future_folder_is_recognized_by_its_name() {
         let name = future_folder_name("orders", PartitionIndex(3), 0xabc);
         assert_eq!(name, "orders-3.00000000000000000000000000000abc-future");
         assert_eq!(parse_future_folder_name(&name), Some(("orders", PartitionIndex(3), 0xabc)));

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::time::Duration;
 
 /// Maximum idle time that counts as credit for a later burst of I/O.
-const CREDIT: Duration = Duration::from_millis(300);
+const BURST_CREDIT: Duration = Duration::from_millis(300);
 
 /// Rate limit that all tasks of one kind share.
 pub struct Pace {
@@ -13,7 +13,7 @@ pub struct Pace {
     shutdown: Shutdown,
     bytes_per_second: Mutex<f64>,
     /// Time until which callers must wait for the I/O so far to stay within the rate.
-    paid: Mutex<Duration>,
+    next_free_at: Mutex<Duration>,
 }
 
 impl Pace {
@@ -24,7 +24,7 @@ impl Pace {
             runtime: runtime.clone(),
             shutdown,
             bytes_per_second: Mutex::new(bytes_per_second),
-            paid: Mutex::new(Duration::ZERO),
+            next_free_at: Mutex::new(Duration::ZERO),
         }
     }
 
@@ -39,20 +39,20 @@ impl Pace {
     }
 
     /// Counts bytes that were read or written, and waits until they are within the rate or the node is stopping.
-    pub(crate) async fn took(&self, bytes: usize) {
+    pub(crate) async fn throttle(&self, bytes: usize) {
         let now = self.runtime.clock.elapsed();
-        let ahead = {
-            let mut paid = self.paid.lock();
-            *paid = (*paid).max(now.saturating_sub(CREDIT)) + self.cost(bytes);
-            paid.saturating_sub(now)
+        let preallocation = {
+            let mut next_free_at = self.next_free_at.lock();
+            *next_free_at = (*next_free_at).max(now.saturating_sub(BURST_CREDIT)) + self.cost(bytes);
+            next_free_at.saturating_sub(now)
         };
-        if ahead.is_zero() {
+        if preallocation.is_zero() {
             return;
         }
         tokio::select! {
             biased;
             () = self.shutdown.requested() => {}
-            () = self.runtime.clock.sleep(ahead) => {}
+            () = self.runtime.clock.sleep(preallocation) => {}
         }
     }
 
@@ -70,18 +70,18 @@ mod tests {
     use std::sync::Arc;
 
     #[tokio::test(start_paused = true)]
-    async fn bytes_take_their_time_and_idle_time_is_no_credit() {
+    async fn the_rate_is_limited_and_idle_credit_is_capped() {
         let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
         let pace = Pace::new(&runtime, runtime.tasks.shutdown(), 1000.0);
         runtime.clock.sleep(Duration::from_secs(60)).await;
         let begun = runtime.clock.elapsed();
         for _ in 0..10 {
-            pace.took(1000).await;
+            pace.throttle(1000).await;
         }
         let took = runtime.clock.elapsed() - begun;
         assert!((Duration::from_millis(9600)..=Duration::from_secs(10)).contains(&took), "{took:?}");
         let unlimited = Pace::new(&runtime, runtime.tasks.shutdown(), f64::MAX);
-        unlimited.took(usize::MAX).await;
+        unlimited.throttle(usize::MAX).await;
         assert_eq!(runtime.clock.elapsed() - begun, took);
     }
 
@@ -90,7 +90,7 @@ mod tests {
         let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
         let pace = Pace::new(&runtime, runtime.tasks.shutdown(), 1.0);
         runtime.tasks.stop();
-        pace.took(1_000_000).await;
+        pace.throttle(1_000_000).await;
         assert!(pace.is_stopped());
     }
 }

@@ -15,21 +15,21 @@ pub const NAME: &str = "partition.metadata";
 
 /// Expected state of the file before it is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub enum MetadataState {
     /// The file does not exist.
     New,
     /// The file exists, but a power failure may have removed its content. In that case no other file of the folder was
     /// synced.
-    Unsure,
+    MaybeTorn,
     /// The file exists and is complete.
-    Settled,
+    Complete,
 }
 
 /// Checks that `folder` belongs to `topic`, or writes the topic id if the folder has none. Call [`sync`] to sync the
 /// file.
-pub async fn claim(disk: &dyn Disk, folder: &Path, topic: TopicId, claim: Claim) -> Result<(), Error> {
+pub async fn check_or_write(disk: &dyn Disk, folder: &Path, topic: TopicId, state: MetadataState) -> Result<(), Error> {
     let path = folder.join(NAME);
-    if claim == Claim::New {
+    if state == MetadataState::New {
         return write(disk, &path, topic).await;
     }
     let content = disk.read(&path).await.map_err(Error::io("read", &path))?;
@@ -40,7 +40,7 @@ pub async fn claim(disk: &dyn Disk, folder: &Path, topic: TopicId, claim: Claim)
     match parse(&content) {
         Ok(found) if found == topic => Ok(()),
         Ok(found) => Err(Error::WrongTopic { path: folder.to_owned(), found, expected: topic }),
-        Err(problem) if claim == Claim::Unsure => {
+        Err(problem) if state == MetadataState::MaybeTorn => {
             tracing::warn!(file = %path.display(), problem, "the file is empty after a power failure; it is written again");
             write(disk, &path, topic).await
         }

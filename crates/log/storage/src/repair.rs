@@ -14,10 +14,10 @@
 use crate::checkpoint::{self, Checkpoint};
 use crate::epochs::{self, Epochs};
 use crate::error::Error;
-use crate::log::{Expectation, Listing, MISSING, add_missing, find_missing};
+use crate::log::{ExpectedFiles, Listing, MISSING, add_missing, find_missing};
 use crate::names::{self, CLEANED, Suffix};
 use crate::scan::RECOVERY_CHUNK_BYTES;
-use crate::segment::{Damage, Segment, Trust};
+use crate::segment::{Damage, RecoveryScope, Segment};
 use bytes::Bytes;
 use millstream_record::{Batch, check_stored};
 use millstream_runtime::{DiskFile, EntryKind, OpenMode, Runtime};
@@ -77,7 +77,7 @@ impl<'a> ClosedPartition<'a> {
         let orphans = listing.indexes().filter(|base| !bases.contains(base)).collect();
         // The topic's options are unknown here. Only compacted logs have a checkpoint without segments, and the first
         // segments may be only in remote storage.
-        let expected = Expectation { is_compacted: false, has_remote: true };
+        let expected = ExpectedFiles { is_compacted: false, has_remote: true };
         let missing = find_missing(&listing, &bases, &mut checkpoint, expected);
         Ok(Self { runtime, folder, bases, checkpoint, epochs, orphans, missing })
     }
@@ -105,7 +105,7 @@ impl<'a> ClosedPartition<'a> {
             let next = self.bases.get(at + 1).copied();
             let segment = Segment::open_closed(self.runtime, self.folder, *base, next.unwrap_or(Offset(i64::MAX)));
             let found = segment.await?.all_damages().await?;
-            damages.extend(found.into_iter().filter_map(|damage| self.judge(damage, next)));
+            damages.extend(found.into_iter().filter_map(|damage| self.bound_damage(damage, next)));
         }
         damages.extend(self.missing(&damages).await?.into_iter().map(|offsets| Damage {
             path: names::file(self.folder, offsets.start, Suffix::Log),
@@ -140,7 +140,7 @@ impl<'a> ClosedPartition<'a> {
 
     /// Sets the end offset of damage at the end of the log, where no later batch defines it. Returns `None` for an
     /// unfinished append.
-    fn judge(&self, mut damage: Damage, next_segment: Option<Offset>) -> Option<Damage> {
+    fn bound_damage(&self, mut damage: Damage, next_segment: Option<Offset>) -> Option<Damage> {
         let is_last = next_segment.is_none() && damage.offsets.end.0 == i64::MAX;
         if !is_last {
             return Some(damage);
@@ -226,7 +226,7 @@ impl<'a> ClosedPartition<'a> {
         for damage in damages {
             copy((&old, path), position..damage.bytes.start, (&new, target)).await?;
             let bytes = read((&old, path), damage.bytes.clone()).await?;
-            let copy = self.keep(damage.offsets.start, bytes.clone()).await?;
+            let copy = self.save_copy(damage.offsets.start, bytes.clone()).await?;
             let epoch = self.epochs.at(damage.offsets.start).unwrap_or(LeaderEpoch::FIRST);
             let sound = misplaced(bytes.clone(), &damage.offsets).or_else(|| restored_marker(&bytes, damage));
             let keeps_records = sound.is_some();
@@ -243,7 +243,7 @@ impl<'a> ClosedPartition<'a> {
     }
 
     /// Writes a copy of damaged bytes next to the segment.
-    async fn keep(&self, offset: Offset, bytes: Bytes) -> Result<PathBuf, Error> {
+    async fn save_copy(&self, offset: Offset, bytes: Bytes) -> Result<PathBuf, Error> {
         let disk = &self.runtime.disk;
         let mut path = self.folder.join(format!("{:020}.damaged", offset.0));
         for number in 1..COPIES_MAX {
@@ -261,20 +261,20 @@ impl<'a> ClosedPartition<'a> {
         let segment = Segment::open_closed(self.runtime, self.folder, base, next.unwrap_or(Offset(i64::MAX))).await?;
         let left = segment.all_damages().await?;
         // Rebuilding the indexes would truncate a segment at the first damaged batch.
-        if let Some(damage) = left.into_iter().find_map(|damage| self.judge(damage, next)) {
+        if let Some(damage) = left.into_iter().find_map(|damage| self.bound_damage(damage, next)) {
             return Err(damage.error());
         }
-        let trust = Trust {
+        let scope = RecoveryScope {
             recovery_point: Offset::ZERO,
             log_start: Offset::ZERO,
             same_boot: true,
             is_last: next.is_none(),
-            has_resumable: false,
+            is_resumable: false,
         };
         let config = TopicConfig::default();
         let mut epochs = self.epochs.clone();
         let (segment, _) =
-            Segment::recover(self.runtime, self.folder, (base, 0), (trust, &config), &mut epochs).await?;
+            Segment::recover(self.runtime, self.folder, (base, 0), (scope, &config), &mut epochs).await?;
         segment.complete_files().await?;
         segment.sync_indexes().await?;
         segment.sync_log().await

@@ -10,8 +10,8 @@ mod scrub;
 mod times;
 
 pub use damage::Damage;
-pub use recover::{Cut, Trust};
-pub use roll::Next;
+pub use recover::{Cut, RecoveryScope};
+pub use roll::NextBatch;
 
 use crate::error::Error;
 use crate::index::{Index, OffsetEntry, TimeEntry};
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Number of recent batches with cached positions, so that consumers near the end need no scan.
-const RECENT_PLACES: usize = 32;
+const RECENT_POSITIONS: usize = 32;
 
 pub struct Segment {
     pub base: Offset,
@@ -48,17 +48,17 @@ pub struct Segment {
 
 /// Largest timestamp of a segment and the last offset of its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Largest {
+pub struct MaxTimestamp {
     pub timestamp: i64,
     pub offset: Offset,
 }
 
 struct Tail {
     size: u64,
-    ahead: Preallocation,
+    preallocation: Preallocation,
     next: Offset,
     /// `None` for a closed segment until the first request.
-    largest: Option<Largest>,
+    largest: Option<MaxTimestamp>,
     /// Largest timestamp of the first batch. `segment.ms` starts there.
     first_timestamp: Option<i64>,
     created: TimestampMs,
@@ -85,9 +85,9 @@ impl Segment {
         segment.times.create().await?;
         let mut tail = segment.tail.lock();
         tail.size = 0;
-        tail.ahead = Preallocation::none(0);
+        tail.preallocation = Preallocation::none(0);
         tail.next = base;
-        tail.largest = Some(Largest { timestamp: -1, offset: base });
+        tail.largest = Some(MaxTimestamp { timestamp: -1, offset: base });
         drop(tail);
         segment.offsets.replace(Vec::new());
         segment.times.replace(Vec::new());
@@ -100,7 +100,7 @@ impl Segment {
         let log = runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
         let tail = Tail {
             size: log.len(),
-            ahead: Preallocation::none(log.len()),
+            preallocation: Preallocation::none(log.len()),
             next: base,
             largest: None,
             first_timestamp: None,
@@ -151,7 +151,7 @@ impl Segment {
     }
 
     /// Returns the largest timestamp, or -1 if no record has one.
-    pub async fn largest(&self) -> Result<Largest, Error> {
+    pub async fn largest(&self) -> Result<MaxTimestamp, Error> {
         if let Some(largest) = self.tail.lock().largest {
             return Ok(largest);
         }
@@ -162,13 +162,13 @@ impl Segment {
     }
 
     /// Registers appended batches, and adds index entries by Kafka's rules.
-    pub fn grow(&self, places: impl Iterator<Item = BatchPosition>, index_interval_bytes: u64) {
+    pub fn grow(&self, positions: impl Iterator<Item = BatchPosition>, index_interval_bytes: u64) {
         let mut tail = self.tail.lock();
-        for place in places {
+        for place in positions {
             tail.first_timestamp.get_or_insert(place.max_timestamp.0);
-            let mut largest = tail.largest.unwrap_or(Largest { timestamp: -1, offset: self.base });
+            let mut largest = tail.largest.unwrap_or(MaxTimestamp { timestamp: -1, offset: self.base });
             if place.max_timestamp.0 > largest.timestamp {
-                largest = Largest { timestamp: place.max_timestamp.0, offset: place.last() };
+                largest = MaxTimestamp { timestamp: place.max_timestamp.0, offset: place.last() };
             }
             tail.largest = Some(largest);
             if tail.bytes_since_entry > index_interval_bytes {
@@ -182,7 +182,7 @@ impl Segment {
             tail.bytes_since_entry += place.size;
             tail.size = place.end();
             tail.next = place.next;
-            if tail.recent.len() == RECENT_PLACES {
+            if tail.recent.len() == RECENT_POSITIONS {
                 tail.recent.pop_front();
             }
             tail.recent.push_back(place);
@@ -194,7 +194,7 @@ impl Segment {
     }
 
     /// Adds a time index entry if its timestamp is larger than the last one. This is Kafka's rule.
-    fn add_time(&self, largest: Largest) {
+    fn add_time(&self, largest: MaxTimestamp) {
         let entry = TimeEntry { timestamp: largest.timestamp, relative: self.relative(largest.offset) };
         self.times.push_if(entry, |last| entry.timestamp > last.map_or(-1, |last| last.timestamp));
     }
@@ -215,7 +215,7 @@ impl Segment {
     /// Brings the files into the state of a closed segment: the `.log` file ends with its last record, and the time
     /// index ends with the largest timestamp.
     pub async fn complete_files(&self) -> Result<(), Error> {
-        self.rest().await?;
+        self.trim_preallocation().await?;
         let largest = self.largest().await?;
         self.add_time(largest);
         self.offsets.store().await?;
@@ -236,9 +236,9 @@ impl Segment {
 
     /// Truncates and syncs the file. Otherwise a power failure could restore bytes that recovery would treat as
     /// records.
-    async fn cut_file(&self, len: u64) -> Result<(), Error> {
+    async fn truncate_file(&self, len: u64) -> Result<(), Error> {
         self.log.truncate(len).await.map_err(Error::io("cut", &self.path))?;
-        self.tail.lock().ahead = Preallocation::none(len);
+        self.tail.lock().preallocation = Preallocation::none(len);
         self.sync_log().await
     }
 
@@ -256,11 +256,11 @@ impl Segment {
         self.offsets.activate().await?;
         self.times.activate().await?;
         let first = self.scan(0, self.extent().size).next().await?;
-        self.go_on(first).await
+        self.prepare_for_appends(first).await
     }
 
     /// Prepares the segment for appends. `first` is its first batch, if any. The indexes must be in memory.
-    async fn go_on(&self, first: Option<BatchPosition>) -> Result<(), Error> {
+    async fn prepare_for_appends(&self, first: Option<BatchPosition>) -> Result<(), Error> {
         let largest = self.largest().await?;
         let mut tail = self.tail.lock();
         tail.largest = Some(largest);
@@ -272,7 +272,7 @@ impl Segment {
     /// Removes the batch that contains `offset` and all later ones. The segment must be active. Returns the new end
     /// offset.
     pub async fn truncate(&self, offset: Offset) -> Result<Offset, Error> {
-        let Some(place) = self.place_of(offset).await? else {
+        let Some(place) = self.position_of(offset).await? else {
             // Compaction removed the last records, so the segment ends before the offset.
             let mut tail = self.tail.lock();
             tail.next = tail.next.min(offset.max(self.base));
@@ -282,7 +282,7 @@ impl Segment {
         let relative = self.relative(place.base);
         self.offsets.cut(|entry| entry.relative >= relative);
         self.times.cut(|entry| entry.relative >= relative);
-        self.cut_file(place.position).await?;
+        self.truncate_file(place.position).await?;
         self.forget_damages_from(place.position);
         {
             let mut tail = self.tail.lock();
@@ -304,15 +304,15 @@ impl Segment {
     }
 
     /// Computes the largest timestamp from the time index and the batches after its last entry.
-    async fn rescan_largest(&self) -> Result<Largest, Error> {
-        let mut largest = self.times.last().await?.map_or(Largest { timestamp: -1, offset: self.base }, |entry| {
-            Largest { timestamp: entry.timestamp, offset: self.base + i64::from(entry.relative) }
+    async fn rescan_largest(&self) -> Result<MaxTimestamp, Error> {
+        let mut largest = self.times.last().await?.map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| {
+            MaxTimestamp { timestamp: entry.timestamp, offset: self.base + i64::from(entry.relative) }
         });
-        let from = self.place_of(largest.offset).await?.map_or(0, |place| place.position);
+        let from = self.position_of(largest.offset).await?.map_or(0, |place| place.position);
         let mut scan = self.scan(from, self.extent().size);
         while let Some(place) = scan.next().await? {
             if place.max_timestamp.0 > largest.timestamp {
-                largest = Largest { timestamp: place.max_timestamp.0, offset: place.last() };
+                largest = MaxTimestamp { timestamp: place.max_timestamp.0, offset: place.last() };
             }
         }
         Ok(largest)

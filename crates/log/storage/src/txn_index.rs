@@ -48,7 +48,7 @@ impl Digest {
     }
 
     /// Returns whether `entries` start with the entries of this digest.
-    pub fn is_start_of(self, entries: &[AbortedTxn]) -> bool {
+    pub fn is_prefix_of(self, entries: &[AbortedTxn]) -> bool {
         entries.get(..self.entries).is_some_and(|start| Self::of(start) == self)
     }
 }
@@ -79,11 +79,11 @@ pub fn decode(mut content: Bytes) -> (Vec<AbortedTxn>, bool) {
             last_stable: Offset(content.get_i64()),
         };
         let is_ordered = entries.last().is_none_or(|before| before.last_offset < entry.last_offset);
-        let is_sound = version == VERSION
+        let is_valid = version == VERSION
             && entry.producer.0 >= 0
             && (0..entry.last_offset.0).contains(&entry.first_offset.0)
             && entry.last_stable.0 >= 0;
-        if !is_ordered || !is_sound {
+        if !is_ordered || !is_valid {
             return (entries, false);
         }
         entries.push(entry);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_torn_ends_the_entries() {
+    fn a_torn_entry_ends_the_index() {
         let many = [entry(10), entry(20)];
         let bytes = encode(&many);
         for len in 0..bytes.len() {

@@ -91,7 +91,7 @@ async fn a_range_finds_the_aborts_that_touch_it() {
 }
 
 #[tokio::test]
-async fn a_truncation_takes_the_aborts_with_it() {
+async fn truncation_removes_later_aborts() {
     let node = Node::new(config()).await;
     node.log.truncate_to(Offset(20)).await.unwrap();
     assert_eq!(node.found(0, 20).await, [1, 2]);
@@ -102,14 +102,14 @@ async fn a_truncation_takes_the_aborts_with_it() {
 }
 
 #[tokio::test]
-async fn what_retention_takes_needs_no_index() {
+async fn retention_removes_transaction_indexes() {
     let node = Node::new(config()).await;
     node.log.delete_before(Offset(15)).await.unwrap();
     assert_eq!((node.found(15, 30).await, node.indexes()), (vec![3], 1));
 }
 
 #[tokio::test]
-async fn aborts_of_what_is_only_in_the_object_store_are_looked_up_here() {
+async fn aborts_of_offloaded_segments_stay_local() {
     let remote = TopicConfig { remote_storage_enable: true, ..config() };
     let node = Node::new(remote.clone()).await;
     node.log.delete_local_before(Offset(20)).await.unwrap();
@@ -127,7 +127,7 @@ async fn aborts_of_what_is_only_in_the_object_store_are_looked_up_here() {
 }
 
 #[tokio::test]
-async fn what_is_below_a_snapshot_survives_a_power_cut() {
+async fn aborts_below_a_snapshot_survive_a_power_cut() {
     let mut node = Node::new(config()).await;
     node.log.flush().await.unwrap();
     node.log.write_producer_snapshot(Offset(12), Bytes::from_static(b"producers")).await.unwrap();

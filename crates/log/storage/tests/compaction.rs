@@ -35,7 +35,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_compacted_log_has_what_the_model_has() {
+async fn a_compacted_log_matches_the_model() {
     let mut done = BTreeMap::new();
     let first = number("MODEL_FIRST", 0);
     for seed in first..first + number("MODEL_SEEDS", SEEDS) {

@@ -2,7 +2,9 @@
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Random, Runtime, SeededRandom, SimDisk};
-use millstream_storage::{KnownProducers, Log, LogId, Pace, Recovery, copy_folder, is_whole_copy, place_copy};
+use millstream_storage::{
+    EncodedProducerState, Log, LogId, Pace, Recovery, copy_folder, is_complete_copy, promote_copy,
+};
 use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
 use std::path::Path;
 use std::sync::Arc;
@@ -77,22 +79,23 @@ async fn a_copy_matches_a_log_that_changed_meanwhile() {
             }
         }
         let folder = copy_folder(Path::new("to"), ("t", PartitionIndex(0)), UNIQUE);
-        assert!(!is_whole_copy(&*disk, &folder).await.unwrap());
+        assert!(!is_complete_copy(&*disk, &folder).await.unwrap());
         let (expected, epochs) = (content(&log).await, log.epochs());
         let bounds = (log.log_start(), log.log_end());
-        let known = KnownProducers { snapshot: Bytes::from_static(b"snapshot"), kept: Bytes::from_static(b"kept") };
+        let known =
+            EncodedProducerState { snapshot: Bytes::from_static(b"snapshot"), kept: Bytes::from_static(b"kept") };
         let left = copy.finish(known).await.unwrap();
         assert!(log.append(&[batch(0)], LeaderEpoch(epoch)).await.is_err(), "it accepts no more appends");
         // The copy must survive a power failure completely.
         let disk = Arc::new(disk.after_power_cut(|_| 0));
-        assert!(is_whole_copy(&*disk, &folder).await.unwrap() && disk.exists(&left).await.unwrap());
-        place_copy(&*disk, Path::new("to"), ("t", PartitionIndex(0)), UNIQUE).await.unwrap();
+        assert!(is_complete_copy(&*disk, &folder).await.unwrap() && disk.exists(&left).await.unwrap());
+        promote_copy(&*disk, Path::new("to"), ("t", PartitionIndex(0)), UNIQUE).await.unwrap();
         let runtime = Runtime::simulated(seed, disk.clone());
         let log = Log::open(runtime, id("to"), config(), Recovery::CLEAN).await.unwrap();
         assert_eq!((log.log_start(), log.log_end()), bounds, "seed {seed}");
         assert!(content(&log).await == expected && log.epochs() == epochs, "seed {seed}");
         assert_eq!(
-            (log.opening().segments_checked, log.kept_producers()),
+            (log.recovery_report().segments_checked, log.take_producer_state()),
             (0, Some((bounds.1, Bytes::from_static(b"kept"))))
         );
         log.append(&[batch(1)], LeaderEpoch(epoch)).await.unwrap();

@@ -80,7 +80,7 @@ async fn offsets(log: &Log) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn an_append_cut_at_any_byte_is_taken_off() {
+async fn a_torn_append_is_truncated() {
     let size = batch(0).size();
     for cut in 1..size {
         let node = Node::new();
@@ -91,7 +91,7 @@ async fn an_append_cut_at_any_byte_is_taken_off() {
         // The first bytes of an offset are zeros. A file can end with zeros after its records, so they are not
         // reported.
         let told = if torn[..cut].iter().all(|byte| *byte == 0) { 0 } else { cut as u64 };
-        assert_eq!((log.log_end(), log.opening().bytes_cut), (Offset(3), told));
+        assert_eq!((log.log_end(), log.recovery_report().bytes_cut), (Offset(3), told));
         assert_eq!(offsets(&log).await, [0, 1, 2]);
         fill(&log, 1).await;
         assert_eq!(offsets(&log).await, [0, 1, 2, 3]);
@@ -99,7 +99,7 @@ async fn an_append_cut_at_any_byte_is_taken_off() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_with_good_records_after_it_is_named_and_nothing_is_cut() {
+async fn damage_before_valid_records_is_reported_and_not_truncated() {
     let node = Node::new();
     fill(&node.open(Recovery::CLEAN).await, 5).await;
     let size = batch(0).size();
@@ -117,7 +117,7 @@ async fn a_flipped_bit_with_good_records_after_it_is_named_and_nothing_is_cut() 
 }
 
 #[tokio::test]
-async fn a_segment_begun_while_the_folder_is_synced_outlives_a_power_cut_after_the_next_flush() {
+async fn the_next_flush_covers_a_segment_created_during_a_folder_sync() {
     for turns in 0..8 {
         let disk = Arc::new(SimDisk::slow());
         disk.create_dir_durable(Path::new("data")).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_segment_begun_while_the_folder_is_synced_outlives_a_power_cut_after_t
 }
 
 #[tokio::test]
-async fn a_power_cut_may_take_unsynced_records_but_never_synced_ones() {
+async fn a_power_cut_loses_only_unsynced_records() {
     let size = batch(0).size();
     for (synced, flip, expected) in [(2, 3, Ok(3)), (2, 1, Err(1)), (4, 3, Err(3)), (0, 0, Ok(0))] {
         let node = Node::new();
@@ -167,7 +167,7 @@ async fn a_segment_that_was_synced_is_not_scanned_after_a_kill() {
     log.checkpoint().await.unwrap();
     node.background_ends().await;
     let log = node.open(Recovery::KILLED).await;
-    assert_eq!(log.opening().segments_checked, 1);
+    assert_eq!(log.recovery_report().segments_checked, 1);
     assert_eq!(offsets(&log).await, (0..60).collect::<Vec<_>>());
 }
 
@@ -243,11 +243,11 @@ async fn a_log_that_a_failed_sync_took_offline_before_an_append_comes_back() {
     let error = log.append(&[batch(4)], LeaderEpoch(1)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     node.disk.set_fault(None);
-    assert!(log.disk_takes_writes().await);
+    assert!(log.is_disk_writable().await);
     log.retire().await;
     node.background_ends().await;
     let log = node.open(Recovery::KILLED).await;
-    log.write_again().await.unwrap();
+    log.rewrite_unsynced().await.unwrap();
     assert_eq!(log.unflushed_records(), 0);
     log.append(&[batch(4), batch(5)], LeaderEpoch(1)).await.unwrap();
     assert_eq!(offsets(&log).await, [0, 1, 2, 3, 4, 5]);
@@ -255,7 +255,7 @@ async fn a_log_that_a_failed_sync_took_offline_before_an_append_comes_back() {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_and_then_goes_on() {
+async fn appends_resume_after_a_full_disk() {
     let node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 10).await;
@@ -346,7 +346,7 @@ impl Disk for NoNewFiles {
 }
 
 #[tokio::test]
-async fn an_append_over_two_segments_is_taken_back_where_the_second_cannot_be_made() {
+async fn an_append_is_rolled_back_if_its_roll_fails() {
     let mut node = Node::new();
     let disk = Arc::new(NoNewFiles { disk: node.disk.clone(), refuses: false.into() });
     node.runtime.disk = disk.clone();

@@ -92,7 +92,7 @@ async fn kafkas_folder_is_served_after_its_clean_stop() {
     for topic in ["small", "timed"] {
         let dir = copy_of_golden(topic);
         let log = Log::open(Runtime::real(), id(dir.path(), topic), config(topic), Recovery::CLEAN).await.unwrap();
-        assert_eq!(log.opening().segments_checked, 0);
+        assert_eq!(log.recovery_report().segments_checked, 0);
         let wanted = batches(topic);
         let end = wanted.last().unwrap().next_offset();
         assert_eq!(log.log_end(), end);
@@ -126,8 +126,8 @@ async fn indexes_that_recovery_makes_are_kafkas() {
         }
         std::fs::remove_file(folder.join("leader-epoch-checkpoint")).unwrap();
         let log = Log::open(Runtime::real(), id(dir.path(), topic), config(topic), Recovery::KILLED).await.unwrap();
-        assert!(log.opening().segments_checked >= 3);
-        assert_eq!(log.opening().bytes_cut, 0);
+        assert!(log.recovery_report().segments_checked >= 3);
+        assert_eq!(log.recovery_report().bytes_cut, 0);
         log.close(None).await.unwrap();
         assert_same_files(log.folder(), topic);
     }

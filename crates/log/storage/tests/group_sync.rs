@@ -51,7 +51,7 @@ fn ends(logs: &[Log]) -> Vec<(Offset, Option<LeaderEpoch>)> {
 }
 
 #[tokio::test]
-async fn a_power_cut_takes_nothing_of_logs_that_were_flushed_together() {
+async fn group_flushed_logs_survive_a_power_cut() {
     let (disk, logs) = filled().await;
     let before = ends(&logs);
     assert!(Log::flush_all(&logs).await.into_iter().all(|outcome| outcome.is_ok()));
@@ -61,7 +61,7 @@ async fn a_power_cut_takes_nothing_of_logs_that_were_flushed_together() {
 }
 
 #[tokio::test]
-async fn a_power_cut_takes_what_was_not_flushed() {
+async fn a_power_cut_loses_unflushed_records() {
     let (disk, _) = filled().await;
     disk.crash(|_| 0);
     let left = open_all(&disk, Recovery::POWER_LOST).await;
@@ -69,7 +69,7 @@ async fn a_power_cut_takes_what_was_not_flushed() {
 }
 
 #[tokio::test]
-async fn recovery_points_that_were_stored_together_are_those_of_the_next_start() {
+async fn group_checkpoints_apply_at_the_next_start() {
     let (disk, logs) = filled().await;
     Log::flush_all(&logs).await.into_iter().for_each(|outcome| outcome.unwrap());
     Log::checkpoint_all(&logs, vec![None; logs.len()]).await.into_iter().for_each(|outcome| outcome.unwrap());
@@ -91,7 +91,7 @@ async fn logs_that_were_closed_together_open_as_clean() {
     let next = open_all(&disk, Recovery::CLEAN).await;
     assert_eq!(ends(&next), before);
     for log in &next {
-        assert_eq!(log.opening().segments_checked, 0, "a clean start scans nothing");
+        assert_eq!(log.recovery_report().segments_checked, 0, "a clean start scans nothing");
         let (at, content) = log.producer_snapshot(log.log_end()).await.unwrap().unwrap();
         assert_eq!((at, &content[..]), (log.log_end(), &b"state"[..]));
     }

@@ -58,7 +58,7 @@ async fn a_segment_is_closed_when_its_first_batch_is_segment_ms_old() {
 }
 
 #[tokio::test]
-async fn old_segments_go_and_the_start_survives_a_restart() {
+async fn retention_moves_the_log_start_durably() {
     let (_, runtime, log) = open(TopicConfig { retention_ms: 1000, ..config() }).await;
     append(&log, (0..30).map(|number| number * 100)).await;
     let closed = log.closed_segments().await.unwrap();
@@ -124,7 +124,7 @@ async fn a_time_index_that_does_not_fit_is_rebuilt() {
 }
 
 #[tokio::test]
-async fn when_all_is_old_an_empty_segment_keeps_the_end() {
+async fn an_empty_segment_keeps_the_end_of_an_expired_log() {
     let (disk, runtime, log) = open(TopicConfig { retention_ms: 1000, ..config() }).await;
     append(&log, 0..20).await;
     retain(&log, 1_000_000, 20).await;
@@ -145,14 +145,14 @@ async fn segments_beyond_retention_bytes_are_deleted() {
 }
 
 #[tokio::test]
-async fn a_compacted_topic_keeps_what_is_old() {
+async fn a_compacted_topic_ignores_retention() {
     let (_, _, log) = open(TopicConfig { delete: false, compact: true, retention_ms: 1, ..config() }).await;
     append(&log, 0..20).await;
     assert_eq!(retain(&log, 1_000_000, 20).await, Offset(0));
 }
 
 #[tokio::test]
-async fn the_local_segments_are_all_of_the_log_and_the_last_is_written() {
+async fn local_segments_include_the_active_one() {
     let (_, _, log) = open(config()).await;
     append(&log, 0..20).await;
     let (all, closed) = (log.local_segments().await.unwrap(), log.closed_segments().await.unwrap());
@@ -166,7 +166,7 @@ async fn the_local_segments_are_all_of_the_log_and_the_last_is_written() {
 }
 
 #[tokio::test]
-async fn segments_in_the_object_store_go_from_the_disk_and_not_from_the_log() {
+async fn deleting_offloaded_segments_keeps_the_log_start() {
     let (_, runtime, log) = open(TopicConfig { remote_storage_enable: true, retention_ms: 1, ..config() }).await;
     append(&log, 0..20).await;
     assert_eq!(retain(&log, 1_000_000, 20).await, Offset(0));
@@ -184,7 +184,7 @@ async fn segments_in_the_object_store_go_from_the_disk_and_not_from_the_log() {
 }
 
 #[tokio::test]
-async fn what_is_not_copied_any_more_is_kept_for_as_long_as_the_topic_says() {
+async fn total_retention_applies_when_copying_is_disabled() {
     let config =
         TopicConfig { remote_storage_enable: true, remote_log_copy_disable: true, retention_ms: 1, ..config() };
     let (_, _, log) = open(config).await;
@@ -234,7 +234,7 @@ async fn truncation_at_the_log_end_removes_an_epoch_without_records() {
 }
 
 #[tokio::test]
-async fn the_brokers_time_is_stamped_where_the_topic_says_so() {
+async fn log_append_time_follows_the_topic_config() {
     let (_, _, log) = open(TopicConfig { log_append_time: true, ..config() }).await;
     let appended = log.append(&[batch(5)], LeaderEpoch(0)).await.unwrap();
     let slice = log.read(Offset(0), Offset(1), 1 << 20, true).await.unwrap();
@@ -245,7 +245,7 @@ async fn the_brokers_time_is_stamped_where_the_topic_says_so() {
 }
 
 #[tokio::test]
-async fn snapshots_go_with_their_segments_and_with_what_is_cut() {
+async fn retention_and_truncation_remove_snapshots() {
     let (_, _, log) = open(config()).await;
     append(&log, 0..20).await;
     let bases: Vec<Offset> = log.closed_segments().await.unwrap().iter().map(|closed| closed.next).collect();
@@ -291,7 +291,7 @@ async fn a_deleted_log_frees_its_name_and_readers_end_cleanly() {
 }
 
 #[tokio::test]
-async fn a_flush_that_a_deletion_overtakes_says_so() {
+async fn a_flush_reports_a_concurrent_deletion() {
     let (_, _, log) = open_on(SimDisk::slow(), config()).await;
     append(&log, 0..5).await;
     let (flushed, deleted) = tokio::join!(log.flush(), log.delete());
@@ -310,7 +310,7 @@ async fn another_topics_folder_is_refused() {
 }
 
 #[tokio::test]
-async fn a_batch_that_fits_in_no_segment_is_told_the_limit() {
+async fn an_oversized_batch_error_names_the_limit() {
     let (_, _, log) = open(TopicConfig { segment_bytes: 100, ..config() }).await;
     let error = log.append(&[batch(0)], LeaderEpoch(0)).await.unwrap_err();
     assert!(error.to_string().contains("segment.bytes"), "{error}");

@@ -11,7 +11,7 @@ use std::time::Duration;
 const FOLDER: &str = "data/t-0";
 /// Records in the log before files are deleted.
 const END: i64 = 40;
-const HOWS: [Recovery; 3] = [Recovery::CLEAN, Recovery::KILLED, Recovery::POWER_LOST];
+const RECOVERIES: [Recovery; 3] = [Recovery::CLEAN, Recovery::KILLED, Recovery::POWER_LOST];
 
 struct Node {
     disk: Arc<SimDisk>,
@@ -20,21 +20,21 @@ struct Node {
 
 impl Node {
     /// Creates a log of several segments, ended as `how` says.
-    async fn filled(how: Recovery) -> Self {
+    async fn filled(recovery: Recovery) -> Self {
         let disk = Arc::new(SimDisk::new());
         let mut node = Self { runtime: Runtime::simulated(1, disk.clone()), disk };
         let log = node.open(Recovery::CLEAN).await;
         for _ in 0..END {
             append(&log).await;
         }
-        if how.clean {
+        if recovery.clean {
             log.close(None).await.unwrap();
         } else {
             log.flush().await.unwrap();
             log.checkpoint().await.unwrap();
         }
         node.background_ends().await;
-        if !how.same_boot {
+        if !recovery.same_boot {
             node.disk.crash(|_| 0);
         }
         assert!(node.bases().len() >= 4, "{:?}", node.bases());
@@ -46,13 +46,13 @@ impl Node {
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 
-    async fn open(&self, how: Recovery) -> Log {
+    async fn open(&self, recovery: Recovery) -> Log {
         let topic = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
         let partition = TopicPartition::new(topic, PartitionIndex(0));
         self.disk.create_dir_durable(Path::new("data")).await.unwrap();
         let id = LogId { dir: "data".into(), topic: "t".into(), partition };
         let config = TopicConfig { segment_bytes: 1_000, ..TopicConfig::default() };
-        Log::open(self.runtime.clone(), id, Arc::new(config), how).await.unwrap()
+        Log::open(self.runtime.clone(), id, Arc::new(config), recovery).await.unwrap()
     }
 
     /// Files of the folder with their base offsets.
@@ -105,18 +105,18 @@ async fn read(log: &Log) -> (Vec<i64>, Vec<Range<Offset>>) {
 
 #[tokio::test]
 async fn a_missing_segment_is_reported_and_its_offsets_are_not_reused() {
-    for how in HOWS {
+    for recovery in RECOVERIES {
         for only_logs in [true, false] {
-            let count = Node::filled(how).await.bases().len();
+            let count = Node::filled(recovery).await.bases().len();
             for gone in [0..1, 1..2, 1..3, count - 1..count, count - 2..count, 0..count] {
-                let mut node = Node::filled(how).await;
+                let mut node = Node::filled(recovery).await;
                 let mut ends = node.bases();
                 ends.push(END);
                 let lost = Offset(ends[gone.start])..Offset(ends[gone.end]);
                 node.delete(&ends[gone.clone()], only_logs).await;
                 for round in 0..2 {
-                    let case = format!("{how:?} {only_logs} {gone:?} {round}");
-                    let log = node.open(if round == 0 { how } else { Recovery::KILLED }).await;
+                    let case = format!("{recovery:?} {only_logs} {gone:?} {round}");
+                    let log = node.open(if round == 0 { recovery } else { Recovery::KILLED }).await;
                     assert_eq!(log.log_end(), Offset(END + round), "{case}");
                     assert_eq!(log.missing(), std::slice::from_ref(&lost), "{case}");
                     append(&log).await;
@@ -156,7 +156,7 @@ async fn restored_files_are_read_again() {
 }
 
 #[tokio::test]
-async fn a_follower_truncates_the_log_before_what_is_missing() {
+async fn a_follower_truncates_before_missing_records() {
     for gone in [0, 2] {
         let node = Node::filled(Recovery::CLEAN).await;
         let base = node.bases()[gone];
@@ -188,8 +188,8 @@ async fn a_log_continues_after_records_that_its_folder_does_not_show() {
 
 #[tokio::test]
 async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
-    for (how, kept) in HOWS.into_iter().flat_map(|how| [(how, 0), (how, 2)]) {
-        let mut node = Node::filled(how).await;
+    for (recovery, kept) in RECOVERIES.into_iter().flat_map(|recovery| [(recovery, 0), (recovery, 2)]) {
+        let mut node = Node::filled(recovery).await;
         let (bases, (_, path)) = (node.bases(), node.files("log").remove(1));
         let content = node.disk.read(&path).await.unwrap();
         let bytes: usize = split(content.clone()).unwrap().iter().take(kept).map(millstream_record::Batch::size).sum();
@@ -197,11 +197,11 @@ async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
         let lost = Vec::from_iter(Some(Offset(bases[1] + i64::try_from(kept).unwrap())..Offset(bases[2])));
         let others: Vec<i64> = (0..END).filter(|at| !lost[0].contains(&Offset(*at))).collect();
         for _ in 0..2 {
-            let log = node.open(how).await;
+            let log = node.open(recovery).await;
             assert_eq!(
                 (log.missing(), read(&log).await),
                 (lost.clone(), (others.clone(), lost.clone())),
-                "{how:?} {kept}"
+                "{recovery:?} {kept}"
             );
             log.close(None).await.unwrap();
             node.background_ends().await;
@@ -209,29 +209,29 @@ async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
         let partition = ClosedPartition::open(&node.runtime, Path::new(FOLDER)).await.unwrap();
         assert_eq!(partition.repair(&partition.damages().await.unwrap()).await.unwrap().len(), 1);
         let log = node.open(Recovery::CLEAN).await;
-        assert_eq!((log.missing(), read(&log).await), (vec![], (others, vec![])), "{how:?} {kept}");
+        assert_eq!((log.missing(), read(&log).await), (vec![], (others, vec![])), "{recovery:?} {kept}");
     }
 }
 
 #[tokio::test]
 async fn damaged_checkpoints_are_derived_from_the_log() {
     let garbage: [&[u8]; 4] = [b"", b"\xff\x00garbage", b"0\n", &[0; 80]];
-    for (how, garbage) in HOWS.into_iter().flat_map(|how| garbage.map(|garbage| (how, garbage))) {
+    for (recovery, garbage) in RECOVERIES.into_iter().flat_map(|recovery| garbage.map(|garbage| (recovery, garbage))) {
         for names in [
             &["millstream.checkpoint"][..],
             &["leader-epoch-checkpoint"],
             &["millstream.checkpoint", "leader-epoch-checkpoint"],
         ] {
-            let mut node = Node::filled(how).await;
+            let mut node = Node::filled(recovery).await;
             for name in names {
                 node.disk.write_atomic(&Path::new(FOLDER).join(name), garbage.to_vec().into()).await.unwrap();
             }
             for _ in 0..2 {
-                let log = node.open(how).await;
+                let log = node.open(recovery).await;
                 assert_eq!(
                     (log.missing(), read(&log).await),
                     (vec![], ((0..END).collect(), vec![])),
-                    "{how:?} {names:?}"
+                    "{recovery:?} {names:?}"
                 );
                 assert_eq!(log.epochs().text(), "0\n1\n3 0\n");
                 log.close(None).await.unwrap();
@@ -242,7 +242,7 @@ async fn damaged_checkpoints_are_derived_from_the_log() {
 }
 
 #[tokio::test]
-async fn a_repair_accepts_what_is_missing() {
+async fn a_repair_accepts_missing_records() {
     for (gone, is_restarted) in [(1, false), (1, true), (4, false), (4, true), (0, true)] {
         let mut node = Node::filled(Recovery::CLEAN).await;
         let mut ends = node.bases();

@@ -42,7 +42,7 @@ async fn run(seed: u64) -> Harness {
 }
 
 #[test]
-fn the_log_does_what_the_model_does() {
+fn the_log_matches_the_model() {
     let mut done = std::collections::BTreeMap::new();
     for seed in seeds() {
         let harness = run(seed);

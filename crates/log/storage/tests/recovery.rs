@@ -52,7 +52,7 @@ async fn a_power_cut_leaves_nothing_unchecked() {
 
 /// Readers must get the same results as after a check of every batch with rebuilt indexes.
 #[tokio::test]
-async fn a_log_that_was_resumed_is_one_that_was_checked_whole() {
+async fn a_resumed_recovery_equals_a_full_scan() {
     for seed in 0..150 {
         let random = SeededRandom::new(seed);
         let below = |bound| i64::try_from(random.below(bound)).unwrap();
@@ -165,21 +165,21 @@ async fn the_producer_checkpoint_matches_the_current_log() {
     let mut node = Node::new();
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, 5, LeaderEpoch(0)).await;
-    log.keep_producers(Offset(99), Bytes::from_static(b"of another log")).await.unwrap();
+    log.store_producer_state(Offset(99), Bytes::from_static(b"of another log")).await.unwrap();
     assert!(node.file(KEPT).is_none(), "nothing is kept of what there is not");
     // Without a checkpoint of the log, the producer state would be rebuilt together with the transaction indexes.
     log.flush().await.unwrap();
     log.checkpoint().await.unwrap();
-    log.keep_producers(log.log_end(), Bytes::from_static(b"five")).await.unwrap();
+    log.store_producer_state(log.log_end(), Bytes::from_static(b"five")).await.unwrap();
     fill(&log, 5, LeaderEpoch(0)).await;
     node.background_ends().await;
     let log = node.open(Recovery::KILLED).await;
-    assert_eq!(log.kept_producers(), Some((Offset(5 * RECORDS), Bytes::from_static(b"five"))));
-    assert_eq!(log.kept_producers(), None, "it is given out once");
+    assert_eq!(log.take_producer_state(), Some((Offset(5 * RECORDS), Bytes::from_static(b"five"))));
+    assert_eq!(log.take_producer_state(), None, "it is given out once");
     log.truncate_to(Offset(3 * RECORDS)).await.unwrap();
     fill(&log, 9, LeaderEpoch(1)).await;
     node.background_ends().await;
-    assert_eq!(node.open(Recovery::KILLED).await.kept_producers(), None, "it covered truncated records");
+    assert_eq!(node.open(Recovery::KILLED).await.take_producer_state(), None, "it covered truncated records");
 }
 
 #[tokio::test]
@@ -190,15 +190,15 @@ async fn a_checkpoint_of_records_lost_in_a_power_cut_is_discarded() {
     log.flush().await.unwrap();
     log.checkpoint().await.unwrap();
     fill(&log, 5, LeaderEpoch(0)).await;
-    log.keep_producers(log.log_end(), Bytes::from_static(b"ten")).await.unwrap();
+    log.store_producer_state(log.log_end(), Bytes::from_static(b"ten")).await.unwrap();
     node.disk.crash(|_| 0);
     let log = node.open(Recovery::POWER_LOST).await;
-    assert_eq!((log.log_end(), log.kept_producers()), (Offset(5 * RECORDS), None));
+    assert_eq!((log.log_end(), log.take_producer_state()), (Offset(5 * RECORDS), None));
     fill(&log, 9, LeaderEpoch(1)).await;
     log.flush().await.unwrap();
     node.disk.crash(|_| 0);
     let log = node.open(Recovery::POWER_LOST).await;
-    assert_eq!((log.log_end(), log.kept_producers()), (Offset(14 * RECORDS), None));
+    assert_eq!((log.log_end(), log.take_producer_state()), (Offset(14 * RECORDS), None));
 }
 
 #[tokio::test]
@@ -211,10 +211,10 @@ async fn grouped_checkpoints_survive_a_power_cut() {
     let kept = (Offset(5 * RECORDS), Bytes::from_static(b"five"));
     Log::checkpoint_all(&logs, vec![Some(kept.clone())]).await.into_iter().for_each(|outcome| outcome.unwrap());
     node.disk.crash(|_| 0);
-    assert_eq!(node.open(Recovery::POWER_LOST).await.kept_producers(), Some(kept));
+    assert_eq!(node.open(Recovery::POWER_LOST).await.take_producer_state(), Some(kept));
     let file = node.disk.open(Path::new(KEPT), OpenMode::Append).await.unwrap();
     file.append(&[Bytes::from_static(b"x")]).await.unwrap();
-    assert_eq!(node.open(Recovery::KILLED).await.kept_producers(), None, "it is damaged");
+    assert_eq!(node.open(Recovery::KILLED).await.take_producer_state(), None, "it is damaged");
 }
 
 /// Thousands of partitions must fit into the default limit of open files.

@@ -84,7 +84,7 @@ async fn read(log: &Log) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn a_damaged_batch_is_taken_out_wherever_it_is_and_the_log_goes_on() {
+async fn a_repair_removes_a_damaged_batch_at_any_position() {
     // The first and last batch of the log, of a closed segment and of the active one.
     for number in [0, 5, 8, 18, BATCHES - 1] {
         // A value, the length, the record count and the last offset delta.
@@ -134,7 +134,7 @@ async fn damage_in_several_places_is_repaired_at_once() {
 }
 
 #[tokio::test]
-async fn records_stay_where_only_their_place_in_the_log_was_damaged() {
+async fn a_repair_keeps_records_with_a_damaged_offset_or_epoch() {
     let world = Harness::new().await;
     // Raises the base offset of batch 8 by 4.
     world.flip(8, 7, 4);

@@ -72,7 +72,7 @@ impl Harness {
 }
 
 #[tokio::test]
-async fn a_sound_log_has_no_damage_and_all_of_it_was_read() {
+async fn a_scrub_reads_all_of_an_intact_log() {
     let world = Harness::new().await;
     let bytes = world.closed.iter().map(|segment| segment.size).sum();
     assert_eq!(world.scrub().await, Scrubbed { bytes, damages: Vec::new() });
@@ -96,7 +96,7 @@ async fn a_flipped_bit_is_named_by_file_and_offset_and_only_its_batch_is_not_ser
 }
 
 #[tokio::test]
-async fn what_the_crc_leaves_out_is_checked_as_well() {
+async fn fields_outside_the_crc_are_checked() {
     let world = Harness::new().await;
     // Segment 2 has batches with an epoch after 0.
     let at = world.flip(2, EPOCH_AT + 3, 0x03);

@@ -19,7 +19,7 @@ use uuid::Uuid;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     pub segment: Uuid,
-    pub place: usize,
+    pub ordinal: usize,
 }
 
 pub struct Cache {
@@ -61,7 +61,7 @@ impl Cache {
         self.disk.create_dir_all(&self.dir).await?;
         for (name, kind) in self.disk.read_dir(&self.dir).await? {
             match parse(&name) {
-                Some((key, bytes)) if kind == EntryKind::File => self.enter(key, bytes).await,
+                Some((key, bytes)) if kind == EntryKind::File => self.insert_entry(key, bytes).await,
                 _ => {}
             }
         }
@@ -102,7 +102,7 @@ impl Cache {
             let _ = self.disk.remove_file(&path).await;
             return;
         }
-        self.enter(key, content.len() as u64).await;
+        self.insert_entry(key, content.len() as u64).await;
     }
 
     async fn write(&self, path: &std::path::Path, content: &Bytes) -> io::Result<()> {
@@ -113,7 +113,7 @@ impl Cache {
         Ok(())
     }
 
-    async fn enter(&self, key: Key, bytes: u64) {
+    async fn insert_entry(&self, key: Key, bytes: u64) {
         let gone = self.files.lock().insert(key, bytes, bytes);
         self.remove(gone).await;
     }
@@ -137,15 +137,15 @@ impl Cache {
     }
 
     fn path(&self, key: Key, bytes: u64) -> PathBuf {
-        self.dir.join(format!("{}-{}-{bytes}.chunk", key.segment.simple(), key.place))
+        self.dir.join(format!("{}-{}-{bytes}.chunk", key.segment.simple(), key.ordinal))
     }
 }
 
 fn parse(name: &str) -> Option<(Key, u64)> {
     let mut parts = name.strip_suffix(".chunk")?.splitn(3, '-');
     let segment = Uuid::try_parse(parts.next()?).ok()?;
-    let place = parts.next()?.parse().ok()?;
-    Some((Key { segment, place }, parts.next()?.parse().ok()?))
+    let ordinal = parts.next()?.parse().ok()?;
+    Some((Key { segment, ordinal }, parts.next()?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -160,8 +160,8 @@ mod tests {
         Chunk { first: Offset(0), position: 0, len, max_timestamp: TimestampMs(0), crc32c: crc32c(&[content]) }
     }
 
-    fn key(place: usize) -> Key {
-        Key { segment: Uuid::from_u128(7), place }
+    fn key(ordinal: usize) -> Key {
+        Key { segment: Uuid::from_u128(7), ordinal }
     }
 
     fn cache(dir: &std::path::Path, limit: u64) -> Cache {
@@ -172,8 +172,8 @@ mod tests {
     async fn chunks_outlive_the_process_and_stay_within_the_limit() {
         let dir = tempfile::tempdir().unwrap();
         let first = cache(dir.path(), 10);
-        for place in 0..3 {
-            first.put(key(place), &Bytes::from_static(b"abcd")).await;
+        for ordinal in 0..3 {
+            first.put(key(ordinal), &Bytes::from_static(b"abcd")).await;
         }
         assert_eq!((first.used(), first.contains(&key(0))), (8, false));
         let second = cache(dir.path(), 10);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_room_keeps_nothing() {
+    async fn a_cache_without_room_stores_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let none = cache(dir.path(), 0);
         none.put(key(0), &Bytes::from_static(b"a")).await;

@@ -75,7 +75,7 @@ impl ChunkIndex {
     }
 
     /// Index of the chunk that contains `from`. If `from` is in a gap, this is the chunk before the gap, and the next record may be in the following chunk.
-    pub fn place_of(&self, from: Offset) -> usize {
+    pub fn ordinal_of(&self, from: Offset) -> usize {
         self.0.partition_point(|chunk| chunk.first <= from).saturating_sub(1)
     }
 
@@ -132,8 +132,8 @@ impl ChunkIndex {
 }
 
 fn entry(bytes: &[u8; ENTRY_BYTES]) -> Chunk {
-    let long = |at: usize| u64::from_be_bytes(std::array::from_fn(|place| bytes[at + place]));
-    let int = |at: usize| u32::from_be_bytes(std::array::from_fn(|place| bytes[at + place]));
+    let long = |at: usize| u64::from_be_bytes(std::array::from_fn(|ordinal| bytes[at + ordinal]));
+    let int = |at: usize| u32::from_be_bytes(std::array::from_fn(|ordinal| bytes[at + ordinal]));
     Chunk {
         first: Offset(long(0).cast_signed()),
         position: long(8),
@@ -150,9 +150,9 @@ mod tests {
 
     fn index(lens: &[u32]) -> ChunkIndex {
         let mut position = 0;
-        let chunk = |(place, len): (usize, &u32)| {
+        let chunk = |(ordinal, len): (usize, &u32)| {
             let chunk = Chunk {
-                first: Offset(place as i64 * 10),
+                first: Offset(ordinal as i64 * 10),
                 position,
                 len: *len,
                 max_timestamp: TimestampMs(i64::from(*len)),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_bytes_are_these() {
+    fn stored_bytes_are_golden() {
         let expected = "4d53434900010000000000010000000000000000000000000000000000000005000000000000000500000002";
         let bytes = index(&[5]).encode();
         let text: String = bytes[..bytes.len() - 4].iter().map(|byte| format!("{byte:02x}")).collect();
@@ -197,9 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_an_offset_is_the_last_chunk_that_begins_at_or_before_it() {
+    fn an_offset_maps_to_the_last_chunk_at_or_before_it() {
         let index = index(&[5, 6, 7]);
-        let places: Vec<usize> = [-5, 0, 9, 10, 25, 99].into_iter().map(|from| index.place_of(Offset(from))).collect();
+        let places: Vec<usize> =
+            [-5, 0, 9, 10, 25, 99].into_iter().map(|from| index.ordinal_of(Offset(from))).collect();
         assert_eq!(places, [0, 0, 0, 1, 2, 2]);
     }
 }

@@ -58,7 +58,7 @@ impl Shared {
             read => read?,
         };
         if partition.manifest().is_some_and(|known| known.write_id != manifest.write_id) {
-            partition.is_matched.store(false, Ordering::Release);
+            partition.matches_local_log.store(false, Ordering::Release);
         }
         Ok(partition.set_manifest(manifest))
     }

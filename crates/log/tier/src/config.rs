@@ -32,7 +32,7 @@ pub struct Config {
     /// Concurrent segment uploads per partition.
     pub uploads_max: usize,
     /// Concurrent segment uploads of all partitions.
-    pub uploads_in_all_max: usize,
+    pub total_uploads_max: usize,
     /// Concurrent read requests to the store. Others wait.
     pub reads_max: usize,
     /// Manifests kept per partition.
@@ -58,7 +58,7 @@ impl Config {
             chunk_bytes: 1 << 20,
             read_bytes_max: 4 << 20,
             uploads_max: 2,
-            uploads_in_all_max: 4,
+            total_uploads_max: 4,
             reads_max: 32,
             manifests_kept: 10,
             backoff_min: Duration::from_millis(200),

@@ -20,7 +20,7 @@ impl Tier {
     ///
     /// # Errors
     /// [`Error::Lost`]; errors of the store.
-    pub async fn check_holds(
+    pub async fn check_coverage(
         &self,
         partition: TopicPartition,
         offsets: Range<Offset>,
@@ -45,7 +45,7 @@ impl Tier {
         let (remote, mut accepted) = (remote_only(source), Vec::new());
         let mut manifest = self.0.reload(&partition).await?;
         while let Some(lost) = manifest.lacks(&remote) {
-            manifest = self.0.commit(&partition, source.leader_epoch(), |now| accepting(now, &remote)).await?;
+            manifest = self.0.commit(&partition, source.leader_epoch(), |now| with_accepted_loss(now, &remote)).await?;
             accepted.push(lost);
         }
         Ok(accepted)
@@ -72,13 +72,13 @@ impl Tier {
             self.0.drop_verified(&partition, source, end).await
         };
         let outcome = dropped.await;
-        self.0.note(&partition, &outcome);
+        self.0.record_outcome(&partition, &outcome);
         outcome
     }
 
     /// Refuses a local log that does not continue the segments in the store. Returns the manifest that
     /// it has checked. The caller holds the writer lock.
-    pub(crate) async fn check_fits(
+    pub(crate) async fn check_continues_store(
         &self,
         partition: &Partition,
         source: &dyn SegmentSource,
@@ -92,7 +92,7 @@ impl Tier {
             let mut problem = divergence(source, &manifest, remote_end);
             // A node that was restored from a backup uses its leader epochs again, for other records.
             if problem.is_none()
-                && !partition.is_matched.load(Ordering::Acquire)
+                && !partition.matches_local_log.load(Ordering::Acquire)
                 && self.differs(source, remote_end + -1).await?
             {
                 problem = Some("its last record differs from the one here".to_owned());
@@ -101,7 +101,7 @@ impl Tier {
                 return Err(Error::Diverged { partition: partition.name.clone(), remote_end, problem });
             }
         }
-        partition.is_matched.store(true, Ordering::Release);
+        partition.matches_local_log.store(true, Ordering::Release);
         Ok(manifest)
     }
 
@@ -125,7 +125,7 @@ impl Shared {
         end: Offset,
     ) -> Result<usize, Error> {
         let manifest = self.manifest(partition).await?;
-        let copies = &manifest.segments[manifest.place_of(source.log().local_start())..];
+        let copies = &manifest.segments[manifest.ordinal_of(source.log().local_start())..];
         let objects: Vec<&Object> =
             copies.iter().take_while(|one| one.base < end).filter_map(|one| one.object(Kind::Log)).collect();
         for object in objects {
@@ -163,7 +163,7 @@ fn remote_only(source: &dyn SegmentSource) -> Range<Offset> {
 }
 
 /// Manifest that accounts for the first part of `offsets` that `manifest` lacks. Returns `None` if it lacks nothing.
-fn accepting(manifest: &Manifest, offsets: &Range<Offset>) -> Option<Manifest> {
+fn with_accepted_loss(manifest: &Manifest, offsets: &Range<Offset>) -> Option<Manifest> {
     let (lost, mut next) = (manifest.lacks(offsets)?, manifest.clone());
     if manifest.end().is_some_and(|end| end <= lost.start) {
         next.vacant_to = lost.end;

@@ -19,18 +19,18 @@ impl Shared {
         if let Some(index) = self.indexes.lock().get(&segment.id) {
             return Ok(index);
         }
-        let _turn = self.turn(segment.id.as_u128(), 0).lock().await;
+        let _fetch_guard = self.fetch_lock(segment.id.as_u128(), 0).lock().await;
         if let Some(index) = self.indexes.lock().get(&segment.id) {
             return Ok(index);
         }
-        let (object, content) = self.whole(partition, segment, Kind::Chunks).await?;
+        let (object, content) = self.read_object(partition, segment, Kind::Chunks).await?;
         let index = Arc::new(ChunkIndex::decode(&object.name, &content)?);
         self.indexes.lock().insert(segment.id, index.clone(), index.size());
         Ok(index)
     }
 
     /// Reads one of a segment's smaller objects completely and verifies it.
-    pub(crate) async fn whole<'a>(
+    pub(crate) async fn read_object<'a>(
         &self,
         partition: &Partition,
         segment: &'a Segment,
@@ -54,41 +54,41 @@ impl Shared {
         index: &ChunkIndex,
         run: Range<usize>,
     ) -> Result<Bytes, Error> {
-        let place = run.start;
-        let Some(wanted) = index.chunks().get(place) else {
-            return Err(Error::corrupt(&partition.name, format!("a chunk index has no chunk {place}")));
+        let ordinal = run.start;
+        let Some(wanted) = index.chunks().get(ordinal) else {
+            return Err(Error::corrupt(&partition.name, format!("a chunk index has no chunk {ordinal}")));
         };
-        if let Some(bytes) = self.cached(segment, place, wanted).await {
+        if let Some(bytes) = self.cached(segment, ordinal, wanted).await {
             return Ok(bytes);
         }
         // Neighbouring chunks share a lock, so that concurrent readers of the same range share one request.
-        let _turn = self.turn(segment.id.as_u128(), place / CHUNKS_PER_TURN + 1).lock().await;
-        if let Some(bytes) = self.cached(segment, place, wanted).await {
+        let _fetch_guard = self.fetch_lock(segment.id.as_u128(), ordinal / CHUNKS_PER_LOCK + 1).lock().await;
+        if let Some(bytes) = self.cached(segment, ordinal, wanted).await {
             return Ok(bytes);
         }
-        let missing = |place: &usize| !self.cache.contains(&Key { segment: segment.id, place: *place });
-        let end = (place + 1..run.end.min(index.chunks().len()))
+        let missing = |ordinal: &usize| !self.cache.contains(&Key { segment: segment.id, ordinal: *ordinal });
+        let end = (ordinal + 1..run.end.min(index.chunks().len()))
             .take_while(missing)
             .last()
-            .map_or(place + 1, |last| last + 1);
-        let fetched = self.fetch((partition, segment), &index.chunks()[place..end]).await;
+            .map_or(ordinal + 1, |last| last + 1);
+        let fetched = self.fetch((partition, segment), &index.chunks()[ordinal..end]).await;
         let fetched = match fetched {
             // The damage may come from the network or a proxy: try once more.
             Err(Error::Corrupt { object, problem }) => {
                 tracing::warn!(object, problem, "cold data arrived damaged; fetching it again");
-                self.fetch((partition, segment), &index.chunks()[place..end]).await?
+                self.fetch((partition, segment), &index.chunks()[ordinal..end]).await?
             }
             fetched => fetched?,
         };
         for (next, bytes) in fetched.iter().enumerate() {
-            self.cache.put(Key { segment: segment.id, place: place + next }, bytes).await;
+            self.cache.put(Key { segment: segment.id, ordinal: ordinal + next }, bytes).await;
         }
         self.instruments.cache.set(i64::try_from(self.cache.used()).unwrap_or(i64::MAX));
         fetched.into_iter().next().ok_or_else(|| Error::corrupt(&partition.name, "nothing was fetched"))
     }
 
-    async fn cached(&self, segment: &Segment, place: usize, wanted: &Chunk) -> Option<Bytes> {
-        let found = self.cache.get(Key { segment: segment.id, place }, wanted).await;
+    async fn cached(&self, segment: &Segment, ordinal: usize, wanted: &Chunk) -> Option<Bytes> {
+        let found = self.cache.get(Key { segment: segment.id, ordinal }, wanted).await;
         if found.is_some() {
             self.store.counters.hit();
         }
@@ -117,7 +117,7 @@ impl Shared {
 }
 
 /// Number of neighbouring chunks that share a lock.
-const CHUNKS_PER_TURN: usize = 4;
+const CHUNKS_PER_LOCK: usize = 4;
 
 fn batches_problem(bytes: &Bytes) -> Option<String> {
     match split(bytes.clone()) {

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_used_last_stays() {
+    fn recently_used_entries_stay() {
         let mut lru = Lru::new(10);
         assert!(lru.insert("a", 1, 4).is_empty());
         assert!(lru.insert("b", 2, 4).is_empty());

@@ -144,7 +144,7 @@ impl Manifest {
     }
 
     /// Index of the first segment that ends after `from`.
-    pub(crate) fn place_of(&self, from: Offset) -> usize {
+    pub(crate) fn ordinal_of(&self, from: Offset) -> usize {
         self.segments.partition_point(|segment| segment.end <= from)
     }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_in_words_whatever_else_it_has() {
+    fn a_newer_format_is_refused_before_other_checks() {
         let error = Manifest::decode("m/42.json", br#"{"format": 2, "strange": true}"#).unwrap_err();
         assert_eq!(error.to_string(), "object m/42.json has format 2; this version knows up to 1; upgrade this node");
     }
@@ -280,10 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn places_are_found_with_and_without_overlap() {
+    fn segments_are_found_with_and_without_overlap() {
         let manifest = manifest(vec![segment(5, 10), segment(8, 20)]);
         let places: Vec<usize> =
-            [0, 5, 9, 10, 19, 20].into_iter().map(|from| manifest.place_of(Offset(from))).collect();
+            [0, 5, 9, 10, 19, 20].into_iter().map(|from| manifest.ordinal_of(Offset(from))).collect();
         assert_eq!(places, [0, 0, 0, 1, 1, 2]);
     }
 }

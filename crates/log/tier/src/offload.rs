@@ -32,7 +32,7 @@ impl Tier {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
         let outcome = self.upload_all(&partition, source).await;
-        self.0.note(&partition, &outcome);
+        self.0.record_outcome(&partition, &outcome);
         outcome
     }
 
@@ -43,7 +43,7 @@ impl Tier {
         source: &dyn SegmentSource,
     ) -> Result<Offloaded, Error> {
         let shared = &self.0;
-        let mut manifest = self.check_fits(partition, source).await?;
+        let mut manifest = self.check_continues_store(partition, source).await?;
         shared.describe(&source.topic()).await?;
         let mut done = Offloaded::default();
         while !source.config().remote_log_copy_disable {
@@ -66,7 +66,7 @@ impl Tier {
             let checked = manifest.write_id;
             let change = |now: &Manifest| with_segments(now, &uploaded, source).filter(|_| now.write_id == checked);
             shared.commit(partition, source.leader_epoch(), change).await?;
-            manifest = self.check_fits(partition, source).await?;
+            manifest = self.check_continues_store(partition, source).await?;
         }
         done.end = manifest.end();
         if let Some(end) = done.end {

@@ -32,7 +32,11 @@ pub fn local_end(
         bytes: or_retention(config.local_retention_bytes, config.retention_bytes),
     };
     let segments = closed.iter().take_while(|segment| segment.next <= cold_end);
-    limits.past(segments.map(|segment| (segment.next, segment.size, segment.max_timestamp)), local_bytes, now)
+    limits.end_beyond_limits(
+        segments.map(|segment| (segment.next, segment.size, segment.max_timestamp)),
+        local_bytes,
+        now,
+    )
 }
 
 /// New log start after retention, or `None` if nothing expires. `local_only` is the number of bytes that are only on
@@ -47,7 +51,7 @@ pub fn remote_start(
     }
     let limits = Limits { ms: config.retention_ms, bytes: config.retention_bytes };
     let segments = manifest.segments.iter().map(|segment| (segment.end, segment.bytes(), segment.max_timestamp));
-    limits.past(segments, manifest.bytes().saturating_add(local_only), now)
+    limits.end_beyond_limits(segments, manifest.bytes().saturating_add(local_only), now)
 }
 
 /// Manifest without the segments below `start`. Returns `None` if nothing changes.
@@ -72,7 +76,7 @@ struct Limits {
 
 impl Limits {
     /// End of the last segment that exceeds a limit. `segments` are (end, bytes, largest timestamp), oldest first.
-    fn past(
+    fn end_beyond_limits(
         &self,
         segments: impl Iterator<Item = (Offset, u64, TimestampMs)>,
         total: u64,

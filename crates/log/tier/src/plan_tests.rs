@@ -43,7 +43,7 @@ fn config(options: &[(&str, &str)]) -> TopicConfig {
 }
 
 #[test]
-fn uploads_are_the_stable_segments_after_what_is_cold() {
+fn only_new_stable_segments_are_uploaded() {
     let closed = [local(0, 10), local(10, 20), local(20, 30)];
     let planned = |cold: &[(i64, i64)], log_start: i64, stable_end: i64| -> Vec<i64> {
         uploads(&closed, &manifest(cold), (Offset(log_start), Offset(stable_end)))
@@ -63,7 +63,7 @@ fn uploads_are_the_stable_segments_after_what_is_cold() {
 }
 
 #[test]
-fn local_copies_go_by_local_retention_and_only_what_is_cold() {
+fn local_retention_drops_only_uploaded_segments() {
     let closed = [local(0, 10), local(10, 20), local(20, 30)];
     let end = |options: &[(&str, &str)], cold_end: i64, now: i64| {
         local_end(&closed, Offset(cold_end), 350, (&config(options), TimestampMs(now))).map(|end| end.0)
@@ -83,7 +83,7 @@ fn local_copies_go_by_local_retention_and_only_what_is_cold() {
 }
 
 #[test]
-fn remote_segments_go_by_retention_over_the_whole() {
+fn remote_retention_counts_the_whole_log() {
     let cold = manifest(&[(0, 10), (10, 20), (20, 30)]);
     let start = |options: &[(&str, &str)], local_only: u64, now: i64| {
         remote_start(&cold, local_only, (&config(options), TimestampMs(now))).map(|start| start.0)
@@ -107,7 +107,7 @@ fn a_start_within_a_segment_keeps_it() {
 }
 
 #[test]
-fn what_is_only_local_is_the_rest() {
+fn local_only_bytes_exclude_uploaded_segments() {
     let closed = [local(0, 10), local(10, 20)];
     assert_eq!(local_only(&closed, Offset(10), 250), 150);
     assert_eq!(local_only(&closed, Offset(0), 250), 250);

@@ -36,24 +36,24 @@ impl Tier {
     ) -> Result<Option<Bytes>, Error> {
         let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
-        let outcome = match self.read_by((&partition, &manifest), from, max_bytes).await {
+        let outcome = match self.read_with_manifest((&partition, &manifest), from, max_bytes).await {
             Err(missing @ Error::Missing { .. }) => {
-                let newer = self.newer((&partition, &manifest), missing).await?;
-                self.read_by((&partition, &newer), from, max_bytes).await
+                let newer = self.reload_after_missing((&partition, &manifest), missing).await?;
+                self.read_with_manifest((&partition, &newer), from, max_bytes).await
             }
             outcome => outcome,
         };
         outcome.inspect_err(|_| self.0.instruments.fetch_failed(&partition.topic))
     }
 
-    async fn read_by(
+    async fn read_with_manifest(
         &self,
         (partition, manifest): (&Partition, &Manifest),
         from: Offset,
         max_bytes: usize,
     ) -> Result<Option<Bytes>, Error> {
         let from = from.max(manifest.log_start);
-        for segment in &manifest.segments[manifest.place_of(from)..] {
+        for segment in &manifest.segments[manifest.ordinal_of(from)..] {
             let records = self.read_segment((partition, segment), from, max_bytes).await?;
             if records.is_some() {
                 return Ok(records);
@@ -70,10 +70,10 @@ impl Tier {
     pub async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
         let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
-        let later = &manifest.segments[manifest.place_of(offsets.start)..];
+        let later = &manifest.segments[manifest.ordinal_of(offsets.start)..];
         let mut found = Vec::new();
         for segment in later.iter().filter(|segment| segment.object(Kind::TxnIndex).is_some()) {
-            let (object, content) = self.0.whole(&partition, segment, Kind::TxnIndex).await?;
+            let (object, content) = self.0.read_object(&partition, segment, Kind::TxnIndex).await?;
             let (entries, is_whole) = decode_txn_index(content);
             if !is_whole {
                 return Err(Error::corrupt(&object.name, "its entries are malformed"));
@@ -93,7 +93,11 @@ impl Tier {
     }
 
     /// Reloads the manifest after a missing object. Returns the original error if the manifest is unchanged.
-    async fn newer(&self, (partition, known): (&Partition, &Manifest), missing: Error) -> Result<Arc<Manifest>, Error> {
+    async fn reload_after_missing(
+        &self,
+        (partition, known): (&Partition, &Manifest),
+        missing: Error,
+    ) -> Result<Arc<Manifest>, Error> {
         let found = self.0.reload(partition).await?;
         if known.number == found.number { Err(missing) } else { Ok(found) }
     }
@@ -105,14 +109,14 @@ impl Tier {
         max_bytes: usize,
     ) -> Result<Option<Bytes>, Error> {
         let index = self.0.index(partition, segment).await?;
-        let room = max_bytes.min(self.0.config.read_bytes_max);
-        let mut out = Out { parts: Vec::new(), bytes: 0, room };
-        for place in index.place_of(from)..index.chunks().len() {
+        let remaining_bytes = max_bytes.min(self.0.config.read_bytes_max);
+        let mut out = ReadBuffer { parts: Vec::new(), bytes: 0, remaining_bytes };
+        for ordinal in index.ordinal_of(from)..index.chunks().len() {
             // Leave a chunk that may not fit for the next read, which starts there.
-            if !out.parts.is_empty() && index.chunks()[place].len as usize > out.room - out.bytes {
+            if !out.parts.is_empty() && index.chunks()[ordinal].len as usize > out.remaining_bytes - out.bytes {
                 break;
             }
-            let run = self.run(segment, &index, place, room);
+            let run = self.prefetch_range(segment, &index, ordinal, remaining_bytes);
             let chunk = self.0.chunk((partition, segment), &index, run).await?;
             if !out.take(&chunk, from).map_err(|problem| Error::corrupt(&partition.name, problem))? {
                 break;
@@ -123,10 +127,17 @@ impl Tier {
 
     /// Chunks to fetch together with the one at `place`: as many as the caller can take, and more for a sequential
     /// reader.
-    fn run(&self, segment: &Segment, index: &ChunkIndex, place: usize, room: usize) -> Range<usize> {
-        let reads_on = place > 0 && self.0.cache.contains(&crate::cache::Key { segment: segment.id, place: place - 1 });
-        let most = if reads_on { self.0.config.read_bytes_max } else { room };
-        run_of(index, place, most)
+    fn prefetch_range(
+        &self,
+        segment: &Segment,
+        index: &ChunkIndex,
+        ordinal: usize,
+        remaining_bytes: usize,
+    ) -> Range<usize> {
+        let is_sequential =
+            ordinal > 0 && self.0.cache.contains(&crate::cache::Key { segment: segment.id, ordinal: ordinal - 1 });
+        let most = if is_sequential { self.0.config.read_bytes_max } else { remaining_bytes };
+        chunk_range(index, ordinal, most)
     }
 
     /// Finds the first cold record at or after the log start with a timestamp of at least `time`.
@@ -140,16 +151,16 @@ impl Tier {
     ) -> Result<Option<TimestampMatch>, Error> {
         let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
-        match self.find_by((&partition, &manifest), time).await {
+        match self.find_with_manifest((&partition, &manifest), time).await {
             Err(missing @ Error::Missing { .. }) => {
-                let newer = self.newer((&partition, &manifest), missing).await?;
-                self.find_by((&partition, &newer), time).await
+                let newer = self.reload_after_missing((&partition, &manifest), missing).await?;
+                self.find_with_manifest((&partition, &newer), time).await
             }
             outcome => outcome,
         }
     }
 
-    async fn find_by(
+    async fn find_with_manifest(
         &self,
         (partition, manifest): (&Partition, &Manifest),
         time: TimestampMs,
@@ -173,8 +184,8 @@ impl Tier {
         time: TimestampMs,
     ) -> Result<Option<(Offset, TimestampMs)>, Error> {
         let index = self.0.index(partition, segment).await?;
-        for (place, _) in index.chunks().iter().enumerate().filter(|(_, chunk)| chunk.max_timestamp >= time) {
-            let chunk = self.0.chunk((partition, segment), &index, place..place + 1).await?;
+        for (ordinal, _) in index.chunks().iter().enumerate().filter(|(_, chunk)| chunk.max_timestamp >= time) {
+            let chunk = self.0.chunk((partition, segment), &index, ordinal..ordinal + 1).await?;
             let found =
                 first_at(chunk, start, time).map_err(|error| Error::corrupt(&partition.name, error.to_string()))?;
             if found.is_some() {
@@ -186,13 +197,13 @@ impl Tier {
 }
 
 /// Range of chunks from `place` with at most `most` bytes, at least one.
-fn run_of(index: &ChunkIndex, place: usize, most: usize) -> Range<usize> {
+fn chunk_range(index: &ChunkIndex, ordinal: usize, most: usize) -> Range<usize> {
     let mut bytes = 0;
-    let fits = index.chunks()[place..].iter().take_while(|chunk| {
+    let fits = index.chunks()[ordinal..].iter().take_while(|chunk| {
         bytes += chunk.len as usize;
         bytes <= most
     });
-    place..place + fits.count().max(1)
+    ordinal..ordinal + fits.count().max(1)
 }
 
 /// First record at or after `start` and `time` in a chunk.
@@ -207,13 +218,13 @@ fn first_at(
 }
 
 /// Collected batches of a read.
-struct Out {
+struct ReadBuffer {
     parts: Vec<Bytes>,
     bytes: usize,
-    room: usize,
+    remaining_bytes: usize,
 }
 
-impl Out {
+impl ReadBuffer {
     /// Adds the batches of a chunk, beginning with the one that contains `from`. Returns false when the limit is
     /// reached.
     fn take(&mut self, chunk: &Bytes, from: Offset) -> Result<bool, String> {
@@ -222,7 +233,7 @@ impl Out {
         let mut end = skipped;
         for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
             let has_one = self.bytes > 0;
-            if has_one && self.bytes + batch.size() > self.room {
+            if has_one && self.bytes + batch.size() > self.remaining_bytes {
                 self.push(chunk.slice(skipped..end));
                 return Ok(false);
             }
@@ -230,7 +241,7 @@ impl Out {
             end += batch.size();
         }
         self.push(chunk.slice(skipped..end));
-        Ok(self.bytes < self.room)
+        Ok(self.bytes < self.remaining_bytes)
     }
 
     fn push(&mut self, part: Bytes) {

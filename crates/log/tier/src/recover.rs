@@ -86,12 +86,12 @@ impl Tier {
         let end = manifest.end().unwrap_or(manifest.log_start).max(manifest.log_start);
         let last = manifest.segments.last().filter(|segment| segment.object(Kind::Snapshot).is_some());
         let producer_snapshot = match last {
-            Some(segment) => Some(self.0.whole(partition, segment, Kind::Snapshot).await?.1),
+            Some(segment) => Some(self.0.read_object(partition, segment, Kind::Snapshot).await?.1),
             None => None,
         };
         let mut aborted = Vec::new();
         for segment in manifest.segments.iter().filter(|segment| segment.object(Kind::TxnIndex).is_some()) {
-            aborted.push((segment.base, self.0.whole(partition, segment, Kind::TxnIndex).await?.1));
+            aborted.push((segment.base, self.0.read_object(partition, segment, Kind::TxnIndex).await?.1));
         }
         let mut epochs = Epochs::default();
         for (epoch, start) in &manifest.epochs {

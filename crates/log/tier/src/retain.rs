@@ -31,18 +31,18 @@ impl Tier {
     ///
     /// # Errors
     /// See [`Tier::offload`].
-    pub async fn tend(&self, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
+    pub async fn maintain(&self, source: &dyn SegmentSource) -> Result<MaintenanceOutcome, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         if !partition.is_due(self.0.runtime.clock.elapsed()) {
             return Ok(MaintenanceOutcome::default());
         }
         let _writer = partition.writer.lock().await;
-        let tended = async {
+        let summary = async {
             let offloaded = self.upload_all(&partition, source).await?;
             self.0.round(&partition, source, offloaded).await
         };
-        let outcome = tended.await;
-        self.0.note(&partition, &outcome);
+        let outcome = summary.await;
+        self.0.record_outcome(&partition, &outcome);
         outcome
     }
 
@@ -66,7 +66,7 @@ impl Tier {
         if gone == 0 || !source.still_leads().await {
             return Ok(0);
         }
-        self.check_fits(&partition, source).await?;
+        self.check_continues_store(&partition, source).await?;
         self.0.drop_verified(&partition, source, end).await?;
         Ok(before.saturating_sub(source.local_bytes()))
     }
@@ -119,14 +119,14 @@ impl Shared {
         source: &dyn SegmentSource,
         offloaded: Offloaded,
     ) -> Result<MaintenanceOutcome, Error> {
-        let mut tended = MaintenanceOutcome { offloaded, ..MaintenanceOutcome::default() };
+        let mut summary = MaintenanceOutcome { offloaded, ..MaintenanceOutcome::default() };
         let leadership = Leadership::default();
-        tended.deleted_remote = self.retain_remote(partition, source, &leadership).await?;
-        tended.dropped_local = self.retain_local(partition, source, &leadership).await?;
+        summary.deleted_remote = self.retain_remote(partition, source, &leadership).await?;
+        summary.dropped_local = self.retain_local(partition, source, &leadership).await?;
         if partition.take_sweep(self.runtime.clock.elapsed(), self.config.sweep_interval) {
             self.sweep(partition, source, self.config.garbage_age).await?;
         }
-        Ok(tended)
+        Ok(summary)
     }
 
     async fn retain_local(

@@ -22,7 +22,7 @@ pub struct Partition {
     pub loader: tokio::sync::Mutex<()>,
     /// Set once the last batch in the store is known to be the one of the local log. A manifest of another writer
     /// clears it.
-    pub is_matched: AtomicBool,
+    pub matches_local_log: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -66,7 +66,7 @@ impl Partition {
             name: folder_name(topic, id.partition),
             writer: tokio::sync::Mutex::new(()),
             loader: tokio::sync::Mutex::new(()),
-            is_matched: AtomicBool::new(false),
+            matches_local_log: AtomicBool::new(false),
             state: Mutex::default(),
         }
     }

@@ -16,7 +16,7 @@ pub struct Stats {
     pub lists: u64,
     /// Deleted objects.
     pub deletes: u64,
-    pub bytes_got: u64,
+    pub bytes_fetched: u64,
     pub bytes_put: u64,
     /// Chunks served from the local cache.
     pub cache_hits: u64,
@@ -26,21 +26,21 @@ pub struct Stats {
 
 #[derive(Default)]
 pub struct Counters {
-    gets: Cell,
-    puts: Cell,
-    lists: Cell,
-    deletes: Cell,
-    bytes_got: Cell,
-    bytes_put: Cell,
-    cache_hits: Cell,
-    failures: Cell,
+    gets: AtomicCount,
+    puts: AtomicCount,
+    lists: AtomicCount,
+    deletes: AtomicCount,
+    bytes_fetched: AtomicCount,
+    bytes_put: AtomicCount,
+    cache_hits: AtomicCount,
+    failures: AtomicCount,
     exported: Option<[Counter; 4]>,
 }
 
 #[derive(Default)]
-struct Cell(AtomicU64);
+struct AtomicCount(AtomicU64);
 
-impl Cell {
+impl AtomicCount {
     fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
@@ -62,9 +62,9 @@ impl Counters {
         }
     }
 
-    pub fn got(&self, bytes: usize) {
+    pub fn fetched(&self, bytes: usize) {
         self.gets.add(1);
-        self.bytes_got.add(bytes as u64);
+        self.bytes_fetched.add(bytes as u64);
         self.export(0);
     }
 
@@ -98,7 +98,7 @@ impl Counters {
             puts: self.puts.value(),
             lists: self.lists.value(),
             deletes: self.deletes.value(),
-            bytes_got: self.bytes_got.value(),
+            bytes_fetched: self.bytes_fetched.value(),
             bytes_put: self.bytes_put.value(),
             cache_hits: self.cache_hits.value(),
             failures: self.failures.value(),

@@ -118,7 +118,7 @@ fn settings(name: &str, problem: &str) -> Error {
 }
 
 /// A store with its counters and, for a folder, the disk that syncs it.
-pub struct Counted {
+pub struct CountingStore {
     pub store: TierStore,
     pub counters: Counters,
     pub disk: Arc<dyn Disk>,
@@ -132,7 +132,7 @@ pub enum Created {
     Exists,
 }
 
-impl Counted {
+impl CountingStore {
     fn failed(&self, action: &'static str, object: &Path, source: object_store::Error) -> Error {
         self.counters.failed();
         let (object, store) = (object.to_string(), self.store.name.to_string());
@@ -141,7 +141,7 @@ impl Counted {
 
     /// Error for an expected object. A missing object becomes [`Error::Missing`]; for other requests "not found" refers
     /// to the bucket.
-    fn unread(&self, object: &Path, source: object_store::Error) -> Error {
+    fn read_error(&self, object: &Path, source: object_store::Error) -> Error {
         match source {
             object_store::Error::NotFound { .. } => {
                 self.counters.failed();
@@ -153,28 +153,28 @@ impl Counted {
 
     /// Reads a small object completely.
     pub async fn get(&self, object: &Path) -> Result<Bytes, Error> {
-        let found = self.store.store.get(object).await.map_err(|error| self.unread(object, error))?;
+        let found = self.store.store.get(object).await.map_err(|error| self.read_error(object, error))?;
         if found.meta.size > MANIFEST_BYTES_MAX {
             return Err(Error::corrupt(
                 object,
                 format!("{} bytes; expected {MANIFEST_BYTES_MAX} at most", found.meta.size),
             ));
         }
-        let bytes = found.bytes().await.map_err(|error| self.unread(object, error))?;
-        self.counters.got(bytes.len());
+        let bytes = found.bytes().await.map_err(|error| self.read_error(object, error))?;
+        self.counters.fetched(bytes.len());
         Ok(bytes)
     }
 
     /// Returns the size of an object.
     pub async fn size(&self, object: &Path) -> Result<u64, Error> {
         self.counters.listed();
-        Ok(self.store.store.head(object).await.map_err(|error| self.unread(object, error))?.size)
+        Ok(self.store.store.head(object).await.map_err(|error| self.read_error(object, error))?.size)
     }
 
     /// Reads a range of an object.
     pub async fn get_range(&self, object: &Path, range: Range<u64>) -> Result<Bytes, Error> {
-        let bytes = self.store.store.get_range(object, range).await.map_err(|error| self.unread(object, error))?;
-        self.counters.got(bytes.len());
+        let bytes = self.store.store.get_range(object, range).await.map_err(|error| self.read_error(object, error))?;
+        self.counters.fetched(bytes.len());
         Ok(bytes)
     }
 
@@ -183,7 +183,7 @@ impl Counted {
         let bytes = content.len();
         self.store.store.put(object, content.into()).await.map_err(|error| self.failed("write", object, error))?;
         self.counters.put(bytes);
-        self.arrived(object, bytes as u64).await
+        self.check_size(object, bytes as u64).await
     }
 
     /// Writes an object unless the name is taken.
@@ -193,7 +193,7 @@ impl Counted {
         match self.store.store.put_opts(object, PutPayload::from(content), options).await {
             Ok(_) => {
                 self.counters.put(bytes);
-                self.settle(object).await?;
+                self.sync_if_local(object).await?;
                 Ok(Created::Yes)
             }
             Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
@@ -211,18 +211,18 @@ impl Counted {
         Ok(Upload { counted: self, object: object.clone(), writer, bytes: 0 })
     }
 
-    async fn arrived(&self, object: &Path, expected: u64) -> Result<(), Error> {
+    async fn check_size(&self, object: &Path, expected: u64) -> Result<(), Error> {
         self.counters.listed();
         let found = self.store.store.head(object).await.map_err(|error| self.failed("look at", object, error))?.size;
         if found != expected {
             self.counters.failed();
             return Err(Error::Torn { object: object.to_string(), expected, found });
         }
-        self.settle(object).await
+        self.sync_if_local(object).await
     }
 
     /// Syncs an object if the store is a local folder.
-    async fn settle(&self, object: &Path) -> Result<(), Error> {
+    async fn sync_if_local(&self, object: &Path) -> Result<(), Error> {
         let Some(root) = &self.store.folder else { return Ok(()) };
         let mut path = root.as_path().to_owned();
         path.extend(object.parts().map(|part| part.as_ref().to_owned()));
@@ -263,7 +263,7 @@ impl Counted {
 
 /// A multipart upload in progress.
 pub struct Upload<'a> {
-    counted: &'a Counted,
+    counted: &'a CountingStore,
     object: Path,
     writer: WriteMultipart,
     bytes: u64,
@@ -284,7 +284,7 @@ impl Upload<'_> {
         let Self { counted, object, writer, bytes } = self;
         writer.finish().await.map_err(|error| counted.failed("write", &object, error))?;
         counted.counters.put(usize::try_from(bytes).unwrap_or(usize::MAX));
-        counted.arrived(&object, bytes).await
+        counted.check_size(&object, bytes).await
     }
 
     /// Cancels the upload and removes its parts.
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_named() {
+    fn errors_name_invalid_settings() {
         assert_eq!(
             refused("ftp://x", &[]),
             "ftp://x: unknown scheme \"ftp\"; expected a folder, file://PATH or s3://BUCKET/PREFIX"
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_made() {
+    fn a_missing_folder_is_created() {
         let dir = tempfile::tempdir().unwrap();
         let url = format!("file://{}", dir.path().join("a/b").display());
         TierStore::from_url(&url, &BTreeMap::new()).unwrap();

@@ -9,7 +9,7 @@ use crate::lru::Lru;
 use crate::manifest::{Manifest, Segment, TopicDescription};
 use crate::state::{Partition, PartitionStatus};
 use crate::stats::{Counters, Stats};
-use crate::store::{Counted, TierStore};
+use crate::store::{CountingStore, TierStore};
 use millstream_runtime::Runtime;
 use millstream_telemetry::catalogue::{
     TIER_CACHE, TIER_FETCH_ERRORS, TIER_FETCHED, TIER_LAG, TIER_UPLOAD_ERRORS, TIER_UPLOADED,
@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use uuid::Uuid;
 
 /// Number of locks for readers of the same range. Different ranges can share a lock, which only delays them.
-const TURNS: usize = 64;
+const FETCH_LOCKS: usize = 64;
 
 /// Cold storage. Clones share their state.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub struct Tier(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub runtime: Runtime,
     pub config: Config,
-    pub store: Counted,
+    pub store: CountingStore,
     pub cache: Cache,
     pub indexes: Mutex<Lru<Uuid, Arc<ChunkIndex>>>,
     pub partitions: Mutex<BTreeMap<TopicPartition, Arc<Partition>>>,
@@ -40,7 +40,7 @@ pub(crate) struct Shared {
     pub topics: Mutex<BTreeMap<TopicId, TopicDescription>>,
     pub uploads: Semaphore,
     reads: Semaphore,
-    turns: Vec<tokio::sync::Mutex<()>>,
+    fetch_locks: Vec<tokio::sync::Mutex<()>>,
     pub instruments: Instruments,
 }
 
@@ -54,11 +54,11 @@ impl Tier {
             indexes: Mutex::new(Lru::new(config.index_bytes_max)),
             partitions: Mutex::default(),
             topics: Mutex::default(),
-            uploads: Semaphore::new(config.uploads_in_all_max.max(1)),
+            uploads: Semaphore::new(config.total_uploads_max.max(1)),
             reads: Semaphore::new(config.reads_max.max(1)),
-            turns: (0..TURNS).map(|_| tokio::sync::Mutex::new(())).collect(),
+            fetch_locks: (0..FETCH_LOCKS).map(|_| tokio::sync::Mutex::new(())).collect(),
             instruments: Instruments { metrics: metrics.clone(), cache: metrics.gauge(&TIER_CACHE, &[]) },
-            store: Counted { store, counters: Counters::new(metrics), disk },
+            store: CountingStore { store, counters: Counters::new(metrics), disk },
             config,
             runtime,
         }))
@@ -151,7 +151,7 @@ impl Shared {
     }
 
     /// Records the result of a maintenance round for the status and the retry delay.
-    pub fn note<T>(&self, partition: &Partition, outcome: &Result<T, Error>) {
+    pub fn record_outcome<T>(&self, partition: &Partition, outcome: &Result<T, Error>) {
         match outcome {
             Ok(_) => partition.succeeded(),
             Err(error) => {
@@ -162,10 +162,10 @@ impl Shared {
     }
 
     /// Lock that readers of the same range share.
-    pub fn turn(&self, segment: u128, group: usize) -> &tokio::sync::Mutex<()> {
+    pub fn fetch_lock(&self, segment: u128, group: usize) -> &tokio::sync::Mutex<()> {
         let mixed = segment.wrapping_add(group as u128 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
-        let turn = usize::try_from(mixed >> 100).unwrap_or(0) % TURNS;
-        &self.turns[turn]
+        let fetch_lock = usize::try_from(mixed >> 100).unwrap_or(0) % FETCH_LOCKS;
+        &self.fetch_locks[fetch_lock]
     }
 
     /// Waits for permission to read from the store.
@@ -209,17 +209,17 @@ mod tests {
     use millstream_types::TimestampMs;
 
     /// Compile-time check: callers move these futures into tasks, so they must be `Send`.
-    fn sendable<T: Send>(_: T) {}
+    fn assert_send<T: Send>(_: T) {}
 
     #[expect(dead_code, reason = "it is checked by being compiled")]
     fn futures_can_be_sent(tier: &Tier, id: TopicPartition, source: &dyn SegmentSource) {
-        sendable(tier.read(id, Offset(0), 1));
-        sendable(tier.offset_for_time(id, TimestampMs(0)));
-        sendable(tier.load("t", id));
-        sendable(tier.tend(source));
-        sendable(tier.offload(source));
-        sendable(tier.drop_local(source));
-        sendable(tier.recover("t"));
-        sendable(tier.delete_topic("t", id.topic));
+        assert_send(tier.read(id, Offset(0), 1));
+        assert_send(tier.offset_for_time(id, TimestampMs(0)));
+        assert_send(tier.load("t", id));
+        assert_send(tier.maintain(source));
+        assert_send(tier.offload(source));
+        assert_send(tier.drop_local(source));
+        assert_send(tier.recover("t"));
+        assert_send(tier.delete_topic("t", id.topic));
     }
 }

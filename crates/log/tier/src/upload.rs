@@ -26,7 +26,7 @@ enum Target<'a> {
 }
 
 /// Results of reading a log: chunks, checksum, record count.
-struct Walked {
+struct VerifiedLog {
     chunks: Vec<Chunk>,
     crc32c: u32,
     records: u64,
@@ -73,10 +73,10 @@ impl Shared {
         let id = Uuid::from_u128(self.runtime.random.next_u128());
         let sidecars = self.sidecars(source, closed).await?;
         let log_name = segment_object(closed.base, id, Kind::Log);
-        let walked = self.upload_log(partition, &log_name, closed).await?;
-        let log = Object { name: log_name, bytes: closed.size, crc32c: walked.crc32c };
+        let verified = self.upload_log(partition, &log_name, closed).await?;
+        let log = Object { name: log_name, bytes: closed.size, crc32c: verified.crc32c };
         let mut objects = BTreeMap::from([(Kind::Log.text().to_owned(), log)]);
-        let index = (Kind::Chunks, ChunkIndex::new(walked.chunks).encode());
+        let index = (Kind::Chunks, ChunkIndex::new(verified.chunks).encode());
         for (kind, content) in sidecars.into_iter().chain([index]) {
             let name = segment_object(closed.base, id, kind);
             let object = Object { name, bytes: content.len() as u64, crc32c: crc32c(&[&content]) };
@@ -89,7 +89,7 @@ impl Shared {
             base: closed.base,
             end: closed.next,
             max_timestamp: closed.max_timestamp,
-            records: walked.records,
+            records: verified.records,
             leader_epoch: source.leader_epoch(),
             uploaded: self.runtime.clock.now(),
             objects,
@@ -119,7 +119,12 @@ impl Shared {
         Ok(sidecars)
     }
 
-    async fn upload_log(&self, partition: &Partition, name: &str, closed: &ClosedSegment) -> Result<Walked, Error> {
+    async fn upload_log(
+        &self,
+        partition: &Partition,
+        name: &str,
+        closed: &ClosedSegment,
+    ) -> Result<VerifiedLog, Error> {
         let object = self.object_path(partition, name);
         let size = usize::try_from(closed.size).unwrap_or(usize::MAX);
         let mut target = if size <= PART_BYTES {
@@ -127,14 +132,14 @@ impl Shared {
         } else {
             Target::Large(self.store.begin(&object).await?)
         };
-        match (self.walk(closed, &mut target).await, target) {
-            (Ok(walked), Target::Small(content)) => {
+        match (self.copy_verified(closed, &mut target).await, target) {
+            (Ok(verified), Target::Small(content)) => {
                 self.store.put(&object, content.freeze()).await?;
-                Ok(walked)
+                Ok(verified)
             }
-            (Ok(walked), Target::Large(upload)) => {
+            (Ok(verified), Target::Large(upload)) => {
                 upload.finish().await?;
-                Ok(walked)
+                Ok(verified)
             }
             (Err(error), Target::Small(_)) => Err(error),
             (Err(error), Target::Large(upload)) => {
@@ -145,22 +150,22 @@ impl Shared {
     }
 
     /// Reads a log chunk by chunk, verifies every batch and writes the bytes to `target`.
-    async fn walk(&self, closed: &ClosedSegment, target: &mut Target<'_>) -> Result<Walked, Error> {
+    async fn copy_verified(&self, closed: &ClosedSegment, target: &mut Target<'_>) -> Result<VerifiedLog, Error> {
         let path = &closed.log;
         let file = self.runtime.disk.open(path, OpenMode::Read).await.map_err(disk("open", path))?;
-        let mut walked = Walked { chunks: Vec::new(), crc32c: 0, records: 0 };
+        let mut verified = VerifiedLog { chunks: Vec::new(), crc32c: 0, records: 0 };
         let (mut crc, mut position) = (Crc32c::new(), 0);
         while position < closed.size {
             let corrupt = |problem: String| Error::corrupt(path.display(), format!("at byte {position}: {problem}"));
             let (batches, bytes) = self.next_chunk(&file, path, (position, closed.size)).await?;
             for batch in &batches {
                 batch.check_crc().map_err(|error| corrupt(error.to_string()))?;
-                walked.records += u64::try_from(batch.record_count()).unwrap_or(0);
+                verified.records += u64::try_from(batch.record_count()).unwrap_or(0);
             }
             let is_within =
                 batches.iter().all(|batch| batch.base_offset() >= closed.base && batch.next_offset() <= closed.next);
             let chunk = Chunk::of(&batches, &bytes, position).filter(|_| is_within);
-            walked.chunks.push(chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?);
+            verified.chunks.push(chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?);
             crc.update(&bytes);
             position += bytes.len() as u64;
             match target {
@@ -168,8 +173,8 @@ impl Shared {
                 Target::Large(upload) => upload.write(bytes).await?,
             }
         }
-        walked.crc32c = crc.finish();
-        Ok(walked)
+        verified.crc32c = crc.finish();
+        Ok(verified)
     }
 
     /// Reads the whole batches of the next chunk, at least one, from `position`.

@@ -83,12 +83,12 @@ pub enum Error {
     #[error("transactional id {id:?} is busy with its last request or with the end of a transaction: try again")]
     ConcurrentTransactions { id: String },
     /// INVALID_TXN_STATE.
-    #[error("the transaction of {id:?} is {}: it can't {asked} now", state.name())]
+    #[error("the transaction of {id:?} is {}: it can't {requested} now", state.name())]
     InvalidTxnState {
         id: String,
         state: TransactionState,
         /// Name of the refused request.
-        asked: &'static str,
+        requested: &'static str,
     },
     /// COORDINATOR_NOT_AVAILABLE: the log cannot be written at the moment.
     #[error("the state of transactional id {id:?} can't be written now: try again")]
@@ -110,7 +110,7 @@ pub enum Error {
     },
     /// The id block is used up: the broker must request another one from the controller.
     #[error("the block of producer ids is used up: ask the controller for another")]
-    IdsUsedUp,
+    IdsExhausted,
 }
 
 impl Error {
@@ -133,7 +133,7 @@ impl Error {
             Self::RecordTooLarge { .. } => ErrorKind::Exhausted,
             Self::NotCoordinator { .. } => ErrorKind::NotLeader,
             Self::CorruptRecord { .. } => ErrorKind::Corrupt,
-            Self::IdsUsedUp | Self::CoordinatorNotAvailable { .. } => ErrorKind::Unavailable,
+            Self::IdsExhausted | Self::CoordinatorNotAvailable { .. } => ErrorKind::Unavailable,
         }
     }
 }

@@ -32,9 +32,9 @@ impl ProducerIds {
     /// Assigns the next id.
     ///
     /// # Errors
-    /// `IdsUsedUp` if the broker needs another block.
+    /// `IdsExhausted` if the broker needs another block.
     pub fn take(&mut self) -> Result<ProducerId, Error> {
-        self.left.next().map(ProducerId).ok_or(Error::IdsUsedUp)
+        self.left.next().map(ProducerId).ok_or(Error::IdsExhausted)
     }
 
     /// Continues with the ids of `block`. Unassigned ids of the previous block are lost.
@@ -56,10 +56,10 @@ mod tests {
     #[test]
     fn a_block_gives_each_id_once_and_then_asks_for_another() {
         let mut ids = ProducerIds::new();
-        assert_eq!(ids.take(), Err(Error::IdsUsedUp));
+        assert_eq!(ids.take(), Err(Error::IdsExhausted));
         ids.refill(IdBlock::new(1000..1002));
         assert_eq!(ids.take(), Ok(ProducerId(1000)));
         assert_eq!(ids.take(), Ok(ProducerId(1001)));
-        assert_eq!(ids.take(), Err(Error::IdsUsedUp));
+        assert_eq!(ids.take(), Err(Error::IdsExhausted));
     }
 }

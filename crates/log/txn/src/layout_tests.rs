@@ -16,7 +16,7 @@ fn ongoing() -> Transaction {
         partitions: [partition("t", 1), partition("t", 0), partition("u", 7)].into_iter().collect(),
         started_at: TimestampMs(0x11),
         updated_at: TimestampMs(0x22),
-        version: Version::Bumping,
+        version: Version::EpochBump,
     }
 }
 
@@ -75,7 +75,7 @@ fn version_0_of_an_older_kafka_is_read() {
 }
 
 #[test]
-fn partitions_of_a_transaction_that_was_not_begun_are_passed_over() {
+fn partitions_of_an_empty_transaction_are_ignored() {
     const STATUS_AT: usize = 16;
     let record = encode("tx", Some(&ongoing())).unwrap();
     let mut value = record.value.unwrap().to_vec();
@@ -100,7 +100,7 @@ fn a_record_cut_anywhere_is_refused() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(
+    fn the_encoding_round_trips(
         numbers in (any::<i64>(), any::<i64>(), any::<i64>(), any::<i16>(), any::<i32>()),
         state in 0..8i8,
         bumps: bool,
@@ -116,7 +116,7 @@ proptest! {
             timeout_ms: numbers.4,
             state,
             partitions: if state == TransactionState::Empty { BTreeSet::new() } else { partitions },
-            version: if bumps { Version::Bumping } else { Version::Classic },
+            version: if bumps { Version::EpochBump } else { Version::Classic },
             ..ongoing()
         };
         let record = encode("id", Some(&written)).unwrap();
@@ -125,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_refused_or_read_but_never_panics(key: Vec<u8>, value: Option<Vec<u8>>) {
+    fn random_bytes_never_panic(key: Vec<u8>, value: Option<Vec<u8>>) {
         let _ = Change::decode(&key, value.as_deref());
     }
 }

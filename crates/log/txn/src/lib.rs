@@ -27,7 +27,7 @@ pub use layout::Change;
 pub use marker::{Marker, Outcome, Version};
 pub use millstream_record::StoredRecord;
 pub use millstream_types::{Now, Ticket, Waiter};
-pub use producer::{ProducerMemory, ProducerState, Remembered, SnapshotEntry};
+pub use producer::{BatchMetadata, FullProducerState, ProducerState, SnapshotEntry};
 pub use producers::{
     Completed, Duplicate, Memory, NO_SEQUENCE, Producers, Sequenced, Verdict, last_sequence, next_sequence,
 };
@@ -35,4 +35,4 @@ pub use request::{AddRequest, Config, EndRequest, InitRequest, ListFilter};
 pub use shard::Shard;
 pub use state::TransactionState;
 pub use transaction::{Identity, Partition, Transaction};
-pub use verification::{Guard, Unverified};
+pub use verification::{Guard, VerificationRequest};

@@ -77,7 +77,7 @@ pub enum Version {
     /// Versions 0 and 1: a producer keeps its epoch across transactions and adds partitions itself.
     Classic,
     /// Version 2 (KIP-890): every end bumps the epoch, and the brokers that receive a batch add the partition.
-    Bumping,
+    EpochBump,
 }
 
 impl Version {
@@ -86,20 +86,20 @@ impl Version {
     pub const fn level(self) -> i16 {
         match self {
             Self::Classic => 0,
-            Self::Bumping => 2,
+            Self::EpochBump => 2,
         }
     }
 
     /// Version for a number in a record or request.
     #[must_use]
     pub const fn of_level(level: i16) -> Self {
-        if level >= Self::Bumping.level() { Self::Bumping } else { Self::Classic }
+        if level >= Self::EpochBump.level() { Self::EpochBump } else { Self::Classic }
     }
 
     /// Returns whether every end of a transaction bumps the producer epoch.
     #[must_use]
     pub const fn bumps(self) -> bool {
-        matches!(self, Self::Bumping)
+        matches!(self, Self::EpochBump)
     }
 }
 

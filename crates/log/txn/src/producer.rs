@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 
 /// Number of batches remembered for each producer. Clients have at most this many in flight, so every retry matches one
 /// of them.
-pub(crate) const BATCHES_REMEMBERED: usize = 5;
+pub(crate) const CACHED_BATCHES: usize = 5;
 
 /// An appended batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remembered {
+pub struct BatchMetadata {
     /// Sequence of the last record.
     pub last_sequence: i32,
     pub last_offset: Offset,
@@ -23,7 +23,7 @@ pub struct Remembered {
     pub timestamp: TimestampMs,
 }
 
-impl Remembered {
+impl BatchMetadata {
     fn first_sequence(&self) -> i32 {
         // The inverse of `last_sequence`: sequences wrap to 0 after i32::MAX.
         let back = self.last_sequence.wrapping_sub(self.offset_delta);
@@ -58,12 +58,12 @@ pub struct SnapshotEntry {
 /// Complete state of a producer. Unlike Kafka's snapshot it includes all remembered batches, so that a retry of any of
 /// them is recognized after a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProducerMemory {
+pub struct FullProducerState {
     pub producer_id: ProducerId,
     /// Newest epoch.
     pub epoch: ProducerEpoch,
     /// Last batches of that epoch, oldest first.
-    pub batches: Vec<Remembered>,
+    pub batches: Vec<BatchMetadata>,
     /// Largest timestamp of the last batch or marker.
     pub last_timestamp: TimestampMs,
     /// Epoch of the transaction coordinator that wrote the last marker, -1 without one.
@@ -77,7 +77,7 @@ pub struct ProducerMemory {
 pub struct ProducerState {
     epoch: ProducerEpoch,
     /// Batches of the current epoch, oldest first.
-    batches: VecDeque<Remembered>,
+    batches: VecDeque<BatchMetadata>,
     last_timestamp: TimestampMs,
     coordinator_epoch: i32,
     current_txn_first_offset: Option<Offset>,
@@ -87,7 +87,7 @@ impl ProducerState {
     pub(crate) fn new() -> Self {
         Self {
             epoch: ProducerEpoch::NONE,
-            batches: VecDeque::with_capacity(BATCHES_REMEMBERED),
+            batches: VecDeque::with_capacity(CACHED_BATCHES),
             last_timestamp: TimestampMs::NONE,
             coordinator_epoch: -1,
             current_txn_first_offset: None,
@@ -189,7 +189,7 @@ impl ProducerState {
         // With bumped epochs, a marker's epoch is above that of the records. A repeated marker ends nothing.
         let is_again = marker.epoch == self.epoch && self.current_txn_first_offset.is_none();
         let is_stale = match version {
-            Version::Bumping => marker.epoch <= self.epoch && !is_again,
+            Version::EpochBump => marker.epoch <= self.epoch && !is_again,
             Version::Classic => marker.epoch < self.epoch,
         };
         if is_stale {
@@ -205,13 +205,13 @@ impl ProducerState {
 
     /// Ends the open transaction and returns its first offset.
     pub(crate) fn end(&mut self, marker: &Marker, timestamp: TimestampMs) -> Option<Offset> {
-        self.take_epoch(marker.epoch);
+        self.advance_epoch(marker.epoch);
         self.coordinator_epoch = marker.coordinator_epoch;
         self.last_timestamp = timestamp;
         self.current_txn_first_offset.take()
     }
 
-    fn take_epoch(&mut self, epoch: ProducerEpoch) {
+    fn advance_epoch(&mut self, epoch: ProducerEpoch) {
         if epoch != self.epoch {
             self.batches.clear();
             self.epoch = epoch;
@@ -219,14 +219,14 @@ impl ProducerState {
     }
 
     pub(crate) fn apply(&mut self, batch: &Sequenced, base_offset: Offset, timestamp: TimestampMs) {
-        self.take_epoch(batch.epoch);
-        if self.batches.len() == BATCHES_REMEMBERED {
+        self.advance_epoch(batch.epoch);
+        if self.batches.len() == CACHED_BATCHES {
             self.batches.pop_front();
         }
         let offset_delta = batch.records.saturating_sub(1);
         // Like Kafka, remember batches that a coordinator writes for a producer as if they started at sequence 0.
         let first_sequence = if batch.first_sequence == NO_SEQUENCE { 0 } else { batch.first_sequence };
-        self.batches.push_back(Remembered {
+        self.batches.push_back(BatchMetadata {
             last_sequence: last_sequence(first_sequence, batch.records),
             last_offset: base_offset + i64::from(offset_delta),
             offset_delta,
@@ -252,8 +252,8 @@ impl ProducerState {
         }
     }
 
-    pub(crate) fn to_memory(&self, producer_id: ProducerId) -> ProducerMemory {
-        ProducerMemory {
+    pub(crate) fn to_memory(&self, producer_id: ProducerId) -> FullProducerState {
+        FullProducerState {
             producer_id,
             epoch: self.epoch,
             batches: self.batches.iter().cloned().collect(),
@@ -263,8 +263,8 @@ impl ProducerState {
         }
     }
 
-    pub(crate) fn from_memory(memory: &ProducerMemory) -> Self {
-        let newest = memory.batches.len().saturating_sub(BATCHES_REMEMBERED);
+    pub(crate) fn from_memory(memory: &FullProducerState) -> Self {
+        let newest = memory.batches.len().saturating_sub(CACHED_BATCHES);
         let mut state = Self::new();
         state.epoch = memory.epoch;
         state.batches.extend(memory.batches[newest..].iter().cloned());
@@ -281,7 +281,7 @@ impl ProducerState {
         state.coordinator_epoch = entry.coordinator_epoch;
         state.current_txn_first_offset = Some(entry.current_txn_first_offset).filter(|&offset| offset != Offset::NONE);
         if entry.last_offset != Offset::NONE {
-            state.batches.push_back(Remembered {
+            state.batches.push_back(BatchMetadata {
                 last_sequence: entry.last_sequence,
                 last_offset: entry.last_offset,
                 offset_delta: entry.offset_delta,

@@ -17,8 +17,8 @@
 //! leader change takes back.
 
 use crate::marker::{Marker, Outcome, Version};
-use crate::verification::{Guard, Unverified, Verifications};
-use crate::{Error, ProducerMemory, ProducerState, SnapshotEntry};
+use crate::verification::{Guard, VerificationRequest, Verifications};
+use crate::{Error, FullProducerState, ProducerState, SnapshotEntry};
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ pub enum Verdict {
 /// Complete producer state of a partition, sorted by producer id. A restart continues from it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memory {
-    pub producers: Vec<ProducerMemory>,
+    pub producers: Vec<FullProducerState>,
     /// Transactions whose marker may still be above the high watermark: first offset and marker offset.
     pub ended: Vec<(Offset, Offset)>,
 }
@@ -123,7 +123,7 @@ impl Producers {
         let (producer, epoch) = (batch.producer, batch.epoch);
         if batch.is_transactional && !self.is_open(producer, epoch) {
             self.check_epoch(producer, epoch)?;
-            if !self.verifications.is_given(producer, guard) {
+            if !self.verifications.has_guard(producer, guard) {
                 return Err(Error::NotInTransaction { producer, epoch });
             }
         }
@@ -160,9 +160,9 @@ impl Producers {
     ///
     /// # Errors
     /// `InvalidProducerEpoch`. The sequence of a fenced producer is not recorded.
-    pub fn verify(&mut self, asked: &Unverified, now: TimestampMs) -> Result<Option<Guard>, Error> {
-        self.check_epoch(asked.producer, asked.epoch)?;
-        Ok((!self.is_open(asked.producer, asked.epoch)).then(|| self.verifications.begin(asked, now)))
+    pub fn verify(&mut self, request: &VerificationRequest, now: TimestampMs) -> Result<Option<Guard>, Error> {
+        self.check_epoch(request.producer, request.epoch)?;
+        Ok((!self.is_open(request.producer, request.epoch)).then(|| self.verifications.begin(request, now)))
     }
 
     /// Checks that no newer epoch of the producer is known.
@@ -239,7 +239,7 @@ impl Producers {
     /// Restores the state of a snapshot file. The caller then applies the batches after it in log order.
     #[must_use]
     pub fn restore(entries: &[SnapshotEntry]) -> Self {
-        Self::over(entries.iter().map(|entry| (entry.producer_id, ProducerState::from_entry(entry))).collect())
+        Self::from_states(entries.iter().map(|entry| (entry.producer_id, ProducerState::from_entry(entry))).collect())
     }
 
     /// Returns the complete state except pending verifications, which are repeated when their clients retry.
@@ -257,10 +257,10 @@ impl Producers {
     pub fn recall(memory: &Memory) -> Self {
         let states: BTreeMap<ProducerId, ProducerState> =
             memory.producers.iter().map(|one| (one.producer_id, ProducerState::from_memory(one))).collect();
-        Self { ended: memory.ended.iter().copied().collect(), ..Self::over(states) }
+        Self { ended: memory.ended.iter().copied().collect(), ..Self::from_states(states) }
     }
 
-    fn over(states: BTreeMap<ProducerId, ProducerState>) -> Self {
+    fn from_states(states: BTreeMap<ProducerId, ProducerState>) -> Self {
         let open = states.iter().filter_map(|(id, state)| Some((state.current_txn_first_offset()?, *id))).collect();
         Self { states, open, ..Self::default() }
     }

@@ -61,7 +61,7 @@ fn only_five_batches_are_remembered() {
 }
 
 #[test]
-fn a_batch_of_no_producer_passes_and_leaves_nothing() {
+fn a_batch_without_a_producer_leaves_no_state() {
     let mut producers = Producers::new();
     let plain = Sequenced { producer: ProducerId::NONE, ..batch(-1, -1, 1) };
     assert_eq!(producers.check(&plain, None), Ok(Verdict::Accept));
@@ -92,9 +92,9 @@ fn part(producer: i64, epoch: i16, sequence: i32) -> Sequenced {
     Sequenced { producer: ProducerId(producer), is_transactional: true, ..batch(epoch, sequence, 1) }
 }
 
-fn unverified(part: &Sequenced, bumps: bool) -> Unverified {
+fn unverified(part: &Sequenced, bumps: bool) -> VerificationRequest {
     let Sequenced { producer, epoch, first_sequence, .. } = *part;
-    Unverified { producer, epoch, first_sequence, bumps }
+    VerificationRequest { producer, epoch, first_sequence, bumps }
 }
 
 fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
@@ -104,7 +104,7 @@ fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
 const NOW: TimestampMs = TimestampMs(0);
 
 #[test]
-fn a_transaction_begins_only_with_a_guard_that_was_not_taken_away() {
+fn a_transaction_needs_a_valid_guard() {
     let mut producers = Producers::new();
     let first = part(7, 0, 0);
     let refused = Err(Error::NotInTransaction { producer: PID, epoch: ProducerEpoch(0) });
@@ -138,7 +138,7 @@ fn the_marker_of_the_last_transaction_leaves_the_next_one_its_guard() {
 }
 
 #[test]
-fn a_zombie_that_asks_does_not_hold_its_successor_back() {
+fn a_zombies_verification_does_not_block_its_successor() {
     let mut producers = Producers::new();
     for sequence in [0, 1] {
         producers.apply(&part(7, 1, sequence), Offset(i64::from(sequence)), NOW);
@@ -169,7 +169,7 @@ fn a_client_that_bumps_epochs_begins_each_at_sequence_0() {
 }
 
 #[test]
-fn the_lowest_sequence_that_asked_comes_first() {
+fn the_lowest_verified_sequence_comes_first() {
     let mut producers = Producers::new();
     let early = producers.verify(&unverified(&part(7, 0, 4), false), NOW).unwrap();
     assert_eq!(producers.verify(&unverified(&part(7, 0, 3), false), NOW), Ok(early));
@@ -179,7 +179,7 @@ fn the_lowest_sequence_that_asked_comes_first() {
 
 #[test]
 fn markers_are_checked_as_kafka_does() {
-    use Version::{Bumping, Classic};
+    use Version::{Classic, EpochBump};
     let open = |producers: &mut Producers| producers.apply(&part(7, 3, 0), Offset(0), NOW);
     let stale = |sent, current| {
         let (sent, current) = (ProducerEpoch(sent), ProducerEpoch(current));
@@ -188,8 +188,8 @@ fn markers_are_checked_as_kafka_does() {
     let table = [
         ("the epoch of the records, classic", 3, Classic, Ok(())),
         ("an older one", 2, Classic, stale(2, 3)),
-        ("a bumped one", 4, Bumping, Ok(())),
-        ("not bumped, where it must be", 3, Bumping, stale(3, 3)),
+        ("a bumped one", 4, EpochBump, Ok(())),
+        ("not bumped, where it must be", 3, EpochBump, stale(3, 3)),
         ("a later one, classic", 5, Classic, Ok(())),
     ];
     for (name, epoch, version, expected) in table {
@@ -201,16 +201,16 @@ fn markers_are_checked_as_kafka_does() {
     open(&mut producers);
     let bumped = Marker { coordinator_epoch: 2, ..marker(7, 4, Outcome::Commit) };
     assert!(producers.end(&bumped, Offset(1), NOW).is_some());
-    assert_eq!(producers.check_marker(&bumped, Bumping), Ok(()), "the same again");
+    assert_eq!(producers.check_marker(&bumped, EpochBump), Ok(()), "the same again");
     assert_eq!(producers.end(&bumped, Offset(2), NOW), None, "which ends nothing");
     let zombie = Marker { coordinator_epoch: 1, ..bumped };
     let fenced = Err(Error::CoordinatorFenced { producer: PID, sent: 1, current: 2 });
-    assert_eq!(producers.check_marker(&zombie, Bumping), fenced);
+    assert_eq!(producers.check_marker(&zombie, EpochBump), fenced);
     assert_eq!(producers.check_marker(&marker(8, 0, Outcome::Abort), Classic), Ok(()), "unknown producer");
 }
 
 #[test]
-fn what_is_not_decided_below_the_high_watermark_is_unstable() {
+fn a_transaction_is_unstable_until_its_marker_is_replicated() {
     let mut producers = Producers::new();
     producers.apply(&part(1, 0, 0), Offset(10), NOW);
     producers.apply(&part(2, 0, 0), Offset(11), NOW);
@@ -229,7 +229,7 @@ fn what_is_not_decided_below_the_high_watermark_is_unstable() {
 }
 
 #[test]
-fn what_a_coordinator_writes_for_a_producer_has_no_sequence() {
+fn coordinator_batches_have_no_sequence() {
     let mut producers = Producers::new();
     let offsets = Sequenced { records: 3, ..part(7, 0, NO_SEQUENCE) };
     let guard = producers.verify(&unverified(&offsets, true), NOW).unwrap();
@@ -242,7 +242,7 @@ fn what_a_coordinator_writes_for_a_producer_has_no_sequence() {
 proptest! {
     /// A batch that directly follows an accepted batch is accepted.
     #[test]
-    fn what_follows_an_accepted_batch_is_accepted(
+    fn the_successor_of_an_accepted_batch_is_accepted(
         sent in prop::collection::vec((0..2i16, prop_oneof![-1..6, (i32::MAX - 3)..=i32::MAX], 1..4i32, any::<bool>()), 2..20),
     ) {
         let mut producers = Producers::new();
@@ -318,7 +318,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_keeps_what_the_next_batch_is_checked_against(
+    fn a_snapshot_keeps_the_sequence_state(
         applied in prop::collection::vec((0..4i64, 0..3i16, 1..50i32), 0..40),
         next in (0..4i64, 0..3i16, 0..60i32),
     ) {

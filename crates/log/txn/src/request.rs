@@ -41,7 +41,7 @@ pub struct InitRequest {
     pub timeout_ms: i32,
     /// Producer id and epoch that the client has, if it continues after an error (KIP-360).
     pub expected: Option<Identity>,
-    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsUsedUp`.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsExhausted`.
     pub fresh: Option<ProducerId>,
 }
 
@@ -64,7 +64,7 @@ pub struct EndRequest {
     pub identity: Identity,
     pub outcome: Outcome,
     pub version: Version,
-    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsUsedUp`.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsExhausted`.
     pub fresh: Option<ProducerId>,
 }
 
@@ -78,7 +78,7 @@ pub struct ListFilter {
 }
 
 impl ListFilter {
-    pub(crate) fn passes(&self, transaction: &Transaction, now: TimestampMs) -> bool {
+    pub(crate) fn matches(&self, transaction: &Transaction, now: TimestampMs) -> bool {
         let since = now.0.saturating_sub(transaction.started_at.0);
         (self.states.is_empty() || self.states.contains(&transaction.state))
             && (self.producers.is_empty() || self.producers.contains(&transaction.producer))

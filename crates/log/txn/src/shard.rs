@@ -33,7 +33,7 @@ enum Step {
     Writing,
     /// The outcome is stored, and these partitions still need the marker. When the set is empty, only the record of the
     /// completed transaction is missing.
-    Marking(BTreeSet<Partition>),
+    WritingMarkers(BTreeSet<Partition>),
 }
 
 /// State of one transactional id.
@@ -45,7 +45,7 @@ struct Entry {
 
 /// A write whose outcome the shell has not reported yet.
 #[derive(Debug)]
-struct Outstanding {
+struct PendingWrite {
     ticket: Ticket,
     id: Arc<str>,
     /// State after the write; `None` when the id expires.
@@ -59,7 +59,7 @@ pub struct Shard {
     config: Config,
     coordinator_epoch: i32,
     entries: BTreeMap<Arc<str>, Entry>,
-    outstanding: VecDeque<Outstanding>,
+    pending_writes: VecDeque<PendingWrite>,
     next_ticket: u64,
     /// Time of the next search for timed-out transactions.
     timeouts_at: u64,
@@ -75,7 +75,7 @@ impl Shard {
             config,
             coordinator_epoch,
             entries: BTreeMap::new(),
-            outstanding: VecDeque::new(),
+            pending_writes: VecDeque::new(),
             next_ticket: 0,
             timeouts_at: 0,
             expiry_at: 0,
@@ -108,7 +108,7 @@ impl Shard {
             .collect();
         let mut effects = Effects::default();
         for id in &decided {
-            effects.extend(self.begin_marking(id, now));
+            effects.extend(self.begin_markers(id, now));
         }
         effects
     }
@@ -116,9 +116,9 @@ impl Shard {
     /// Gives up coordination: all waiting requests get NOT_COORDINATOR.
     pub fn unload(&mut self) -> Effects {
         let mut effects = Effects::default();
-        for outstanding in std::mem::take(&mut self.outstanding) {
-            if let Some((waiter, _)) = outstanding.then {
-                let error = not_written(&outstanding.id, WriteError::NotLeader);
+        for pending_writes in std::mem::take(&mut self.pending_writes) {
+            if let Some((waiter, _)) = pending_writes.then {
+                let error = write_error(&pending_writes.id, WriteError::NotLeader);
                 effects.replies.push((waiter, Err(error)));
             }
         }
@@ -129,16 +129,16 @@ impl Shard {
     /// Handles the outcome of a write. Outcomes arrive in the order of the writes.
     pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>, now: Now) -> Effects {
         let mut effects = Effects::default();
-        while self.outstanding.front().is_some_and(|first| first.ticket <= ticket) {
-            let Some(Outstanding { id, next, then, .. }) = self.outstanding.pop_front() else { break };
+        while self.pending_writes.front().is_some_and(|first| first.ticket <= ticket) {
+            let Some(PendingWrite { id, next, then, .. }) = self.pending_writes.pop_front() else { break };
             let reply = match outcome {
                 Ok(()) => {
-                    effects.extend(self.take_over(&id, next, now));
+                    effects.extend(self.apply_written(&id, next, now));
                     then
                 }
                 Err(cause) => {
-                    self.give_up(&id);
-                    then.map(|(waiter, _)| (waiter, Err(not_written(&id, cause))))
+                    self.abandon_write(&id);
+                    then.map(|(waiter, _)| (waiter, Err(write_error(&id, cause))))
                 }
             };
             effects.replies.extend(reply);
@@ -146,7 +146,7 @@ impl Shard {
         effects
     }
 
-    fn take_over(&mut self, id: &Arc<str>, next: Option<Transaction>, now: Now) -> Effects {
+    fn apply_written(&mut self, id: &Arc<str>, next: Option<Transaction>, now: Now) -> Effects {
         let Some(next) = next else {
             self.entries.remove(id);
             return Effects::default();
@@ -155,22 +155,22 @@ impl Shard {
         let is_decided = next.outcome().is_some();
         entry.transaction = next;
         entry.step = Step::Idle;
-        if is_decided { self.begin_marking(id, now) } else { Effects::default() }
+        if is_decided { self.begin_markers(id, now) } else { Effects::default() }
     }
 
-    fn give_up(&mut self, id: &Arc<str>) {
+    fn abandon_write(&mut self, id: &Arc<str>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let was_decided = entry.transaction.outcome().is_some();
         // Every marker is written, and only the record of the completed transaction is missing: the next tick writes it
         // again.
-        entry.step = if was_decided { Step::Marking(BTreeSet::new()) } else { Step::Idle };
+        entry.step = if was_decided { Step::WritingMarkers(BTreeSet::new()) } else { Step::Idle };
     }
 
-    fn begin_marking(&mut self, id: &Arc<str>, now: Now) -> Effects {
+    fn begin_markers(&mut self, id: &Arc<str>, now: Now) -> Effects {
         let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
         let Some(outcome) = entry.transaction.outcome() else { return Effects::default() };
         let partitions = entry.transaction.partitions.clone();
-        entry.step = Step::Marking(partitions.clone());
+        entry.step = Step::WritingMarkers(partitions.clone());
         if partitions.is_empty() {
             return self.complete(id, now);
         }
@@ -185,12 +185,12 @@ impl Shard {
         let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
         let is_of_now = (entry.transaction.producer, entry.transaction.epoch) == (marker.producer, marker.epoch);
         match &mut entry.step {
-            Step::Marking(left) if is_of_now => {
+            Step::WritingMarkers(left) if is_of_now => {
                 if left.remove(partition) && left.is_empty() {
                     return self.complete(id, now);
                 }
             }
-            Step::Marking(_) | Step::Idle | Step::Writing => {}
+            Step::WritingMarkers(_) | Step::Idle | Step::Writing => {}
         }
         Effects::default()
     }
@@ -204,13 +204,13 @@ impl Shard {
     fn write(&mut self, id: &Arc<str>, next: Option<Transaction>, then: Option<(Waiter, Reply)>) -> Effects {
         let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
         let Some(record) = layout::encode(id, next.as_ref()) else {
-            let refused = then.map(|(waiter, _)| (waiter, Err(not_written(id, WriteError::TooLarge))));
+            let refused = then.map(|(waiter, _)| (waiter, Err(write_error(id, WriteError::TooLarge))));
             return Effects { replies: refused.into_iter().collect(), ..Effects::default() };
         };
         entry.step = Step::Writing;
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.outstanding.push_back(Outstanding { ticket, id: id.clone(), next, then });
+        self.pending_writes.push_back(PendingWrite { ticket, id: id.clone(), next, then });
         Effects { writes: vec![Write { ticket, record }], ..Effects::default() }
     }
 
@@ -226,7 +226,7 @@ impl Entry {
     }
 }
 
-fn not_written(id: &str, cause: WriteError) -> Error {
+fn write_error(id: &str, cause: WriteError) -> Error {
     let id = id.to_owned();
     match cause {
         WriteError::NotAvailable => Error::CoordinatorNotAvailable { id },

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_names_lead_back_to_their_state() {
+    fn state_ids_and_names_round_trip() {
         for state in TransactionState::ALL {
             assert_eq!(TransactionState::of_id(state.id()), Some(state));
             assert_eq!(TransactionState::of_name(state.name()), Some(state));

@@ -83,14 +83,14 @@ impl Transaction {
 
     /// Returns whether a client with the identity `expected` can initialize the id (KIP-360). Besides the current
     /// producer id, the previous id is accepted with an exhausted epoch, because the client may have missed the change.
-    pub(crate) fn may_be(&self, expected: Identity) -> bool {
+    pub(crate) fn accepts_identity(&self, expected: Identity) -> bool {
         self.epoch == ProducerEpoch::NONE
             || expected.producer == self.producer
             || (expected.producer == self.previous_producer && is_exhausted(expected.epoch))
     }
 
     /// Returns whether an initialization needs an unused producer id.
-    pub(crate) fn wants_producer(&self, expected: Option<Identity>) -> bool {
+    pub(crate) fn needs_producer_id(&self, expected: Option<Identity>) -> bool {
         is_exhausted(self.epoch) && expected.is_none_or(|expected| expected.epoch == self.epoch)
     }
 
@@ -122,9 +122,9 @@ impl Transaction {
         expected: Option<Identity>,
         fresh: Option<ProducerId>,
     ) -> Result<(ProducerId, ProducerEpoch, ProducerEpoch), Error> {
-        if self.wants_producer(expected) {
+        if self.needs_producer_id(expected) {
             let last_epoch = if expected.is_some() { self.epoch } else { ProducerEpoch::NONE };
-            return Ok((fresh.ok_or(Error::IdsUsedUp)?, ProducerEpoch::FIRST, last_epoch));
+            return Ok((fresh.ok_or(Error::IdsExhausted)?, ProducerEpoch::FIRST, last_epoch));
         }
         match expected {
             // A repeated request gets the same answer.
@@ -162,10 +162,10 @@ impl Transaction {
     ) -> Self {
         let (epoch, last_epoch) = match version {
             // No client gets the largest epoch, because it could not be bumped.
-            Version::Bumping if is_exhausted(self.epoch) && fresh.is_none() => {
+            Version::EpochBump if is_exhausted(self.epoch) && fresh.is_none() => {
                 (ProducerEpoch(i16::MAX), ProducerEpoch::NONE)
             }
-            Version::Bumping => (self.epoch.next(), self.epoch),
+            Version::EpochBump => (self.epoch.next(), self.epoch),
             Version::Classic => (self.epoch, self.last_epoch),
         };
         Self {

@@ -38,7 +38,7 @@ pub(crate) struct Verifications {
 
 /// First batch of a transaction in a partition, which needs verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unverified {
+pub struct VerificationRequest {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
     /// First sequence, -1 for offsets that a coordinator writes.
@@ -48,8 +48,8 @@ pub struct Unverified {
 }
 
 impl Verifications {
-    pub(crate) fn begin(&mut self, asked: &Unverified, now: TimestampMs) -> Guard {
-        let Unverified { producer, epoch, first_sequence, bumps } = *asked;
+    pub(crate) fn begin(&mut self, request: &VerificationRequest, now: TimestampMs) -> Guard {
+        let VerificationRequest { producer, epoch, first_sequence, bumps } = *request;
         let given = &mut self.given;
         let entry = self.waiting.entry(producer).or_insert_with(|| {
             *given += 1;
@@ -72,7 +72,7 @@ impl Verifications {
         self.waiting.get(&producer)
     }
 
-    pub(crate) fn is_given(&self, producer: ProducerId, guard: Option<Guard>) -> bool {
+    pub(crate) fn has_guard(&self, producer: ProducerId, guard: Option<Guard>) -> bool {
         guard.is_some() && self.waiting.get(&producer).map(|waiting| waiting.guard) == guard
     }
 

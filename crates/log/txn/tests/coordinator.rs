@@ -90,7 +90,7 @@ impl Harness {
     }
 
     fn add(&mut self, identity: Identity, indexes: &[i32]) -> Reply {
-        self.add_as(identity, indexes, Version::Bumping)
+        self.add_as(identity, indexes, Version::EpochBump)
     }
 
     fn end_as(&mut self, identity: Identity, outcome: Outcome, version: Version) -> Reply {
@@ -100,7 +100,7 @@ impl Harness {
     }
 
     fn end(&mut self, identity: Identity, outcome: Outcome) -> Reply {
-        self.end_as(identity, outcome, Version::Bumping)
+        self.end_as(identity, outcome, Version::EpochBump)
     }
 
     /// Delivers all requested markers.
@@ -136,15 +136,15 @@ fn concurrent() -> Reply {
 
 /// Response to a commit of an aborted transaction.
 fn aborted() -> Reply {
-    Err(Error::InvalidTxnState { id: ID.to_owned(), state: TransactionState::CompleteAbort, asked: "commit" })
+    Err(Error::InvalidTxnState { id: ID.to_owned(), state: TransactionState::CompleteAbort, requested: "commit" })
 }
 
 fn fenced(sent: i16, current: i16) -> Reply {
     Err(Error::ProducerFenced { sent: ProducerEpoch(sent), current: ProducerEpoch(current) })
 }
 
-fn not_now(state: TransactionState, asked: &'static str) -> Reply {
-    Err(Error::InvalidTxnState { id: ID.to_owned(), state, asked })
+fn not_now(state: TransactionState, requested: &'static str) -> Reply {
+    Err(Error::InvalidTxnState { id: ID.to_owned(), state, requested })
 }
 
 #[test]
@@ -241,13 +241,13 @@ fn only_the_current_producer_adds_partitions() {
     let refused = Err(Error::InvalidProducerIdMapping { id: ID.to_owned(), sent: ProducerId(99) });
     assert_eq!(harness.add(stranger, &[0]), refused);
     harness.add(me(1), &[0]).unwrap();
-    let asked = [partition(0), partition(1)].into_iter().collect();
-    assert_eq!(harness.shard.verify(ID, me(1), &asked), Ok([partition(0)].into_iter().collect()));
+    let requested = [partition(0), partition(1)].into_iter().collect();
+    assert_eq!(harness.shard.verify(ID, me(1), &requested), Ok([partition(0)].into_iter().collect()));
     harness.end(me(1), Outcome::Commit).unwrap();
     assert_eq!(harness.add(me(2), &[0]), concurrent(), "the markers are on their way");
-    assert_eq!(harness.shard.verify(ID, me(2), &asked), Err(Error::ConcurrentTransactions { id: ID.to_owned() }));
+    assert_eq!(harness.shard.verify(ID, me(2), &requested), Err(Error::ConcurrentTransactions { id: ID.to_owned() }));
     harness.mark();
-    assert_eq!(harness.shard.verify(ID, me(2), &asked), Ok(std::collections::BTreeSet::new()));
+    assert_eq!(harness.shard.verify(ID, me(2), &requested), Ok(std::collections::BTreeSet::new()));
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_new_instance_fences_the_old_one_and_aborts_its_transaction() {
 }
 
 #[test]
-fn a_client_goes_on_after_an_error_unless_another_took_over() {
+fn a_client_recovers_from_an_error_unless_it_is_fenced() {
     let mut harness = Harness::at_epoch(0);
     assert_eq!(harness.init(Some(me(0))), Ok(me(1)));
     assert_eq!(harness.init(Some(me(0))), Ok(me(1)), "it did not hear the answer");
@@ -291,7 +291,7 @@ fn a_client_that_has_missed_its_new_epoch_goes_on_after_a_failover() {
 }
 
 #[test]
-fn used_up_epochs_lead_to_another_producer_id() {
+fn exhausted_epochs_rotate_the_producer_id() {
     let last = i16::MAX - 1;
     let after = Identity { producer: FRESH, epoch: ProducerEpoch(0) };
     let mut harness = Harness::at_epoch(last);
@@ -320,7 +320,7 @@ fn a_producer_id_is_asked_for_only_when_it_is_needed() {
     let mut harness = Harness::new();
     let mut request = InitRequest { id: ID.to_owned(), timeout_ms: 1_000, expected: None, fresh: None };
     let effects = harness.shard.init(&request, WAITER, harness.now);
-    assert_eq!(harness.one(effects), Err(Error::IdsUsedUp));
+    assert_eq!(harness.one(effects), Err(Error::IdsExhausted));
     request.fresh = Some(PRODUCER);
     let effects = harness.shard.init(&request, WAITER, harness.now);
     assert_eq!(harness.one(effects), Ok(me(0)));
@@ -358,7 +358,7 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() {
 }
 
 #[test]
-fn an_id_that_nobody_uses_expires() {
+fn an_unused_id_expires() {
     let mut harness = Harness::at_epoch(0);
     let week = 7 * 24 * 3_600_000;
     for (ms, known) in [(week - 1, true), (week + 3_600_000, false)] {
@@ -373,7 +373,7 @@ fn an_id_that_nobody_uses_expires() {
 }
 
 #[test]
-fn a_decided_end_goes_on_after_a_crash() {
+fn a_prepared_transaction_completes_after_a_crash() {
     for outcome in [Outcome::Commit, Outcome::Abort] {
         let mut harness = Harness::at_epoch(0);
         harness.add(me(0), &[0, 1]).unwrap();
@@ -389,7 +389,7 @@ fn a_decided_end_goes_on_after_a_crash() {
 }
 
 #[test]
-fn what_could_not_be_written_has_not_happened() {
+fn a_failed_write_changes_nothing() {
     let mut harness = Harness::at_epoch(0);
     harness.fails = Some(WriteError::NotAvailable);
     let refused = Err(Error::CoordinatorNotAvailable { id: ID.to_owned() });
@@ -414,7 +414,7 @@ fn what_could_not_be_written_has_not_happened() {
 
 #[test]
 fn a_fence_that_could_not_be_written_does_not_bump_twice() {
-    for version in [Version::Classic, Version::Bumping] {
+    for version in [Version::Classic, Version::EpochBump] {
         let mut harness = Harness::at_epoch(0);
         harness.add_as(me(0), &[0], version).unwrap();
         harness.fails = Some(WriteError::NotAvailable);
@@ -439,10 +439,10 @@ fn a_fence_that_could_not_be_written_does_not_bump_twice() {
 }
 
 #[test]
-fn one_step_at_a_time() {
+fn concurrent_transitions_are_refused() {
     let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
-    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::Bumping };
+    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::EpochBump };
     let pending = harness.shard.add(&request, Waiter(9), harness.now);
     assert_eq!(harness.add(me(0), &[1]), concurrent());
     assert_eq!(harness.init(None), concurrent());
@@ -463,7 +463,7 @@ fn one_step_at_a_time() {
 fn waiters_fail_when_the_coordinator_unloads() {
     let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
-    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::Bumping };
+    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::EpochBump };
     let _ = harness.shard.add(&request, WAITER, harness.now);
     let gone = harness.shard.unload();
     assert_eq!(gone.replies, [(WAITER, Err(Error::NotCoordinator { id: ID.to_owned() }))]);

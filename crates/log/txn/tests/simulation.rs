@@ -42,7 +42,7 @@ fn run(seed: u64) -> Simulation {
 }
 
 #[test]
-fn no_seed_breaks_a_promise() {
+fn no_seed_violates_an_invariant() {
     let mut totals: BTreeMap<&str, (u64, u64)> = FLOORS.map(|(event, ..)| (event, (u64::MAX, 0))).into();
     let seeds = seeds();
     for seed in seeds.clone() {

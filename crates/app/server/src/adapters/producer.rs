@@ -7,7 +7,7 @@ use millstream_coordinator::group::CommitRequest;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{BatchBuilder, Codec, Columns};
 use millstream_task::{CommittedOffset, Error, Producer};
-use millstream_txn::{Identity, Partition, Unverified, Version, last_sequence, next_sequence};
+use millstream_txn::{Identity, Partition, VerificationRequest, Version, last_sequence, next_sequence};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,11 @@ impl LogProducer {
     }
 
     fn transactional_producer(&self) -> TransactionalProducer {
-        TransactionalProducer { id: self.id.clone(), identity: self.current.lock().identity, version: Version::Bumping }
+        TransactionalProducer {
+            id: self.id.clone(),
+            identity: self.current.lock().identity,
+            version: Version::EpochBump,
+        }
     }
 
     fn lane(&self, partition: TopicPartition) -> Lane {
@@ -60,15 +64,15 @@ impl Producer for LogProducer {
         builder.push_columns(records, 0..records.len());
         let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE).map_err(invalid)?;
         let spans = batch.last_offset_delta().saturating_add(1);
-        let batches = millstream_record::check(batch.into_bytes(), &handle.door_rules()).map_err(invalid)?;
-        let guard = handle.verify(&Unverified { producer, epoch, first_sequence: *sequence, bumps: true });
+        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(invalid)?;
+        let guard = handle.verify(&VerificationRequest { producer, epoch, first_sequence: *sequence, bumps: true });
         let guard = guard.map_err(|error| refused(&error.into()))?;
         if guard.is_some() {
             let joined = Partition { topic: handle.topic().to_owned(), index: partition.partition.0 };
             let joined = self.log.coordinator.join_as_admin(&transactional_producer, &BTreeSet::from([joined])).await;
             joined.map_err(|error| refused(&error))?;
         }
-        let options = AppendOptions { guard, version: Version::Bumping, ..AppendOptions::new(Origin::Internal) };
+        let options = AppendOptions { guard, version: Version::EpochBump, ..AppendOptions::new(Origin::Internal) };
         let appended = handle.append(batches, options).await.map_err(|error| failed(&error))?;
         *sequence = next_sequence(last_sequence(*sequence, spans));
         Ok(appended.base_offset)

@@ -278,7 +278,7 @@ impl Topics for LogTopics {
         // keys of compacted topics.
         let refused = |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
         let batch = encode(records, Codec::None).map_err(refused)?;
-        let batches = millstream_record::check(batch.into_bytes(), &handle.door_rules()).map_err(refused)?;
+        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(refused)?;
         let appended = handle.append(batches, AppendOptions::new(Origin::Internal)).await;
         appended.map(|appended| appended.base_offset).map_err(|error| failed(&error))
     }
@@ -289,7 +289,7 @@ impl Topics for LogTopics {
         let open = topic.topic_partitions().find(|one| self.partitions.get(*one).is_ok());
         let any = open.unwrap_or(TopicPartition::new(topic.id, PartitionIndex(0)));
         let Ok(handle) = self.partition(any).await else { return Vec::new() };
-        let rules = handle.door_rules();
+        let rules = handle.validation_rules();
         (0..records.len()).filter_map(|at| Some((at, refusal(records, at, &rules)?))).collect()
     }
 

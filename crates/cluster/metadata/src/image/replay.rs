@@ -188,8 +188,8 @@ impl Image {
         }
         let is_topic_default =
             millstream_types::TOPIC_CONFIGS.iter().any(|def| def.inherited().any(|(name, _)| name == record.name));
-        let is_of_this_node = record.broker.is_none() || record.broker == self.node;
-        if !is_of_this_node || !is_topic_default {
+        let applies_to_this_node = record.broker.is_none() || record.broker == self.node;
+        if !applies_to_this_node || !is_topic_default {
             return Ok(());
         }
         self.resolve_topics()

@@ -48,7 +48,7 @@ fn token(name: &str, created_ms: i64, is_session: bool) -> CreateToken {
 }
 
 #[test]
-fn the_first_role_starts_enforcement_for_good() {
+fn the_first_role_enables_enforcement_permanently() {
     let (image, policy) =
         (&mut Image::default(), Policy { initial_users: ["root".into()].into(), ..Policy::default() });
     assert!(Authorizer::default().require_available(image).is_err());

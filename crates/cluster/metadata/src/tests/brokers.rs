@@ -100,7 +100,7 @@ fn a_running_broker_is_not_unregistered() {
 }
 
 #[test]
-fn leadership_moves_when_a_broker_goes_and_stays_when_it_comes_back() {
+fn leadership_moves_at_a_fencing_and_does_not_move_back() {
     let mut image = cluster(&[(1, None, false), (2, None, false), (3, None, false)]);
     let made = topics::create(&image, &Create { layout: assigned(&[&[1, 2, 3], &[2, 3, 1]]), ..create("t", 1) });
     commit(&mut image, made);
@@ -181,7 +181,7 @@ fn blocks_of_producer_ids_do_not_overlap() {
 }
 
 #[test]
-fn a_heartbeat_that_says_nothing_new_changes_nothing() {
+fn a_repeated_heartbeat_changes_nothing() {
     let image = one_broker();
     let beat = Heartbeat { broker: BrokerId(1), epoch: epoch(&image, 1), want_fence: false };
     assert!(heartbeat(&image, beat).unwrap().records.is_empty());

@@ -47,7 +47,7 @@ fn options_are_set_and_unset() {
 }
 
 #[test]
-fn lists_are_added_to_and_taken_from() {
+fn lists_support_append_and_subtract() {
     let mut image = with_topic();
     let table = [
         (Append(",".into()), "delete"),
@@ -162,7 +162,7 @@ fn replacing_unsets_what_is_not_named() {
 }
 
 #[test]
-fn validation_alone_and_changes_to_the_same_change_nothing() {
+fn validation_and_equal_values_write_no_records() {
     let mut image = with_topic();
     let set = [change("retention.ms", Set("10".into()))];
     assert!(incremental_alter(&image, &topic(), &set, true).unwrap().records.is_empty());
@@ -171,7 +171,7 @@ fn validation_alone_and_changes_to_the_same_change_nothing() {
 }
 
 #[test]
-fn a_clusters_default_reaches_topics_that_do_not_say_otherwise() {
+fn cluster_defaults_apply_to_topics_without_overrides() {
     let mut image = with_topic();
     let made = topics::create(&image, &create("own", 2));
     commit(&mut image, made);
@@ -188,7 +188,7 @@ fn a_clusters_default_reaches_topics_that_do_not_say_otherwise() {
 }
 
 #[test]
-fn a_brokers_options_are_its_own_and_those_it_defaults() {
+fn broker_options_include_topic_defaults() {
     let mut image = with_topic();
     assert!(broker_definition("num.partitions").is_some() && broker_definition("log.retention.ms").is_some());
     assert!(broker_definition("no.such").is_none());
@@ -206,7 +206,7 @@ fn a_brokers_options_are_its_own_and_those_it_defaults() {
 }
 
 #[test]
-fn what_a_node_was_started_with_is_below_the_clusters_default_and_in_no_record() {
+fn static_options_rank_below_cluster_defaults_and_are_not_stored() {
     let given = BTreeMap::from([("log.segment.bytes".to_owned(), "2048".to_owned())]);
     let mut image = with_topic().on_node(Some(BrokerId(1)), given.into()).unwrap();
     let bytes = |image: &Image, name: &str| image.topic_named(name).unwrap().config.segment_bytes;
@@ -224,7 +224,7 @@ fn what_a_node_was_started_with_is_below_the_clusters_default_and_in_no_record()
 }
 
 #[test]
-fn topics_inherit_what_was_set_for_the_node_before_what_was_set_for_all() {
+fn broker_options_override_cluster_defaults() {
     let mut image = with_topic().on_node(Some(BrokerId(1)), std::sync::Arc::default()).unwrap();
     let retention = |image: &Image| image.topic_named("t").unwrap().config.retention_ms;
     let set = |value: &str| [change("log.retention.ms", Set(value.into()))];
@@ -237,7 +237,7 @@ fn topics_inherit_what_was_set_for_the_node_before_what_was_set_for_all() {
 }
 
 #[test]
-fn an_option_that_nobody_knows_can_be_deleted_and_not_set() {
+fn an_unknown_option_can_be_deleted_but_not_set() {
     let image = with_topic();
     let unknown = |operation| incremental_alter(&image, &topic(), &[change("nope", operation)], false);
     assert_eq!(unknown(Delete).unwrap().records, []);
@@ -245,7 +245,7 @@ fn an_option_that_nobody_knows_can_be_deleted_and_not_set() {
 }
 
 #[test]
-fn a_value_that_a_broker_can_not_have_is_a_bad_request_as_in_kafka() {
+fn an_invalid_broker_value_is_an_invalid_request() {
     let image = one_broker();
     let set = |value: &str| {
         let changes = [change("log.retention.ms", Set(value.into()))];
@@ -322,7 +322,7 @@ fn broker_group_defaults_stay_within_their_bounds() {
 }
 
 #[test]
-fn a_groups_options_are_kept_within_what_the_broker_allows() {
+fn group_options_stay_within_the_broker_limits() {
     let given = BTreeMap::from([("group.consumer.max.session.timeout.ms".to_owned(), "50000".to_owned())]);
     let mut image = with_topic().on_node(None, given.into()).unwrap();
     let group = Resource::Group("g".into());

@@ -14,7 +14,7 @@ fn deployment(generation: u32, value: i32) -> DeploymentRecord {
 }
 
 #[test]
-fn a_deploy_is_the_next_generation_and_a_change_of_state_the_same() {
+fn only_a_deploy_raises_the_generation() {
     let mut image = Image::default();
     for (generation, value) in [(1, 1), (1, 2), (2, 3), (2, 4), (3, 5)] {
         let stored = put(&image, deployment(generation, value));

@@ -24,7 +24,7 @@ enum Request {
     Alter { name: u8, option: usize, value: Option<u16> },
     Default { option: usize, value: Option<u16> },
     Register { broker: i32, incarnation: u128 },
-    Beat { broker: i32, want_fence: bool },
+    SendHeartbeat { broker: i32, want_fence: bool },
     Unregister { broker: i32 },
     Join { directory: u128 },
     Isr { name: u8, isr: Vec<i32> },
@@ -54,7 +54,7 @@ fn requests() -> impl Strategy<Value = Request> {
         (0u8..6, 0usize..2, prop::option::of(14u16..)).prop_map(|(name, option, value)| Alter { name, option, value }),
         (0usize..2, prop::option::of(14u16..)).prop_map(|(option, value)| Default { option, value }),
         (1..4i32, 1u128..4).prop_map(|(broker, incarnation)| Register { broker, incarnation }),
-        (1..4i32, any::<bool>()).prop_map(|(broker, want_fence)| Beat { broker, want_fence }),
+        (1..4i32, any::<bool>()).prop_map(|(broker, want_fence)| SendHeartbeat { broker, want_fence }),
         (1..4i32).prop_map(|broker| Unregister { broker }),
         (1000u128..1006).prop_map(|directory| Join { directory }),
         (0u8..6, prop::collection::vec(1..4i32, 1..4)).prop_map(|(name, isr)| Isr { name, isr }),
@@ -130,7 +130,7 @@ fn decide(image: &Image, request: &Request) -> Result<Vec<Record>, Error> {
             records(incremental_alter(image, &Resource::Broker(None), &[change(OPTIONS[option].1, value)], false))
         }
         Request::Register { broker, incarnation } => records(register(image, &registration(broker, incarnation, None))),
-        Request::Beat { broker, want_fence } => {
+        Request::SendHeartbeat { broker, want_fence } => {
             records(heartbeat(image, Heartbeat { broker: BrokerId(broker), epoch: epoch(broker), want_fence }))
         }
         Request::Unregister { broker } => records(unregister(image, BrokerId(broker))),

@@ -56,11 +56,11 @@ fn a_quota_named_twice_is_refused() {
 }
 
 #[test]
-fn the_most_exact_quota_holds() {
+fn the_most_specific_quota_applies() {
     let mut image = one_broker();
     let find = |image: &Image| quotas::limit(image, "u", "c", PRODUCER_BYTE_RATE);
     assert_eq!(find(&image), None);
-    let from_vague_to_exact: [(Parts<'_>, bool, bool); 8] = [
+    let by_specificity: [(Parts<'_>, bool, bool); 8] = [
         (&[("client-id", None)], false, true),
         (&[("client-id", Some("c"))], false, true),
         (&[("user", None)], true, false),
@@ -70,7 +70,7 @@ fn the_most_exact_quota_holds() {
         (&[("user", Some("u")), ("client-id", None)], true, true),
         (&[("user", Some("u")), ("client-id", Some("c"))], true, true),
     ];
-    for (value, (whose, per_user, per_client)) in (1..).zip(from_vague_to_exact) {
+    for (value, (whose, per_user, per_client)) in (1..).zip(by_specificity) {
         let value = f64::from(value);
         set(&mut image, whose, PRODUCER_BYTE_RATE, Some(value));
         // A different quota of a more specific entity does not affect this one.
@@ -80,7 +80,7 @@ fn the_most_exact_quota_holds() {
 }
 
 #[test]
-fn quotas_are_taken_away_and_an_entity_without_any_is_gone() {
+fn an_entity_is_removed_with_its_last_quota() {
     let mut image = one_broker();
     let whose: Parts<'_> = &[("user", Some("u"))];
     set(&mut image, whose, PRODUCER_BYTE_RATE, Some(5.0));

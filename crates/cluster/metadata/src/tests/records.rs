@@ -106,7 +106,7 @@ fn stored_texts_of_clusters_are_golden() {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_refused_in_words() {
+fn records_of_a_newer_version_are_refused() {
     let known = r#"{"fence-broker.1":{"broker":1,"epoch":7}}"#;
     for (unknown, tag) in [
         (r#"{"topic.2":{"id":"x","shards":9}}"#, "topic.2"),
@@ -123,7 +123,7 @@ fn what_a_newer_version_wrote_is_refused_in_words() {
 }
 
 #[test]
-fn a_record_that_contradicts_is_reported_and_changes_nothing() {
+fn a_contradictory_record_is_refused() {
     let mut image = one_broker();
     let made = topics::create(&image, &create("t", 1));
     commit(&mut image, made);

@@ -71,7 +71,7 @@ fn state(image: &Image) -> &Partition {
 }
 
 /// Leader, in-sync replicas and eligible leader replicas of the first partition.
-fn seen(image: &Image) -> (i32, Vec<i32>, Vec<i32>) {
+fn leadership(image: &Image) -> (i32, Vec<i32>, Vec<i32>) {
     let ids = |list: &[BrokerId]| list.iter().map(|broker| broker.0).collect();
     let partition = state(image);
     (partition.leader.0, ids(&partition.isr), ids(&partition.elr))
@@ -165,7 +165,7 @@ fn a_single_node_writes_only_records_that_older_versions_know() {
     restart(&mut image, 1, |request| request.lost_writes = true);
     let grown = GrowReplicas.decide(&image);
     assert_eq!(commit(&mut image, grown), 0);
-    assert_eq!(seen(&image), (1, vec![1], vec![]));
+    assert_eq!(leadership(&image), (1, vec![1], vec![]));
     let text = String::from_utf8(encode(&image.records().collect::<Vec<_>>())).unwrap();
     for tag in ["home.1", "node.1", "fixed-replication.1", "eligible-leaders.1", "\"feature_level\":2"] {
         assert!(!text.contains(tag), "{tag} in {text}");
@@ -216,26 +216,26 @@ fn a_home_broker_gets_the_replicas_that_it_lacks() {
     }
     let both = request(&image, &[3, 4]);
     alter_isr(&mut image, &both).unwrap();
-    assert_eq!((image.home(), seen(&image).0), (BrokerId(4), 4));
+    assert_eq!((image.home(), leadership(&image).0), (BrokerId(4), 4));
 }
 
 #[test]
 fn a_home_broker_that_gets_in_sync_takes_over() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[2, 3, 1]]), MINIMUM_OF_ONE);
-    assert_eq!(seen(&image).0, 2, "an assignment decides the first leader");
+    assert_eq!(leadership(&image).0, 2, "an assignment decides the first leader");
     stop(&mut image, 3);
-    assert_eq!(seen(&image).0, 1, "the next change moves the leadership home");
+    assert_eq!(leadership(&image).0, 1, "the next change moves the leadership home");
     let without = request(&image, &[1]);
     alter_isr(&mut image, &without).unwrap();
     stop(&mut image, 1);
-    assert_eq!((image.home(), seen(&image)), (BrokerId(2), (-1, vec![1], vec![])));
+    assert_eq!((image.home(), leadership(&image)), (BrokerId(2), (-1, vec![1], vec![])));
     restart(&mut image, 1, |_| {});
-    assert_eq!(seen(&image).0, 1, "only broker 1 has all records");
+    assert_eq!(leadership(&image).0, 1, "only broker 1 has all records");
     let both = request(&image, &[1, 2]);
     let before = state(&image).leader_epoch;
     alter_isr(&mut image, &both).unwrap();
-    assert_eq!((seen(&image), state(&image).leader_epoch), ((2, vec![1, 2], vec![]), before.next()));
+    assert_eq!((leadership(&image), state(&image).leader_epoch), ((2, vec![1, 2], vec![]), before.next()));
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn wrong_isr_changes_are_refused() {
     let decided = twice.decide(&image);
     let outcomes = commit(&mut image, decided);
     assert!(matches!(&*outcomes, [(_, Ok(())), (_, Err(IsrRefused::Invalid { .. }))]), "{outcomes:?}");
-    assert_eq!(seen(&image), (1, vec![1, 2], vec![]));
+    assert_eq!(leadership(&image), (1, vec![1, 2], vec![]));
 }
 
 #[test]
@@ -285,21 +285,21 @@ fn replicas_that_leave_below_the_minimum_stay_eligible() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     stop(&mut image, 3);
-    assert_eq!(seen(&image), (1, vec![1, 2], vec![]), "the high watermark still moves, so broker 3 falls behind");
+    assert_eq!(leadership(&image), (1, vec![1, 2], vec![]), "the high watermark still moves, so broker 3 falls behind");
     stop(&mut image, 2);
-    assert_eq!(seen(&image), (1, vec![1], vec![2]));
+    assert_eq!(leadership(&image), (1, vec![1], vec![2]));
     stop(&mut image, 1);
-    assert_eq!(seen(&image), (-1, vec![1], vec![2]));
+    assert_eq!(leadership(&image), (-1, vec![1], vec![2]));
     restart(&mut image, 3, |_| {});
-    assert_eq!(seen(&image), (-1, vec![1], vec![2]));
+    assert_eq!(leadership(&image), (-1, vec![1], vec![2]));
     restart(&mut image, 2, |_| {});
-    assert_eq!(seen(&image), (2, vec![2], vec![1]));
+    assert_eq!(leadership(&image), (2, vec![2], vec![1]));
     let mut restored = Image::default();
     restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
     assert_eq!(restored, image, "a snapshot keeps eligible replicas");
     let both = request(&image, &[2, 3]);
     alter_isr(&mut image, &both).unwrap();
-    assert_eq!(seen(&image).2, Vec::<i32>::new());
+    assert_eq!(leadership(&image).2, Vec::<i32>::new());
 }
 
 #[test]
@@ -307,9 +307,9 @@ fn a_lower_minimum_ends_the_eligibility() {
     let mut image = cluster(2);
     topic(&mut image, assigned(&[&[1, 2]]), &[("min.insync.replicas", "2")]);
     stop(&mut image, 2);
-    assert_eq!(seen(&image), (1, vec![1], vec![2]));
+    assert_eq!(leadership(&image), (1, vec![1], vec![2]));
     set(&mut image, "min.insync.replicas", "1");
-    assert_eq!(seen(&image), (1, vec![1], vec![]), "the high watermark moves again");
+    assert_eq!(leadership(&image), (1, vec![1], vec![]), "the high watermark moves again");
 }
 
 fn set(image: &mut Image, option: &str, value: &str) {
@@ -324,9 +324,9 @@ fn a_broker_that_lost_records_is_not_eligible_while_another_one_is() {
     topic(&mut image, assigned(&[&[1, 2]]), &[("min.insync.replicas", "2")]);
     stop(&mut image, 2);
     restart(&mut image, 1, |request| request.lost_writes = true);
-    assert_eq!(seen(&image), (-1, vec![2], vec![]), "broker 2 has everything and is awaited");
+    assert_eq!(leadership(&image), (-1, vec![2], vec![]), "broker 2 has everything and is awaited");
     restart(&mut image, 2, |request| request.lost_writes = true);
-    assert_eq!(seen(&image), (2, vec![2], vec![]), "nobody has more than the last one");
+    assert_eq!(leadership(&image), (2, vec![2], vec![]), "nobody has more than the last one");
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn a_synced_topic_continues_when_two_of_three_return_from_a_power_failure() {
             });
         }
         stop(&mut image, 3);
-        assert_eq!(seen(&image), expected);
+        assert_eq!(leadership(&image), expected);
     }
 }
 
@@ -355,7 +355,7 @@ fn a_synced_topic_is_lost_with_its_disk() {
         request.directory = DirectoryId(Uuid::from_u128(77));
         request.synced_topics.insert(first().topic);
     });
-    assert_eq!(seen(&image), (-1, vec![], vec![]));
+    assert_eq!(leadership(&image), (-1, vec![], vec![]));
 }
 
 #[test]
@@ -369,13 +369,13 @@ fn a_broker_with_a_new_disk_starts_without_records() {
     stop(&mut image, 2);
     stop(&mut image, 1);
     restart(&mut image, 1, new_disk);
-    assert_eq!(seen(&image), (-1, vec![], vec![]));
+    assert_eq!(leadership(&image), (-1, vec![], vec![]));
     restart(&mut image, 2, |_| {});
-    assert_eq!(seen(&image).0, -1, "broker 2 misses acknowledged records");
+    assert_eq!(leadership(&image).0, -1, "broker 2 misses acknowledged records");
     let request = Elect { partition: first(), unclean: true };
     let elected = elect(&image, request);
     commit(&mut image, elected);
-    assert_eq!(seen(&image), (2, vec![2], vec![]));
+    assert_eq!(leadership(&image), (2, vec![2], vec![]));
     assert!(elect(&image, request).unwrap().records.is_empty());
 }
 
@@ -386,9 +386,9 @@ fn an_unclean_leader_needs_the_topics_permission() {
     stop(&mut image, 2);
     stop(&mut image, 1);
     restart(&mut image, 2, |_| {});
-    assert_eq!(seen(&image), (-1, vec![1], vec![]));
+    assert_eq!(leadership(&image), (-1, vec![1], vec![]));
     set(&mut image, "unclean.leader.election.enable", "true");
-    assert_eq!(seen(&image), (2, vec![2], vec![]));
+    assert_eq!(leadership(&image), (2, vec![2], vec![]));
 }
 
 #[test]
@@ -405,7 +405,7 @@ fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
         let grown = GrowReplicas.decide(&image);
         assert_eq!(commit(&mut image, grown), if id == 4 { 0 } else { 2 });
         assert_eq!(state(&image).replicas.len(), usize::try_from(id.min(3)).unwrap());
-        assert_eq!(seen(&image), (1, vec![1], vec![]), "new replicas have to catch up");
+        assert_eq!(leadership(&image), (1, vec![1], vec![]), "new replicas have to catch up");
     }
     assert_eq!(image.topic_named("fixed").unwrap().partitions[0].replicas, [HOME]);
     assert!(image.records().any(|record| matches!(record, Record::FixedReplication { .. })));

@@ -38,7 +38,7 @@ fn equal_content_has_one_id_and_versions_grow_within_a_subject() {
 }
 
 #[test]
-fn a_version_that_came_between_the_check_and_the_registration_is_a_conflict() {
+fn a_concurrent_version_is_a_conflict() {
     let mut image = Image::default();
     let checked = |latest| Register { checked_against: Some(latest), ..request("a", "new") };
     assert!(register(&image, &checked(None)).is_ok());
@@ -86,7 +86,7 @@ fn content_is_kept_while_another_subject_has_it() {
 }
 
 #[test]
-fn a_subject_is_deleted_softly_and_then_for_good() {
+fn a_subject_is_soft_deleted_and_then_hard_deleted() {
     let mut image = Image::default();
     assert!(matches!(delete_subject(&image, "a", false), Err(Error::UnknownSubject { .. })));
     for text in ["1", "2", "3"] {
@@ -104,7 +104,7 @@ fn a_subject_is_deleted_softly_and_then_for_good() {
 }
 
 #[test]
-fn the_latest_version_may_be_meant() {
+fn a_request_can_name_the_latest_version() {
     let mut image = Image::default();
     add(&mut image, "a", "1");
     add(&mut image, "a", "2");
@@ -130,7 +130,7 @@ fn references_must_exist_and_block_deletion() {
 }
 
 #[test]
-fn what_is_no_schema_is_refused() {
+fn invalid_schemas_are_refused() {
     let image = Image::default();
     assert!(matches!(register(&image, &request("", "1")), Err(Error::InvalidSchema { .. })));
     let long = "x".repeat(crate::schemas::TEXT_LEN_MAX + 1);
@@ -138,7 +138,7 @@ fn what_is_no_schema_is_refused() {
 }
 
 #[test]
-fn compatibility_is_set_for_all_and_for_one() {
+fn compatibility_is_set_globally_and_per_subject() {
     let mut image = Image::default();
     assert!(matches!(set_compatibility(&image, None, "SOMEWHAT"), Err(Error::InvalidCompatibility { .. })));
     for level in COMPATIBILITY_LEVELS {

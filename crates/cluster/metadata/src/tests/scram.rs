@@ -28,7 +28,7 @@ fn refusal(image: &Image, deletions: &[Deletion], upsertions: &[Upsertion]) -> E
 }
 
 #[test]
-fn what_kafka_refuses_is_refused() {
+fn invalid_credentials_are_refused_as_in_kafka() {
     let image = one_broker();
     for iterations in [4_095, 16_385, 0, -1, i32::MAX] {
         let error = refusal(&image, &[], &[upsertion("u", 1, iterations)]);

@@ -28,7 +28,7 @@ fn names_follow_kafkas_rules() {
 }
 
 #[test]
-fn a_topic_is_created_with_its_partitions_led() {
+fn new_partitions_have_leaders() {
     let mut image = one_broker();
     let created = {
         let made = topics::create(&image, &create("flights", 7));
@@ -46,7 +46,7 @@ fn a_topic_is_created_with_its_partitions_led() {
 }
 
 #[test]
-fn a_topic_that_is_ensured_is_created_once_and_answered_as_it_is_then() {
+fn ensure_creates_a_topic_once() {
     let mut image = one_broker();
     let made = topics::ensure(&image, &create("__offsets", 7));
     let first = commit(&mut image, made);
@@ -100,7 +100,7 @@ fn wrong_layouts_are_refused_with_their_kind() {
 }
 
 #[test]
-fn an_assignment_is_kept_and_led_by_its_first_living_replica() {
+fn the_first_running_replica_of_an_assignment_leads() {
     let mut image = cluster(&[(1, None, false), (2, None, false), (3, None, true)]);
     let made = topics::create(&image, &Create { layout: assigned(&[&[2, 1], &[3, 2]]), ..create("t", 1) });
     commit(&mut image, made);
@@ -119,7 +119,7 @@ fn validation_alone_changes_nothing() {
 }
 
 #[test]
-fn options_come_with_the_topic_or_refuse_it() {
+fn options_are_validated_and_stored_at_creation() {
     let mut image = one_broker();
     let with = |name: &str, value: Option<&str>| Create {
         configs: [(name.to_owned(), value.map(str::to_owned))].into(),

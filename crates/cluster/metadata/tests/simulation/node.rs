@@ -50,7 +50,7 @@ pub struct Process {
     pub brokers: Brokers,
     pub replica: Replica,
     /// Request that the controller has not decided yet.
-    pub asked: Option<AlterIsr>,
+    pub isr_request: Option<AlterIsr>,
 }
 
 #[derive(Clone, Default, Hash)]

@@ -51,7 +51,7 @@ pub enum Event {
     /// A leader finds out which followers are late.
     Lag(usize),
     /// A leader sends a change of the in-sync replicas.
-    AskIsr(usize),
+    RequestIsr(usize),
     /// The controller decides on the requested change.
     DecideIsr(usize),
     /// The request is held back beyond its time limit, and the leader sends it again.
@@ -185,9 +185,9 @@ impl Simulation {
                 ),
                 (node.delayed.is_some(), Event::Deliver(place)),
                 (leads && self.left.lags > 0, Event::Lag(place)),
-                (leads && process.asked.is_none(), Event::AskIsr(place)),
-                (process.asked.is_some(), Event::DecideIsr(place)),
-                (self.left.delays > 0 && process.asked.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
+                (leads && process.isr_request.is_none(), Event::RequestIsr(place)),
+                (process.isr_request.is_some(), Event::DecideIsr(place)),
+                (self.left.delays > 0 && process.isr_request.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
                 (!is_current, Event::Apply(place)),
                 (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
                 (self.left.crashes > 0, Event::Crash(place)),
@@ -236,11 +236,11 @@ impl Simulation {
             }
             Event::Deliver(node) => self.deliver(node),
             Event::Lag(node) => self.lag(node),
-            Event::AskIsr(node) => return self.ask_isr(node),
+            Event::RequestIsr(node) => return self.request_isr(node),
             Event::DecideIsr(node) => self.decide_isr(node),
             Event::DelayIsr(node) => {
                 self.left.delays -= 1;
-                self.nodes[node].copy = self.nodes[node].process.as_ref().unwrap().asked.clone();
+                self.nodes[node].copy = self.nodes[node].process.as_ref().unwrap().isr_request.clone();
             }
             Event::DeliverIsr(node) => {
                 let request = self.nodes[node].copy.take().unwrap();
@@ -374,7 +374,7 @@ impl Simulation {
         self.check(node);
     }
 
-    fn ask_isr(&mut self, node: usize) -> bool {
+    fn request_isr(&mut self, node: usize) -> bool {
         let process = self.nodes[node].process.as_mut().unwrap();
         let Some(request) = process.replica.request_isr() else { return false };
         let change = IsrChange {
@@ -383,7 +383,7 @@ impl Simulation {
             partition_epoch: request.partition_epoch,
             isr: request.isr,
         };
-        process.asked = Some(AlterIsr { broker: id(node), broker_epoch: process.epoch, changes: vec![change] });
+        process.isr_request = Some(AlterIsr { broker: id(node), broker_epoch: process.epoch, changes: vec![change] });
         true
     }
 
@@ -394,7 +394,7 @@ impl Simulation {
     }
 
     fn decide_isr(&mut self, node: usize) {
-        let request = self.nodes[node].process.as_mut().unwrap().asked.take().unwrap();
+        let request = self.nodes[node].process.as_mut().unwrap().isr_request.take().unwrap();
         let change = &request.changes[0];
         self.decide(&request);
         // The answer comes after the metadata on which it is based. A new state of the partition ends the request when the
@@ -466,7 +466,7 @@ impl Simulation {
         let Node { log, high_watermark, .. } = &mut self.nodes[node];
         let replica =
             millstream_replica::Replica::new(id(node), Offset::ZERO, log.end(), std::mem::take(high_watermark));
-        self.nodes[node].process = Some(Process { epoch, brokers: Brokers::default(), replica, asked: None });
+        self.nodes[node].process = Some(Process { epoch, brokers: Brokers::default(), replica, isr_request: None });
     }
 
     fn unfence(&mut self, node: usize) {

@@ -55,7 +55,7 @@ impl Broker {
         for transaction in request.transactions {
             let topic_results = match transaction.verify_only {
                 true => self.verify_one(call, &transaction),
-                false => self.add_to_transaction(call, &transaction, Version::Bumping).await,
+                false => self.add_to_transaction(call, &transaction, Version::EpochBump).await,
             };
             results.push(
                 AddPartitionsToTxnResult::default()

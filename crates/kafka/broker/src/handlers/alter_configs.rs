@@ -18,7 +18,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 use millstream_metadata::access::Operation::AlterConfigs;
 use millstream_metadata::client_metrics::{self, AlterSubscription, MATCH};
 use millstream_metadata::configs::{
-    Alter, IncrementalAlter, Operation, Replace, Resource, check_is_for_one, check_lists,
+    Alter, IncrementalAlter, Operation, Replace, Resource, check_cluster_wide, check_lists,
 };
 use millstream_metadata::topics::{TopicRef, check_name};
 use millstream_protocol::{ResponseError, StrBytes};
@@ -130,7 +130,7 @@ impl Broker {
             return Ok(());
         }
         let broker = self.resource(kind, name)?;
-        Ok(configs.iter().try_for_each(|config| check_is_for_one(&broker, &config.name))?)
+        Ok(configs.iter().try_for_each(|config| check_cluster_wide(&broker, &config.name))?)
     }
 
     pub(crate) async fn alter_configs(&self, call: &Call<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {

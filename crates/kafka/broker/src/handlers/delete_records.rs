@@ -55,6 +55,6 @@ impl Broker {
         }
         let start = handle.delete_records(before).await?;
         call.access.audit(format_args!("topic:{topic} partition {partition} before {start}"));
-        Ok(handle.deleted_everywhere(start, limit).await?)
+        Ok(handle.wait_for_low_watermark(start, limit).await?)
     }
 }

@@ -165,7 +165,7 @@ impl Broker {
             let message = format!("the batch is compressed with zstd, which needs version {ZSTD_SINCE} of Produce");
             return Err(Failure::new(ResponseError::UnsupportedCompressionType, message).into());
         }
-        let checked = millstream_record::check(records, &handle.door_rules());
+        let checked = millstream_record::check(records, &handle.validation_rules());
         let refuse_batch = |error: millstream_record::Error| {
             self.metrics.counter(&INVALID_BATCHES, &[&topic.name]).inc();
             Refused { records: record_errors(&error), ..refuse(&handle, error.into()) }

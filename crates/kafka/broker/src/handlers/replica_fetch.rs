@@ -134,7 +134,7 @@ impl Broker {
         for wanted in session.rest() {
             if let Ok(replica) = self.partitions.get(wanted.position.partition) {
                 // The read for the next response reports any error.
-                let _ = replica.note_replica(&fetch(session, wanted, 0, false));
+                let _ = replica.update_follower_position(&fetch(session, wanted, 0, false));
             }
         }
     }

@@ -54,7 +54,7 @@ impl Broker {
                 .map(|topic| topic_offsets((&topic.name, image.topic_id(&topic.name)), &topic.partitions, fields))
                 .collect(),
         };
-        let version = if call.version >= TRANSACTION_V2_SINCE { Version::Bumping } else { Version::Classic };
+        let version = if call.version >= TRANSACTION_V2_SINCE { Version::EpochBump } else { Version::Classic };
         let identity = (request.producer_id, request.producer_epoch);
         let transactional_producer = transactional_producer(&request.transactional_id, identity, version);
         match self.coordinator.commit_in_transaction(&transactional_producer, commit).await {

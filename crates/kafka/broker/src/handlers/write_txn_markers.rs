@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// Converts the transaction version of a marker.
 const fn marker_version(transaction_version: i8) -> Version {
-    if transaction_version >= 2 { Version::Bumping } else { Version::Classic }
+    if transaction_version >= 2 { Version::EpochBump } else { Version::Classic }
 }
 
 /// Error codes by producer, topic and partition. If a partition gets two markers, the later one counts.

@@ -33,7 +33,7 @@ pub(super) struct DeadLetterWriter<'a> {
 
 impl<'a> DeadLetterWriter<'a> {
     pub(super) fn new(opened: &'a OpenPartition, target: &'a PartitionHandle, now_ms: i64) -> Self {
-        let bytes_max = target.door_rules().batch_bytes_max.min(BATCH_BYTES);
+        let bytes_max = target.validation_rules().batch_bytes_max.min(BATCH_BYTES);
         Self { opened, target, now_ms, waiting: Columns::default(), bytes: BATCH_HEADER_BYTES, bytes_max }
     }
 
@@ -113,7 +113,8 @@ impl<'a> DeadLetterWriter<'a> {
 
     /// Writes dead letters. The inner error explains why the topic refuses them permanently.
     async fn write(&self, letters: &Columns) -> Result<Result<(), String>, Failure> {
-        let checked = encode(letters, Codec::None).and_then(|one| check(one.into_bytes(), &self.target.door_rules()));
+        let checked =
+            encode(letters, Codec::None).and_then(|one| check(one.into_bytes(), &self.target.validation_rules()));
         let batches = match checked {
             Ok(batches) => batches,
             Err(refused) => return Ok(Err(refused.to_string())),

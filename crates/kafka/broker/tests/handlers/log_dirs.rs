@@ -47,13 +47,13 @@ async fn log_dirs_are_described_with_errors_and_replicas() {
     assert_eq!(move_replica(&node, "nothing", "disk2").await, E::UnknownTopicOrPartition.code());
 
     disk.set_fault_in(Path::new("disk2"), Some(Fault::Missing));
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     let storage = E::KafkaStorageError.code();
     assert_eq!(folders(&node).await, [response("data", "a"), ("disk2".to_owned(), storage, Vec::new(), false)]);
     assert_eq!(move_replica(&node, "b", "disk2").await, storage);
     assert_eq!((refusal(&node, "a").await, refusal(&node, "b").await), (0, storage));
     disk.set_fault_in(Path::new("disk2"), None);
-    assert_eq!(node.partitions.revive_now().await, 1);
+    assert_eq!(node.partitions.reopen_failed_now().await, 1);
     assert_eq!(folders(&node).await, [response("data", "a"), response("disk2", "b")]);
     assert_eq!(refusal(&node, "b").await, 0);
 }
@@ -82,11 +82,11 @@ async fn a_partition_whose_folder_is_offline_has_no_leader() {
     let me = well.0;
     assert_eq!((leader(&node, "b").await, &well), ((me, 0, vec![]), &(me, 0, vec![])));
     disk.set_fault_in(Path::new("disk2"), Some(Fault::Missing));
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(leader(&node, "b").await, (-1, E::LeaderNotAvailable.code(), vec![me]));
     assert_eq!(leader(&node, "a").await, well, "others go on");
     disk.set_fault_in(Path::new("disk2"), None);
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!(leader(&node, "b").await, well);
 }
 

@@ -299,7 +299,7 @@ async fn read_committed_group_gets_only_committed_records() {
     let append = async |records: bytes::Bytes| {
         let batches = split(records).unwrap();
         let (producer, epoch) = (batches[0].producer_id(), batches[0].producer_epoch());
-        let request = millstream_txn::Unverified { producer, epoch, first_sequence: 0, bumps: false };
+        let request = millstream_txn::VerificationRequest { producer, epoch, first_sequence: 0, bumps: false };
         let guard = handle.verify(&request).unwrap();
         let options = millstream_partition::AppendOptions::new(millstream_partition::Origin::Coordinator);
         let options = millstream_partition::AppendOptions { guard, ..options };

@@ -157,7 +157,7 @@ impl Shard for Groups {
                 for record in &write.records {
                     builder.push(now, Some(&record.key), record.value.as_deref(), []);
                 }
-                log.append_transactional(build(builder)?, guard, Version::Bumping).await
+                log.append_transactional(build(builder)?, guard, Version::EpochBump).await
             }
         }
     }

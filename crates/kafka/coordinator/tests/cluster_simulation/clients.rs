@@ -13,7 +13,7 @@ use millstream_metadata::Image;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Clock, Random, SeededRandom};
-use millstream_txn::{Identity, Outcome, Partition, Unverified, Version};
+use millstream_txn::{Identity, Outcome, Partition, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +168,7 @@ impl Client<'_> {
 }
 
 fn transactional_producer(identity: Identity) -> TransactionalProducer {
-    TransactionalProducer { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::Bumping }
+    TransactionalProducer { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::EpochBump }
 }
 
 /// The broker's part of a produce request with acks=all (KIP-890).
@@ -176,7 +176,7 @@ async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result
     let replica = broker.partitions.get(id).map_err(text)?;
     replica.check_leads(LeaderEpoch::NONE).map_err(text)?;
     let (producer, epoch) = (batch.producer_id(), batch.producer_epoch());
-    let unverified = Unverified { producer, epoch, first_sequence: batch.base_sequence(), bumps: true };
+    let unverified = VerificationRequest { producer, epoch, first_sequence: batch.base_sequence(), bumps: true };
     let guard = if batch.is_transactional() { replica.verify(&unverified).map_err(text)? } else { None };
     if guard.is_some() {
         let partitions = [Partition { topic: TOPIC.to_owned(), index: id.partition.0 }].into();

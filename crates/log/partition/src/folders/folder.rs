@@ -38,9 +38,9 @@ pub fn boot_id() -> Option<String> {
 pub(crate) struct Folder {
     pub(crate) path: PathBuf,
     /// Index among the node's data folders. Folder 0 holds the metadata.
-    pub(crate) place: usize,
+    pub(crate) index: usize,
     /// Serializes writes of the cleaner checkpoint.
-    pub(crate) writing: tokio::sync::Mutex<()>,
+    pub(crate) cleaner_checkpointing: tokio::sync::Mutex<()>,
     /// Serializes writes of the other checkpoint files.
     pub(crate) checkpointing: tokio::sync::Mutex<()>,
     /// Notified when the high watermark of a partition with several replicas has moved.
@@ -72,7 +72,7 @@ struct State {
 }
 
 impl Folder {
-    pub(crate) fn new(runtime: &Runtime, path: &Path, place: usize) -> Self {
+    pub(crate) fn new(runtime: &Runtime, path: &Path, index: usize) -> Self {
         let state = State {
             id: None,
             recovery: Recovery::POWER_LOST,
@@ -84,8 +84,8 @@ impl Folder {
         };
         Self {
             path: path.to_owned(),
-            place,
-            writing: tokio::sync::Mutex::new(()),
+            index,
+            cleaner_checkpointing: tokio::sync::Mutex::new(()),
             checkpointing: tokio::sync::Mutex::new(()),
             high_watermark_moved: tokio::sync::Notify::new(),
             offline: AtomicUsize::new(0),
@@ -105,18 +105,18 @@ impl Folder {
     }
 
     /// Opens another data folder: locks it, checks that it belongs to `owner`, and reads how the last process left it.
-    /// Initializes a missing or empty folder. If the folder should hold replicas (`are_there`), its disk is missing, and
+    /// Initializes a missing or empty folder. If the folder should hold replicas (`are_present`), its disk is missing, and
     /// the call fails instead.
     pub(crate) async fn open(
         &self,
         runtime: &Runtime,
         (owner, boot): (&FolderIdentity, Option<&str>),
-        are_there: bool,
+        are_present: bool,
     ) -> Result<(), Error> {
         let meta = self.path.join(FolderIdentity::FILE);
         let failed = |error| Error::io(&meta, error);
         let is_new = !self.disk.exists(&meta).await.map_err(failed)?;
-        if is_new && are_there {
+        if is_new && are_present {
             return Err(Error::FolderEmpty { path: self.path.clone() });
         }
         self.disk.create_dir_durable(&self.path).await.map_err(|error| Error::io(&self.path, error))?;
@@ -134,7 +134,7 @@ impl Folder {
             false => self.read_identity().await?,
         };
         check(&self.path, &found, owner)?;
-        if let Some(expected) = self.id().filter(|expected| are_there && *expected != found.directory) {
+        if let Some(expected) = self.id().filter(|expected| are_present && *expected != found.directory) {
             return Err(Error::FolderReplaced { path: self.path.clone(), expected, found: found.directory });
         }
         {
@@ -190,7 +190,7 @@ impl Folder {
     }
 
     /// Sets the directory id of a folder that cannot be read.
-    pub(crate) fn assume(&self, id: DirectoryId) {
+    pub(crate) fn set_id(&self, id: DirectoryId) {
         self.state.lock().id.get_or_insert(id);
     }
 
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn how_the_last_process_ended_is_known() {
+    async fn the_kind_of_the_last_shutdown_is_detected() {
         let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
         let first = open(&runtime, Some("boot-1")).await;
         assert_eq!(first.recovery(), Recovery::POWER_LOST, "nothing is known of a new folder");

@@ -8,7 +8,7 @@ use crate::folders::{log_dir_moves, reopen, scan};
 use crate::maintenance;
 use crate::open::{self, PartitionOperation};
 use crate::partition::Partition;
-use crate::roles::is_ours;
+use crate::roles::is_local;
 use crate::service::{Shared, Slot};
 use millstream_runtime::{RESERVE_FREE_BYTES_MIN, Runtime};
 use millstream_storage::{Error as LogError, Recovery, probe_folder};
@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HealthCheck {
     /// The folder is usable.
-    Well,
+    Healthy,
     /// The disk is full. Existing records remain readable.
     Full,
     /// The folder is unusable.
@@ -29,14 +29,14 @@ pub(crate) enum HealthCheck {
 }
 
 /// Checks an online folder and marks it as offline if it is unusable. `is_suspect` is set after a failed write.
-pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspect: bool) -> HealthCheck {
+pub(crate) async fn check_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspect: bool) -> HealthCheck {
     if let Err(cause) = folder.check_present().await {
         take_offline(shared, folder, cause);
         return HealthCheck::Offline;
     }
     let is_in_cluster = shared.image.borrow().has_several_brokers();
     if !folder.is_suspect.swap(false, Ordering::AcqRel) && !is_suspect && !is_in_cluster {
-        return HealthCheck::Well;
+        return HealthCheck::Healthy;
     }
     match folder.probe(shared.runtime.clock.elapsed()).await {
         Ok(()) => {
@@ -45,19 +45,19 @@ pub(crate) async fn look_at(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspe
                 folder.note_full();
                 // Logs are reopened, because smaller writes succeed.
                 note_refusal(&shared.runtime, folder, cause);
-                return HealthCheck::Well;
+                return HealthCheck::Healthy;
             }
             if folder.end_refusal() {
                 tracing::info!(folder = %folder.path.display(), "the data folder accepts writes again");
                 maintenance::refill(shared, folder).await;
-                maintenance::count(shared);
+                maintenance::update_gauges(shared);
             }
-            HealthCheck::Well
+            HealthCheck::Healthy
         }
         Err(error) if is_full(&error) => {
             folder.note_full();
             note_refusal(&shared.runtime, folder, error.to_string());
-            maintenance::count(shared);
+            maintenance::update_gauges(shared);
             HealthCheck::Full
         }
         Err(error) => {
@@ -109,21 +109,21 @@ fn take_offline(shared: &Arc<Shared>, folder: &Arc<Folder>, cause: String) {
     open.iter().for_each(|handle| handle.0.log.take_offline(&text));
     tracing::error!(folder = %folder.path.display(), partitions = open.len(), cause, "a data folder is offline, and the partitions in it");
     folder.fail(cause);
-    maintenance::count(shared);
+    maintenance::update_gauges(shared);
 }
 
 /// Reopens an offline folder and its partitions. Returns the number of reopened partitions, or `None` while the folder
 /// is unusable.
-pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Option<usize> {
+pub(crate) async fn bring_online(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Option<usize> {
     // The lock prevents concurrent opening and assignment of partitions.
-    let _settling = shared.settling.lock().await;
+    let _open_guard = shared.open_lock.lock().await;
     let image = shared.image.borrow().clone();
     let opened = async {
         shared.folders.reopen(folder).await?;
         probe_folder(&*shared.runtime.disk, &folder.path)
             .await
             .map_err(|error| crate::Error::io(&folder.path, error))?;
-        scan::begin(shared, &image, folder).await
+        scan::run(shared, &image, folder).await
     };
     if let Err(error) = opened.await {
         let cause = error.to_string();
@@ -134,23 +134,23 @@ pub(crate) async fn come_back(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Opt
     }
     // Replicas that were moving from or to this folder may be in either folder.
     let mut replicas = log_dir_moves::resolve(shared, false).await;
-    replicas.retain(|id| shared.folders.place(*id) != Some(ReplicaLocation::In(folder.place)));
+    replicas.retain(|id| shared.folders.location(*id) != Some(ReplicaLocation::In(folder.index)));
     replicas.extend(shared.folders.replicas_in(folder));
     let mut work = Vec::new();
     for id in replicas {
-        let topic = image.topic(id.topic).filter(|topic| is_ours(&shared.config, topic, id.partition));
+        let topic = image.topic(id.topic).filter(|topic| is_local(&shared.config, topic, id.partition));
         if let Some(topic) = topic {
             retire(shared, folder, id).await;
             work.push((topic.clone(), id.partition));
         }
     }
     // The disk may have been disconnected, so only synced data is trusted.
-    let back = open::in_trips(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
+    let back = open::run_in_batches(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
     if let Err(error) = shared.folders.store().await {
         tracing::warn!(%error, "could not write the list of partitions per data folder; trying again");
     }
     tracing::info!(folder = %folder.path.display(), partitions = back, "a data folder that was offline is used again");
-    maintenance::count(shared);
+    maintenance::update_gauges(shared);
     shared.changed();
     Some(back)
 }

@@ -10,16 +10,16 @@ pub(crate) enum ReplicaLocation {
     /// The data folder with this index.
     In(usize),
     /// A data folder that this node was started without.
-    Gone(DirectoryId),
+    MissingFolder(DirectoryId),
     /// Two data folders. Neither can be trusted.
-    Twice(usize, usize),
+    Duplicated(usize, usize),
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaLocations {
     at: BTreeMap<TopicPartition, ReplicaLocation>,
     /// Replicas that were found on disk, with the index of their folder.
-    seen: BTreeMap<TopicPartition, usize>,
+    found_in: BTreeMap<TopicPartition, usize>,
     /// Number of replicas in each folder.
     counts: Vec<usize>,
 }
@@ -30,7 +30,7 @@ impl ReplicaLocations {
     pub(crate) fn new(record: &Record, folders: usize, folder_of: impl Fn(DirectoryId) -> Option<usize>) -> Self {
         let mut places = Self { counts: vec![0; folders], ..Self::default() };
         for (replica, id) in &record.replicas {
-            places.set(*replica, folder_of(*id).map_or(ReplicaLocation::Gone(*id), ReplicaLocation::In));
+            places.set(*replica, folder_of(*id).map_or(ReplicaLocation::MissingFolder(*id), ReplicaLocation::In));
         }
         places
     }
@@ -40,8 +40,8 @@ impl ReplicaLocations {
     }
 
     /// Folder in which the replica was found or created.
-    pub(crate) fn seen(&self, replica: TopicPartition) -> Option<usize> {
-        self.seen.get(&replica).copied()
+    pub(crate) fn found_in(&self, replica: TopicPartition) -> Option<usize> {
+        self.found_in.get(&replica).copied()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (TopicPartition, ReplicaLocation)> {
@@ -49,7 +49,7 @@ impl ReplicaLocations {
     }
 
     pub(crate) fn set(&mut self, replica: TopicPartition, place: ReplicaLocation) {
-        self.forget_place(replica);
+        self.forget_location(replica);
         if let ReplicaLocation::In(folder) = place {
             self.counts[folder] += 1;
         }
@@ -58,10 +58,10 @@ impl ReplicaLocations {
 
     /// Records that a replica was found in a folder. Returns the other folder if the replica was already found in one.
     pub(crate) fn found(&mut self, replica: TopicPartition, folder: usize) -> Option<usize> {
-        match self.seen.get(&replica) {
+        match self.found_in.get(&replica) {
             Some(other) if *other != folder => Some(*other),
             _ => {
-                self.seen.insert(replica, folder);
+                self.found_in.insert(replica, folder);
                 self.set(replica, ReplicaLocation::In(folder));
                 None
             }
@@ -69,8 +69,8 @@ impl ReplicaLocations {
     }
 
     /// Records that a replica is in this folder and in no other.
-    pub(crate) fn settle(&mut self, replica: TopicPartition, folder: usize) {
-        self.seen.insert(replica, folder);
+    pub(crate) fn set_only_folder(&mut self, replica: TopicPartition, folder: usize) {
+        self.found_in.insert(replica, folder);
         self.set(replica, ReplicaLocation::In(folder));
     }
 
@@ -78,17 +78,17 @@ impl ReplicaLocations {
     pub(crate) fn choose(&mut self, replica: TopicPartition, can_be_used: &[bool]) -> usize {
         let usable = (0..self.counts.len()).filter(|folder| can_be_used[*folder]);
         let chosen = usable.min_by_key(|folder| self.counts[*folder]).unwrap_or(0);
-        self.settle(replica, chosen);
+        self.set_only_folder(replica, chosen);
         chosen
     }
 
     pub(crate) fn forget(&mut self, replica: TopicPartition) {
-        self.forget_place(replica);
+        self.forget_location(replica);
         self.at.remove(&replica);
-        self.seen.remove(&replica);
+        self.found_in.remove(&replica);
     }
 
-    fn forget_place(&mut self, replica: TopicPartition) {
+    fn forget_location(&mut self, replica: TopicPartition) {
         if let Some(ReplicaLocation::In(folder)) = self.at.get(&replica) {
             self.counts[*folder] -= 1;
         }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_replica_goes_where_the_fewest_are() {
+    fn a_new_replica_goes_to_the_emptiest_folder() {
         let mut places = ReplicaLocations::new(&Record::default(), 3, |_| None);
         let chosen: Vec<usize> = (0..4).map(|number| places.choose(replica(number), &[true; 3])).collect();
         assert_eq!(chosen, [0, 1, 2, 0]);
@@ -125,7 +125,7 @@ mod tests {
             ..Record::default()
         };
         let mut places = ReplicaLocations::new(&record, 3, |id| (id == here).then_some(1));
-        assert_eq!(places.get(replica(1)), Some(ReplicaLocation::Gone(away)));
+        assert_eq!(places.get(replica(1)), Some(ReplicaLocation::MissingFolder(away)));
         assert_eq!(places.found(replica(0), 2), None, "it was moved by hand");
         assert_eq!(places.get(replica(0)), Some(ReplicaLocation::In(2)));
         assert_eq!(places.get(replica(2)), Some(ReplicaLocation::In(1)));

@@ -12,13 +12,13 @@ mod execution;
 mod remains;
 mod traces;
 
-pub(crate) use remains::{begin_anew, note, resolve};
+pub(crate) use remains::{collect, resolve, restart_interrupted};
 
 use crate::folders::folder::Folder;
 use crate::service::Shared;
 use crate::{Error, PartitionHandle, Partitions};
 use millstream_runtime::{Runtime, Tasks};
-use millstream_storage::{CopyProgress, Pace, place_copy};
+use millstream_storage::{CopyProgress, Pace, promote_copy};
 use millstream_types::{PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,19 +45,19 @@ pub(crate) struct Moves {
     pace: Pace,
     all: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
     /// Held while copying: one copy after another finishes sooner than all in parallel.
-    turn: tokio::sync::Mutex<()>,
+    copy_lock: tokio::sync::Mutex<()>,
     /// Replicas whose copy is now the replica but still has its temporary folder name.
-    arrived: Mutex<BTreeSet<TopicPartition>>,
+    unpromoted: Mutex<BTreeSet<TopicPartition>>,
     /// Folders left by earlier moves, until the node decides whether to keep them.
     traces: Mutex<Traces>,
     /// Unfinished moves of the last process.
-    anew: Mutex<Vec<(TopicPartition, Arc<Folder>)>>,
+    interrupted: Mutex<Vec<(TopicPartition, Arc<Folder>)>>,
 }
 
 /// A moving replica. The same task continues if the target changes.
 struct Move {
     /// Target folder. `None` if the replica is to stay.
-    goal: watch::Sender<Option<Arc<Folder>>>,
+    target: watch::Sender<Option<Arc<Folder>>>,
     progress: Mutex<CopyProgress>,
     /// Index of the data folder that holds a copy, complete or not. Only the move's task changes it, and it starts no
     /// copy while `settling` is locked.
@@ -69,7 +69,7 @@ impl Partitions {
     /// Does nothing if the replica is already there or if no such data folder exists.
     pub fn move_replica(&self, replica: &PartitionHandle, folder: &Path) {
         if let Some(folder) = self.0.folders.all().iter().find(|known| known.path == folder) {
-            ask(&self.0, replica.id(), folder);
+            set_target(&self.0, replica.id(), folder);
         }
     }
 
@@ -77,11 +77,11 @@ impl Partitions {
     #[must_use]
     pub fn moving(&self) -> Vec<MovingReplica> {
         let all: Vec<(TopicPartition, Arc<Move>)> =
-            self.0.moves.all.lock().iter().map(|(id, own)| (*id, own.clone())).collect();
-        let moving = all.into_iter().filter_map(|(id, own)| {
-            let folder = own.goal.borrow().as_ref()?.path.clone();
+            self.0.moves.all.lock().iter().map(|(id, this_move)| (*id, this_move.clone())).collect();
+        let moving = all.into_iter().filter_map(|(id, this_move)| {
+            let folder = this_move.target.borrow().as_ref()?.path.clone();
             let replica = self.get(id).ok().filter(|replica| replica.data_folder() != folder)?;
-            let CopyProgress { size, next } = *own.progress.lock();
+            let CopyProgress { size, next } = *this_move.progress.lock();
             let bounds = replica.bounds();
             Some(MovingReplica { replica, folder, size, lag: (bounds.log_end - next.max(bounds.local_start)).max(0) })
         });
@@ -90,21 +90,21 @@ impl Partitions {
 }
 
 /// Sets the target folder of a replica.
-fn ask(shared: &Arc<Shared>, id: TopicPartition, folder: &Arc<Folder>) {
+fn set_target(shared: &Arc<Shared>, id: TopicPartition, folder: &Arc<Folder>) {
     let is_there = shared.folders.directory_of(id) == shared.folders.id_of(folder);
-    let goal = (!is_there).then(|| folder.clone());
+    let target = (!is_there).then(|| folder.clone());
     let mut all = shared.moves.all.lock();
-    match (all.get(&id).cloned(), goal) {
-        (Some(known), goal) => drop(known.goal.send_replace(goal)),
+    match (all.get(&id).cloned(), target) {
+        (Some(known), target) => drop(known.target.send_replace(target)),
         (None, None) => {}
-        (None, goal) => {
-            let own = Arc::new(Move {
-                goal: watch::Sender::new(goal),
+        (None, target) => {
+            let this_move = Arc::new(Move {
+                target: watch::Sender::new(target),
                 progress: Mutex::default(),
                 copy_in: Mutex::default(),
             });
-            all.insert(id, own.clone());
-            shared.tasks.spawn("move of a replica", execution::run(shared.clone(), id, own));
+            all.insert(id, this_move.clone());
+            shared.tasks.spawn("move of a replica", execution::run(shared.clone(), id, this_move));
         }
     }
 }
@@ -114,10 +114,10 @@ impl Moves {
         Self {
             pace: Pace::new(runtime, tasks.shutdown(), bytes_per_second),
             all: Mutex::default(),
-            turn: tokio::sync::Mutex::new(()),
-            arrived: Mutex::default(),
+            copy_lock: tokio::sync::Mutex::new(()),
+            unpromoted: Mutex::default(),
             traces: Mutex::default(),
-            anew: Mutex::default(),
+            interrupted: Mutex::default(),
         }
     }
 
@@ -126,44 +126,44 @@ impl Moves {
     }
 
     /// Current target of the replica. The move ends if there is none.
-    fn goal_of(&self, id: TopicPartition, own: &Move) -> Option<Arc<Folder>> {
+    fn target_of(&self, id: TopicPartition, this_move: &Move) -> Option<Arc<Folder>> {
         let mut all = self.all.lock();
-        let goal = own.goal.borrow().clone();
-        if goal.is_none() {
+        let target = this_move.target.borrow().clone();
+        if target.is_none() {
             all.remove(&id);
         }
-        goal
+        target
     }
 
     /// Renames the copy in `folder` to the partition's folder name, before the log is opened there.
-    pub(crate) async fn place(
+    pub(crate) async fn promote(
         &self,
         shared: &Shared,
         folder: &Folder,
         (topic, index, id): (&str, PartitionIndex, TopicPartition),
     ) -> Result<(), Error> {
-        let Some(unique) = shared.folders.id_of(folder).filter(|_| self.arrived.lock().contains(&id)) else {
+        let Some(unique) = shared.folders.id_of(folder).filter(|_| self.unpromoted.lock().contains(&id)) else {
             return Ok(());
         };
-        let placed = place_copy(&*shared.runtime.disk, &folder.path, (topic, index), unique.0.as_u128()).await;
+        let placed = promote_copy(&*shared.runtime.disk, &folder.path, (topic, index), unique.0.as_u128()).await;
         let name = || millstream_storage::folder_name(topic, index).into();
         placed.map_err(|error| Error::Storage { name: name(), source: Arc::new(error) })?;
-        self.arrived.lock().remove(&id);
+        self.unpromoted.lock().remove(&id);
         Ok(())
     }
 }
 
 impl Move {
-    fn goes_to(&self, folder: &Arc<Folder>) -> bool {
-        self.goal.borrow().as_ref().is_some_and(|goal| Arc::ptr_eq(goal, folder))
+    fn has_target(&self, folder: &Arc<Folder>) -> bool {
+        self.target.borrow().as_ref().is_some_and(|target| Arc::ptr_eq(target, folder))
     }
 
     /// Clears the target after an attempt, unless a new target was set.
     fn end(&self, folder: &Arc<Folder>) {
-        self.goal.send_if_modified(|goal| {
-            let ends = goal.as_ref().is_some_and(|goal| Arc::ptr_eq(goal, folder));
+        self.target.send_if_modified(|target| {
+            let ends = target.as_ref().is_some_and(|target| Arc::ptr_eq(target, folder));
             if ends {
-                *goal = None;
+                *target = None;
             }
             ends
         });

@@ -78,7 +78,7 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn the_encoding_round_trips() {
         let id = DirectoryId(Uuid::from_u128(3));
         let replica = TopicPartition::new(TopicId(Uuid::from_u128(5)), PartitionIndex(7));
         let record = Record { directories: [(id, "/a b/c".into())].into(), replicas: [(replica, id)].into() };

@@ -4,7 +4,7 @@
 use crate::folders::ReplicaLocation;
 use crate::folders::folder::Folder;
 use crate::folders::health::{self, HealthCheck};
-use crate::open::{self, is_of_the_disk};
+use crate::open::{self, is_disk_error};
 use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{lost_records, maintenance};
@@ -24,18 +24,18 @@ pub(crate) struct ClosedLog {
 /// logs.
 pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize {
     if !folder.is_online() {
-        return health::come_back(shared, folder).await.unwrap_or(0);
+        return health::bring_online(shared, folder).await.unwrap_or(0);
     }
     fail_unwritable_replicas(shared, folder);
     let offline = offline(shared, folder);
     if folder.offline.swap(offline.len(), Ordering::Relaxed) != offline.len() {
-        maintenance::count(shared);
+        maintenance::update_gauges(shared);
     }
-    if health::look_at(shared, folder, !offline.is_empty()).await != HealthCheck::Well || offline.is_empty() {
+    if health::check_folder(shared, folder, !offline.is_empty()).await != HealthCheck::Healthy || offline.is_empty() {
         return 0;
     }
     // The lock prevents concurrent opening and assignment of partitions.
-    let _settling = shared.settling.lock().await;
+    let _open_guard = shared.open_lock.lock().await;
     let mut back = 0;
     for id in offline {
         back += usize::from(reopen_one(shared, folder, id).await);
@@ -43,7 +43,7 @@ pub(crate) async fn reopen(shared: &Arc<Shared>, folder: &Arc<Folder>) -> usize 
     lost_records::report_losses(shared).await;
     if back > 0 {
         folder.offline.fetch_sub(back.min(folder.offline.load(Ordering::Relaxed)), Ordering::Relaxed);
-        maintenance::count(shared);
+        maintenance::update_gauges(shared);
         shared.changed();
     }
     back
@@ -56,7 +56,7 @@ pub(crate) async fn retire(shared: &Shared, partition: &Arc<Partition>) {
     partition.log.retire().await;
     let closed = ClosedLog { log_end: partition.log.log_end(), high_watermark };
     shared.closed_logs.lock().insert(partition.id, closed);
-    shared.cleaners.keep(partition, &partition.folder);
+    shared.cleaners.save_offset(partition, &partition.folder);
 }
 
 /// Marks replicas for reopening after an I/O error, because their open files may belong to a former mount. An only replica stays
@@ -77,10 +77,10 @@ fn fail_unwritable_replicas(shared: &Shared, folder: &Arc<Folder>) {
 fn offline(shared: &Shared, folder: &Arc<Folder>) -> Vec<TopicPartition> {
     let partitions = shared.partitions.read();
     let is_here =
-        |id: TopicPartition| shared.folders.place(id).is_none_or(|place| place == ReplicaLocation::In(folder.place));
+        |id: TopicPartition| shared.folders.location(id).is_none_or(|place| place == ReplicaLocation::In(folder.index));
     let is_offline = |id: TopicPartition, slot: &Slot| match slot {
         Slot::Open(handle) => Arc::ptr_eq(&handle.0.folder, folder) && handle.0.log.failure().is_some(),
-        Slot::Failed(error) => is_of_the_disk(error) && is_here(id),
+        Slot::Failed(error) => is_disk_error(error) && is_here(id),
     };
     partitions.iter().filter(|(id, slot)| is_offline(**id, slot)).map(|(id, _)| *id).collect()
 }
@@ -92,7 +92,7 @@ async fn reopen_one(shared: &Arc<Shared>, folder: &Folder, id: TopicPartition) -
         Some(Slot::Failed(_)) | None => None,
     };
     if let Some(handle) = open {
-        if handle.0.log.failure().is_none() || !handle.0.log.disk_takes_writes().await {
+        if handle.0.log.failure().is_none() || !handle.0.log.is_disk_writable().await {
             return false;
         }
         retire(shared, &handle.0).await;

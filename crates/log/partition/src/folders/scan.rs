@@ -7,7 +7,7 @@ use crate::folders::folder::Folder;
 use crate::folders::log_dir_moves;
 use crate::maintenance::checkpoint_file::{self, CLEANED, HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID};
 use crate::maintenance::high_watermarks;
-use crate::roles::is_ours;
+use crate::roles::is_local;
 use crate::service::{Shared, Slot};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Scans a data folder. Its logs may be opened afterwards.
-pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
+pub(crate) async fn run(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
     folder.clear_clean().await?;
     let (disk, path) = (&*shared.runtime.disk, &folder.path);
     let consequence = "high watermarks start at the log start offset";
@@ -30,20 +30,20 @@ pub(crate) async fn begin(shared: &Arc<Shared>, image: &Image, folder: &Arc<Fold
     let mut by_id = checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
     by_id.extend(high_watermarks::read(shared, folder).await?);
     for (replica, offset) in by_id {
-        let mut known = shared.known_ends.lock();
+        let mut known = shared.committed_ends.lock();
         let end = known.entry(replica).or_default();
         *end = offset.max(*end);
     }
     let consequence = "logs are compacted from their start";
     let cleaned = checkpoint_file::read_if_usable(disk, &path.join(CLEANED), consequence).await;
-    shared.cleaners.remember(folder, cleaned);
-    look(shared, image, folder).await
+    shared.cleaners.load_checkpoint(folder, cleaned);
+    scan_entries(shared, image, folder).await
 }
 
-async fn look(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
+async fn scan_entries(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
     let path = &folder.path;
     let entries = shared.runtime.disk.read_dir(path).await.map_err(|error| Error::io(path, error))?;
-    let spared = log_dir_moves::note(shared, image, (folder, &entries)).await?;
+    let spared = log_dir_moves::collect(shared, image, (folder, &entries)).await?;
     remove_deleted(&shared.runtime, path, &spared)
         .await
         .map_err(|error| Error::Storage { name: path.display().to_string().into(), source: Arc::new(error) })?;
@@ -51,9 +51,9 @@ async fn look(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Resu
         let Some((topic, partition)) = parse_folder_name(&name).filter(|_| kind == EntryKind::Directory) else {
             continue;
         };
-        match image.topic_named(topic).filter(|topic| is_ours(&shared.config, topic, partition)) {
-            Some(topic) => note(shared, TopicPartition::new(topic.id, partition), (&name, folder)).await?,
-            None => set_aside(shared, folder, &name).await?,
+        match image.topic_named(topic).filter(|topic| is_local(&shared.config, topic, partition)) {
+            Some(topic) => register_replica(shared, TopicPartition::new(topic.id, partition), (&name, folder)).await?,
+            None => rename_as_stray(shared, folder, &name).await?,
         }
     }
     Ok(())
@@ -61,27 +61,31 @@ async fn look(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Resu
 
 /// Records where a replica was found. If two folders have its name, the one that belongs to an older topic of the same
 /// name is set aside. If neither does, the replica stays offline, because neither folder can be trusted.
-async fn note(shared: &Shared, replica: TopicPartition, (name, folder): (&str, &Arc<Folder>)) -> Result<(), Error> {
+async fn register_replica(
+    shared: &Shared,
+    replica: TopicPartition,
+    (name, folder): (&str, &Arc<Folder>),
+) -> Result<(), Error> {
     let Some(other) = shared.folders.found(replica, folder) else { return Ok(()) };
-    if topic_in(shared, folder, name).await? != Some(replica.topic) {
-        return set_aside(shared, folder, name).await;
+    if read_topic_id(shared, folder, name).await? != Some(replica.topic) {
+        return rename_as_stray(shared, folder, name).await;
     }
     let is_open = matches!(shared.partitions.read().get(&replica), Some(Slot::Open(_)));
     if is_open {
         let (first, second) = (other.path.clone(), folder.path.clone());
         let error = Error::TwoFolders { name: name.into(), first, second };
         tracing::error!(%error, in_use = %other.path.display(), "a data folder contains a partition that is served from another data folder");
-    } else if topic_in(shared, &other, name).await? == Some(replica.topic) {
-        shared.folders.settle(replica, ReplicaLocation::Twice(other.place, folder.place));
+    } else if read_topic_id(shared, &other, name).await? == Some(replica.topic) {
+        shared.folders.set_location(replica, ReplicaLocation::Duplicated(other.index, folder.index));
     } else {
-        set_aside(shared, &other, name).await?;
-        shared.folders.settle(replica, ReplicaLocation::In(folder.place));
+        rename_as_stray(shared, &other, name).await?;
+        shared.folders.set_location(replica, ReplicaLocation::In(folder.index));
     }
     Ok(())
 }
 
 /// Topic id stored in a partition's folder, or `None` if a power failure prevented the write.
-pub(crate) async fn topic_in(shared: &Shared, folder: &Folder, name: &str) -> Result<Option<TopicId>, Error> {
+pub(crate) async fn read_topic_id(shared: &Shared, folder: &Folder, name: &str) -> Result<Option<TopicId>, Error> {
     match topic_of(&*shared.runtime.disk, &folder.path.join(name)).await {
         Ok(topic) => Ok(topic),
         Err(error) if error.kind() == ErrorKind::Corrupt => Ok(None),
@@ -90,7 +94,7 @@ pub(crate) async fn topic_in(shared: &Shared, folder: &Folder, name: &str) -> Re
 }
 
 /// Renames a folder that belongs to no known topic, as Kafka does. The folder is kept and ignored from then on.
-pub(crate) async fn set_aside(shared: &Shared, folder: &Folder, name: &str) -> Result<(), Error> {
+pub(crate) async fn rename_as_stray(shared: &Shared, folder: &Folder, name: &str) -> Result<(), Error> {
     let ending = format!(".{:032x}-stray", shared.runtime.random.next_u128());
     // A copy is named after the partition that it copies.
     let copied = parse_future_folder_name(name).map(|(topic, partition, _)| folder_name(topic, partition));
@@ -110,7 +114,11 @@ async fn rename(shared: &Shared, folder: &Folder, (from, to): (&Path, &Path)) ->
 }
 
 /// Deletes the remains of a replica that could not be created in a folder. Returns whether nothing is left.
-pub(crate) async fn unmake(shared: &Shared, folder: &Folder, (topic, id): (&str, TopicPartition)) -> bool {
+pub(crate) async fn remove_failed_replica(
+    shared: &Shared,
+    folder: &Folder,
+    (topic, id): (&str, TopicPartition),
+) -> bool {
     let disk = &shared.runtime.disk;
     let path = folder.path.join(folder_name(topic, id.partition));
     let gone = async {

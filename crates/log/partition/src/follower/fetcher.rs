@@ -19,11 +19,11 @@ use tokio::sync::Notify;
 /// Time that the leader may wait for records. A partition that is added meanwhile waits for the end of that fetch.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 /// Time without a response after which the fetcher reconnects. A slow leader may be reading from an object store.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit of the records of one fetch: Kafka's `replica.fetch.response.max.bytes`.
 const MAX_BYTES: usize = 10 << 20;
 /// Time that the fetcher waits for slow disks before it fetches without their partitions.
-const DISK_LIMIT: Duration = Duration::from_millis(20);
+const SLOW_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 /// Pause before the next connection to a leader that cannot be reached.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after a fetch was refused because follower and leader disagree about the current leadership.
@@ -115,7 +115,7 @@ impl Fetcher {
             // The leader may have changed twice meanwhile.
             if let Entry::Vacant(vacant) = self.followed.entry(applied.0) {
                 vacant.insert(followed);
-                self.note(applied);
+                self.finish_apply(applied);
             }
         }
         let changes = std::mem::take(&mut *self.inbox.changes.lock());
@@ -146,7 +146,7 @@ impl Fetcher {
             self.wait_for_partitions().await;
             return Vec::new();
         }
-        match self.ask(partitions).await {
+        match self.send_fetch(partitions).await {
             Ok(fetched) => {
                 self.is_unreachable = false;
                 fetched
@@ -162,7 +162,7 @@ impl Fetcher {
         }
     }
 
-    async fn ask(&mut self, partitions: Vec<FetchPosition>) -> Result<Vec<ReplicaFetched>, String> {
+    async fn send_fetch(&mut self, partitions: Vec<FetchPosition>) -> Result<Vec<ReplicaFetched>, String> {
         let session = match &mut self.session {
             Some(session) => session,
             none => none.insert(self.leaders.connect(self.leader).await?),
@@ -171,7 +171,7 @@ impl Fetcher {
         tokio::select! {
             biased;
             fetched = session.fetch(request) => fetched,
-            () = self.runtime.clock.sleep(ANSWER_LIMIT) => Err(format!("no answer within {ANSWER_LIMIT:?}")),
+            () = self.runtime.clock.sleep(RESPONSE_TIMEOUT) => Err(format!("no answer within {RESPONSE_TIMEOUT:?}")),
         }
     }
 
@@ -222,13 +222,13 @@ impl Fetcher {
         }
         // Most writes complete at their first poll.
         while let Some(Some(applied)) = applying.next().now_or_never() {
-            self.note(applied);
+            self.finish_apply(applied);
         }
         if applying.is_empty() {
             return;
         }
         let clock = self.runtime.clock.clone();
-        let mut limit = std::pin::pin!(clock.sleep(DISK_LIMIT));
+        let mut limit = std::pin::pin!(clock.sleep(SLOW_DISK_TIMEOUT));
         loop {
             let applied = tokio::select! {
                 biased;
@@ -236,7 +236,7 @@ impl Fetcher {
                 () = &mut limit => break,
             };
             let Some(applied) = applied else { return };
-            self.note(applied);
+            self.finish_apply(applied);
         }
         self.detach(applying);
     }
@@ -258,7 +258,7 @@ impl Fetcher {
     }
 
     /// Records the outcome of applying a fetch response, and the partition's next fetch position.
-    fn note(&mut self, (id, outcome): Applied) {
+    fn finish_apply(&mut self, (id, outcome): Applied) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
         let Some(position) = position(&followed.partition, self.leader) else {
             self.followed.remove(&id);
@@ -273,7 +273,7 @@ impl Fetcher {
                 return;
             }
             Err(Failure::Outdated) => return,
-            Err(Failure::Refused(refused)) if is_of_roles(&refused) => ROLE_PAUSE,
+            Err(Failure::Refused(refused)) if is_leadership_change(&refused) => ROLE_PAUSE,
             Err(failure) => {
                 if !std::mem::replace(&mut followed.is_failing, true) {
                     tracing::warn!(partition = %followed.partition.name, leader = %self.leader, %failure, "could not copy records of a partition; trying again");
@@ -291,7 +291,7 @@ fn awaits_sync(partition: &Partition) -> bool {
 }
 
 /// Returns whether the refusal is temporary and ends once both brokers agree on the leader.
-const fn is_of_roles(refused: &ReplicaRefused) -> bool {
+const fn is_leadership_change(refused: &ReplicaRefused) -> bool {
     match refused {
         ReplicaRefused::NotLeader
         | ReplicaRefused::Fenced

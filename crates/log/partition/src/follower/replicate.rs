@@ -72,7 +72,7 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
         }
         appended?;
     }
-    learn(partition, position, high_watermark);
+    learn_high_watermark(partition, position, high_watermark);
     let deleted = advance_log_start(partition, log_start, local_start).await;
     deleted.map_err(|error| failed(partition, error, 0))?;
     match damage {
@@ -126,7 +126,7 @@ async fn append(partition: &Arc<Partition>, position: FetchPosition, batches: &[
             partition.log.reset(first.base_offset()).await?;
         }
         let placed = partition.log.append_replicated(batches).await?;
-        Written { batches, placed, are_replicated: true }.settle(partition).await
+        Written { batches, placed, are_replicated: true }.apply(partition).await
     };
     appended.await.map_err(|error| failed(partition, error, batches.iter().map(Batch::size).sum()))
 }
@@ -137,11 +137,11 @@ fn failed(partition: &Partition, error: LogError, bytes: usize) -> Failure {
 }
 
 /// Takes over the high watermark of the leader.
-fn learn(partition: &Partition, position: FetchPosition, high_watermark: Offset) {
+fn learn_high_watermark(partition: &Partition, position: FetchPosition, high_watermark: Offset) {
     let mut replica = partition.replica.lock();
     if replica.leader_epoch() == position.leader_epoch {
         replica.learn_high_watermark(high_watermark);
-        partition.tell(&replica);
+        partition.publish_high_watermark(&replica);
     }
 }
 
@@ -154,19 +154,19 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
     let deleted_to = partition.replica.lock().log_start();
     if start > deleted_to {
         maintenance::delete_before(partition, start).await?;
-        partition.take_log_start();
+        partition.update_log_start();
     }
     partition.leader_local_start.store(local_start.0, Ordering::Release);
     Ok(())
 }
 
 /// Removes the records that the leader does not have.
-async fn truncate(partition: &Arc<Partition>, position: FetchPosition, leaders: EpochEnd) -> Result<(), Failure> {
+async fn truncate(partition: &Arc<Partition>, position: FetchPosition, leader_end: EpochEnd) -> Result<(), Failure> {
     let turn = writer::pause(partition).await;
     let truncated = async {
         check_position(partition, position)?;
         let (epochs, high_watermark) = (partition.log.epochs(), partition.bounds().high_watermark);
-        let end = end_after(&epochs, position.offset, leaders);
+        let end = end_after(&epochs, position.offset, leader_end);
         if end < high_watermark {
             tracing::warn!(partition = %partition.name, %end, %high_watermark, leader_epoch = %position.leader_epoch, "the new leader does not have records that were committed; they are removed here too");
         }
@@ -243,18 +243,18 @@ async fn reset(partition: &Partition, log_start: Offset) -> Result<(), LogError>
 
 /// Loads the offsets and the producer state again after records were removed.
 async fn reload(partition: &Partition) -> Result<(), LogError> {
-    let (loaded, kept_at) = producers::load(&partition.log).await?;
+    let (loaded, producer_checkpoint_offset) = producers::load(&partition.log).await?;
     {
         let mut producers = partition.producers.lock();
         *producers = loaded;
-        partition.producers_to.store(partition.log.log_end().0, Ordering::Release);
-        partition.kept_at.store(kept_at.0, Ordering::Release);
-        partition.aborts_unnoted.store(false, Ordering::Release);
-        partition.note_unstable(&producers);
+        partition.producer_state_end.store(partition.log.log_end().0, Ordering::Release);
+        partition.producer_checkpoint_offset.store(producer_checkpoint_offset.0, Ordering::Release);
+        partition.has_unindexed_aborts.store(false, Ordering::Release);
+        partition.update_first_unstable(&producers);
     }
     let mut replica = partition.replica.lock();
     replica.truncated(partition.log.log_end());
     replica.start_at(partition.log.log_start());
-    partition.tell(&replica);
+    partition.publish_high_watermark(&replica);
     Ok(())
 }

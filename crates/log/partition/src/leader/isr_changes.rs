@@ -224,7 +224,7 @@ impl Partition {
         let progress =
             replica.check_followers(self.isr_changes.lag_max, now, |broker, epoch| is_eligible(image, broker, epoch));
         if progress.is_advanced {
-            self.tell(&replica);
+            self.publish_high_watermark(&replica);
         }
         if progress.needs_isr_change {
             self.isr_changes.add(self.id);

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_whole_is_refused() {
+    fn a_truncated_file_is_refused() {
         for text in ["", "1\n0\n", "0\n", "0\n2\na 0 7\n", "0\n1\na 0\n", "0\n1\na x 7\n"] {
             assert_eq!(parse(text.as_bytes()), None, "{text:?}");
         }

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 /// Delay before the next attempt after a failed compaction. A full disk may have room by then.
 const RETRY: Duration = Duration::from_secs(60);
 /// Poll interval while waiting for a worker to finish a log.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// State shared by the cleaner workers.
 pub(crate) struct Cleaners {
@@ -36,9 +36,9 @@ pub(crate) struct Cleaners {
     /// Logs that are being compacted.
     busy: Mutex<BTreeSet<TopicPartition>>,
     /// Logs that are excluded from compaction.
-    kept_off: Mutex<BTreeSet<TopicPartition>>,
+    paused: Mutex<BTreeSet<TopicPartition>>,
     /// Logs whose compaction failed, with the time of the next attempt. `None` means never: their records are damaged.
-    resting: Mutex<BTreeMap<TopicPartition, Option<Duration>>>,
+    backoffs: Mutex<BTreeMap<TopicPartition, Option<Duration>>>,
     /// Cleaner checkpoints of the last process by data folder. Entries are removed as logs are opened.
     stored: Mutex<BTreeMap<usize, Offsets>>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct CompactionPause<'a> {
 
 impl Drop for CompactionPause<'_> {
     fn drop(&mut self) {
-        self.cleaners.kept_off.lock().remove(&self.partition);
+        self.cleaners.paused.lock().remove(&self.partition);
     }
 }
 
@@ -68,8 +68,8 @@ impl Cleaners {
             workers: Mutex::default(),
             pace: Pace::new(runtime, tasks.shutdown(), config.io_bytes_per_second),
             busy: Mutex::default(),
-            kept_off: Mutex::default(),
-            resting: Mutex::default(),
+            paused: Mutex::default(),
+            backoffs: Mutex::default(),
             stored: Mutex::default(),
         }
     }
@@ -81,14 +81,14 @@ impl Cleaners {
     }
 
     /// Stores the cleaner checkpoint of a data folder until its logs are opened.
-    pub(crate) fn remember(&self, folder: &Folder, stored: Offsets) {
-        self.stored.lock().insert(folder.place, stored);
+    pub(crate) fn load_checkpoint(&self, folder: &Folder, stored: Offsets) {
+        self.stored.lock().insert(folder.index, stored);
     }
 
     /// Restores the cleaner offset of a log that was just opened.
-    pub(crate) fn restore(&self, partition: &Partition) {
+    pub(crate) fn restore_offset(&self, partition: &Partition) {
         let key = (partition.topic.to_string(), partition.id.partition.0);
-        let stored = self.stored.lock().get_mut(&partition.folder.place).and_then(|stored| stored.remove(&key));
+        let stored = self.stored.lock().get_mut(&partition.folder.index).and_then(|stored| stored.remove(&key));
         // A log that ends before the stored offset has lost compacted records, so it counts as dirty from its start.
         if let Some(to) = stored.filter(|to| *to <= partition.log.log_end()) {
             partition.log.set_cleaned_to(to);
@@ -96,24 +96,24 @@ impl Cleaners {
     }
 
     /// Saves the cleaner offset of a log that will be reopened in `folder`.
-    pub(crate) fn keep(&self, partition: &Partition, folder: &Folder) {
+    pub(crate) fn save_offset(&self, partition: &Partition, folder: &Folder) {
         if let Some(to) = partition.log.cleaned_to() {
             let key = (partition.topic.to_string(), partition.id.partition.0);
-            self.stored.lock().entry(folder.place).or_default().insert(key, to);
+            self.stored.lock().entry(folder.index).or_default().insert(key, to);
         }
     }
 
     /// Returns whether a worker is compacting the log.
-    pub(crate) fn has(&self, partition: TopicPartition) -> bool {
+    pub(crate) fn is_compacting(&self, partition: TopicPartition) -> bool {
         self.busy.lock().contains(&partition)
     }
 
     /// Excludes a log from compaction until the returned guard is dropped. Waits until no worker is compacting it.
-    pub(crate) async fn keep_off(&self, clock: &dyn Clock, partition: TopicPartition) -> CompactionPause<'_> {
-        self.kept_off.lock().insert(partition);
+    pub(crate) async fn pause(&self, clock: &dyn Clock, partition: TopicPartition) -> CompactionPause<'_> {
+        self.paused.lock().insert(partition);
         let kept = CompactionPause { cleaners: self, partition };
         while self.has(partition) {
-            clock.sleep(LOOK).await;
+            clock.sleep(POLL_INTERVAL).await;
         }
         kept
     }
@@ -121,11 +121,11 @@ impl Cleaners {
     /// Claims a log for a worker. Returns false if another worker has it or if it is excluded.
     fn take(&self, partition: TopicPartition) -> bool {
         let mut busy = self.busy.lock();
-        !self.kept_off.lock().contains(&partition) && busy.insert(partition)
+        !self.paused.lock().contains(&partition) && busy.insert(partition)
     }
 
-    fn is_resting(&self, partition: TopicPartition, now: Duration) -> bool {
-        self.resting.lock().get(&partition).is_some_and(|until| until.is_none_or(|until| now < until))
+    fn is_backing_off(&self, partition: TopicPartition, now: Duration) -> bool {
+        self.backoffs.lock().get(&partition).is_some_and(|until| until.is_none_or(|until| now < until))
     }
 
     fn budget(&self) -> CleaningBudget {
@@ -139,7 +139,7 @@ impl Cleaners {
     }
 
     /// Returns the numbers of the workers to start, and marks them as running.
-    fn missing(&self) -> Vec<usize> {
+    fn start_missing_workers(&self) -> Vec<usize> {
         let config = *self.config.borrow();
         let mut workers = self.workers.lock();
         let wanted = 0..if config.enabled { config.threads } else { 0 };
@@ -147,14 +147,14 @@ impl Cleaners {
     }
 
     /// Returns whether the worker of that number may continue. If not, the worker is removed.
-    fn goes_on(&self, number: usize) -> bool {
+    fn keeps_running(&self, number: usize) -> bool {
         let mut workers = self.workers.lock();
         let config = *self.config.borrow();
-        let goes_on = config.enabled && number < config.threads;
-        if !goes_on {
+        let keeps_running = config.enabled && number < config.threads;
+        if !keeps_running {
             workers.remove(&number);
         }
-        goes_on
+        keeps_running
     }
 }
 
@@ -164,8 +164,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     let mut changes = shared.cleaners.config.subscribe();
     shared.tasks.spawn("compaction", async move {
         loop {
-            for number in owned.cleaners.missing() {
-                owned.tasks.spawn("compaction", work(owned.clone(), number));
+            for number in owned.cleaners.start_missing_workers() {
+                owned.tasks.spawn("compaction", run_worker(owned.clone(), number));
             }
             tokio::select! {
                 biased;
@@ -177,9 +177,9 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 }
 
 /// Runs a worker: checks periodically for eligible logs.
-async fn work(shared: Arc<Shared>, number: usize) {
+async fn run_worker(shared: Arc<Shared>, number: usize) {
     let (shutdown, mut changes) = (shared.tasks.shutdown(), shared.cleaners.config.subscribe());
-    while shared.cleaners.goes_on(number) {
+    while shared.cleaners.keeps_running(number) {
         let backoff = changes.borrow_and_update().backoff;
         tokio::select! {
             biased;
@@ -198,9 +198,9 @@ pub(crate) async fn clean_all(shared: &Arc<Shared>) {
         && let Some(due) = take_dirtiest(shared).await
     {
         let id = due.handle.0.id;
-        let goes_on = clean(shared, &due).await;
+        let keeps_running = clean(shared, &due).await;
         shared.cleaners.busy.lock().remove(&id);
-        if !goes_on {
+        if !keeps_running {
             return;
         }
     }
@@ -215,8 +215,8 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
         let config = partition.log.config();
         if !config.compact
             || !partition.folder.is_online()
-            || cleaners.has(partition.id)
-            || cleaners.is_resting(partition.id, now)
+            || cleaners.is_compacting(partition.id)
+            || cleaners.is_backing_off(partition.id, now)
         {
             continue;
         }
@@ -229,7 +229,7 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
                 }
             }
             Ok(None) => {}
-            Err(error) => rest(shared, partition, &error),
+            Err(error) => back_off(shared, partition, &error),
         }
     }
     shared.metrics.gauge(&CLEANER_DIRTY_PERCENT, &[]).set(percent(dirtiest));
@@ -244,7 +244,7 @@ async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
     let partition = due.handle.0.clone();
     // A replica that missed a tombstone would keep the deleted key, and one that missed a marker would end its transaction with
     // the producer's next marker.
-    let (owned, dirty) = (shared.clone(), Dirty { keeps_expired: lacks_a_replica(&partition), ..due.dirty });
+    let (owned, dirty) = (shared.clone(), Dirty { keeps_expired: has_out_of_sync_replica(&partition), ..due.dirty });
     let work = {
         let partition = partition.clone();
         async move {
@@ -254,25 +254,25 @@ async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
     };
     match shared.runtime.compute.run(work).await {
         Ok(Ok(Some(cleaned))) => {
-            note(&shared.metrics, &partition, &dirty, &cleaned);
-            shared.cleaners.resting.lock().remove(&partition.id);
+            record_metrics(&shared.metrics, &partition, &dirty, &cleaned);
+            shared.cleaners.backoffs.lock().remove(&partition.id);
             store(shared, &partition.folder).await;
             true
         }
         Ok(Ok(None)) => false,
         Ok(Err(error)) => {
-            rest(shared, &partition, &error);
+            back_off(shared, &partition, &error);
             true
         }
         Err(lost) => {
             tracing::error!(partition = %partition.name, %lost, "a compaction panicked");
-            shared.cleaners.resting.lock().insert(partition.id, None);
+            shared.cleaners.backoffs.lock().insert(partition.id, None);
             true
         }
     }
 }
 
-fn lacks_a_replica(partition: &Partition) -> bool {
+fn has_out_of_sync_replica(partition: &Partition) -> bool {
     let replica = partition.replica.lock();
     let assignment = replica.assignment();
     assignment.isr.len() < assignment.replicas.len()
@@ -287,7 +287,7 @@ fn last_records(partition: &Partition) -> BTreeMap<ProducerId, LastRecord> {
 }
 
 /// Excludes a log for a while after a failed compaction.
-fn rest(shared: &Shared, partition: &Partition, error: &LogError) {
+fn back_off(shared: &Shared, partition: &Partition, error: &LogError) {
     if partition.check_open().is_err() {
         return;
     }
@@ -297,15 +297,15 @@ fn rest(shared: &Shared, partition: &Partition, error: &LogError) {
     };
     let next = if until.is_some() { "retrying in a minute" } else { "no retry before a restart" };
     tracing::error!(partition = %partition.name, %error, "could not compact the log; {next}");
-    let resting = {
-        let mut resting = shared.cleaners.resting.lock();
-        resting.insert(partition.id, until);
-        resting.len()
+    let backoffs = {
+        let mut backoffs = shared.cleaners.backoffs.lock();
+        backoffs.insert(partition.id, until);
+        backoffs.len()
     };
-    shared.metrics.gauge(&CLEANER_UNCLEANABLE, &[]).set(i64::try_from(resting).unwrap_or(i64::MAX));
+    shared.metrics.gauge(&CLEANER_UNCLEANABLE, &[]).set(i64::try_from(backoffs).unwrap_or(i64::MAX));
 }
 
-fn note(metrics: &Metrics, partition: &Partition, dirty: &Dirty, cleaned: &Cleaned) {
+fn record_metrics(metrics: &Metrics, partition: &Partition, dirty: &Dirty, cleaned: &Cleaned) {
     let Cleaned { bytes_read, bytes_written, records_read, records_kept, records_without_key, .. } = *cleaned;
     tracing::info!(
         partition = %partition.name,
@@ -344,8 +344,8 @@ async fn store(shared: &Arc<Shared>, folder: &Arc<Folder>) {
 
 /// Writes Kafka's cleaner checkpoint file of a data folder.
 pub(crate) async fn write_checkpoint(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result<(), Error> {
-    let _writing = folder.writing.lock().await;
-    let mut offsets = shared.cleaners.stored.lock().get(&folder.place).cloned().unwrap_or_default();
+    let _writing = folder.cleaner_checkpointing.lock().await;
+    let mut offsets = shared.cleaners.stored.lock().get(&folder.index).cloned().unwrap_or_default();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
         let key = (partition.topic.to_string(), partition.id.partition.0);

@@ -31,7 +31,7 @@ pub(crate) async fn read(shared: &Shared, folder: &Folder) -> Result<Offsets, Er
 }
 
 /// Writes the file whenever a high watermark has moved.
-pub(crate) async fn keep(shared: Arc<Shared>, folder: Arc<Folder>) {
+pub(crate) async fn write_on_change(shared: Arc<Shared>, folder: Arc<Folder>) {
     loop {
         folder.high_watermark_moved.notified().await;
         if !folder.is_online() {
@@ -41,7 +41,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, folder: Arc<Folder>) {
         let (disk, path, content) =
             (shared.runtime.disk.clone(), folder.path.join(FILE), checkpoint_file::print(&offsets));
         let write = async move { disk.rename(&disk.write_temporary(&path, content).await?, &path).await };
-        if let Some(Err(error)) = maintenance::on_disk(&shared, write).await {
+        if let Some(Err(error)) = maintenance::run_on_disk_pool(&shared, write).await {
             tracing::debug!(folder = %folder.path.display(), %error, "could not write the recent high watermarks");
         }
         let count = u32::try_from(offsets.len()).unwrap_or(u32::MAX);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Delay of the first scrub, to keep startup fast.
-const FIRST_AFTER: Duration = Duration::from_secs(600);
+const INITIAL_DELAY: Duration = Duration::from_secs(600);
 
 pub(crate) struct Scrubber {
     config: ScrubConfig,
@@ -33,7 +33,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     }
     let (owned, shutdown) = (shared.clone(), shared.tasks.shutdown());
     shared.tasks.spawn("scrubber", async move {
-        let mut wait = interval.min(FIRST_AFTER);
+        let mut wait = interval.min(INITIAL_DELAY);
         loop {
             tokio::select! {
                 biased;

@@ -142,7 +142,7 @@ impl Simulation {
                 may_have_lost = false;
             }
             self.disk.set_fault_in(Path::new(folder), None);
-            self.node.partitions.revive_now().await;
+            self.node.partitions.reopen_failed_now().await;
         }
         self.check(may_have_lost).await;
     }
@@ -186,7 +186,7 @@ impl Simulation {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_that_is_cut_off_anywhere_leaves_one_replica_with_everything() {
+async fn an_interrupted_move_leaves_one_complete_replica() {
     let seeds = std::env::var("SIMULATION_SEEDS").map_or(60, |seeds| seeds.parse().unwrap());
     let mut sums = Counts::default();
     for seed in 0..seeds {
@@ -209,7 +209,7 @@ async fn a_move_that_is_cut_off_anywhere_leaves_one_replica_with_everything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_step_of_a_move_can_be_its_last() {
+async fn a_move_survives_a_crash_at_every_step() {
     let (mut copies, mut swapped) = (0, 0);
     // Moving a small log takes about twenty steps.
     for (seed, step) in (0..20).flat_map(|seed| (0..30).map(move |step| (seed, step))) {

@@ -2,7 +2,7 @@
 
 use super::node::{at, sequenced, set};
 use super::*;
-use millstream_txn::{Marker, Outcome, Unverified, Version};
+use millstream_txn::{Marker, Outcome, VerificationRequest, Version};
 use millstream_types::{ProducerEpoch, ProducerId};
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,12 +28,12 @@ impl Node {
     }
 
     /// Target folders of the current moves.
-    fn goals(&self) -> Vec<String> {
+    fn move_targets(&self) -> Vec<String> {
         self.partitions.moving().into_iter().map(|moving| moving.folder.display().to_string()).collect()
     }
 
     /// Appends until it succeeds. A client with an old handle fetches the new one.
-    async fn insist(&self, number: u128, value: &str) -> Appended {
+    async fn retry(&self, number: u128, value: &str) -> Appended {
         loop {
             match self.write(number, value).await {
                 Ok(appended) => return appended,
@@ -55,7 +55,7 @@ impl Node {
         for folder in self.partitions.folders() {
             all.push((folder.failure, self.runtime.disk.read_dir(&folder.path).await.unwrap()));
         }
-        panic!("{:?} still move: {all:?}", self.goals());
+        panic!("{:?} still move: {all:?}", self.move_targets());
     }
 
     async fn has_remains(&self) -> bool {
@@ -70,7 +70,7 @@ impl Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_moves_with_all_that_is_known_of_it_while_it_is_written() {
+async fn a_move_under_writes_keeps_records_and_state() {
     let disk = Arc::new(SimDisk::slow());
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
     let mut written: Vec<String> = (0..40).map(|number| format!("before {number}")).collect();
@@ -86,11 +86,11 @@ async fn a_replica_moves_with_all_that_is_known_of_it_while_it_is_written() {
     written.extend(["s0".to_owned(), "s1".to_owned()]);
     let before = node.of(0).unwrap();
     node.send(0, "disk3");
-    assert_eq!((node.goals(), node.folder_of(0).as_str()), (vec!["disk3".to_owned()], "data"));
+    assert_eq!((node.move_targets(), node.folder_of(0).as_str()), (vec!["disk3".to_owned()], "data"));
     let mut number = 0;
-    while !node.goals().is_empty() {
+    while !node.move_targets().is_empty() {
         written.push(format!("meanwhile {number}"));
-        node.insist(0, &written[written.len() - 1]).await;
+        node.retry(0, &written[written.len() - 1]).await;
         number += 1;
         tokio::task::yield_now().await;
     }
@@ -102,7 +102,7 @@ async fn a_replica_moves_with_all_that_is_known_of_it_while_it_is_written() {
         Err(Error::Closed { .. })
     ));
     let log = node.of(0).unwrap().log().clone();
-    assert_eq!(log.opening().segments_checked, 0, "nothing was to be recovered");
+    assert_eq!(log.recovery_report().segments_checked, 0, "nothing was to be recovered");
     assert_eq!(log.epochs(), before.epochs());
     let again = append(sequenced(5, 0, 0, &["s0"])).await.unwrap();
     assert!(again.duplicate && again.base_offset == first.base_offset, "the producer state moved with the replica");
@@ -133,7 +133,8 @@ async fn transactions_go_on_and_aborted_ones_stay_aborted_after_a_move() {
     let write = async |sequence, value: &str| {
         let handle = node.of(0).unwrap();
         let (producer, epoch) = (ProducerId(9), ProducerEpoch(0));
-        let guard = handle.verify(&Unverified { producer, epoch, first_sequence: sequence, bumps: false }).unwrap();
+        let guard =
+            handle.verify(&VerificationRequest { producer, epoch, first_sequence: sequence, bumps: false }).unwrap();
         let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
         handle.append(vec![transactional(sequence, value)], options).await.unwrap();
     };
@@ -152,7 +153,7 @@ async fn transactions_go_on_and_aborted_ones_stay_aborted_after_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_request_changes_the_goal_and_one_back_ends_the_move() {
+async fn a_move_can_be_redirected_and_cancelled() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, one_topic(&[])).await;
     node.write(0, "a").await.unwrap();
@@ -164,9 +165,9 @@ async fn another_request_changes_the_goal_and_one_back_ends_the_move() {
     assert_eq!((moving.len(), moving[0].lag, moving[0].replica.id()), (1, 1, node.of(0).unwrap().id()));
     assert!(names(&disk, "disk2").await[0].ends_with("-future"));
     node.send(0, "disk3");
-    assert_eq!(node.goals(), ["disk3"]);
+    assert_eq!(node.move_targets(), ["disk3"]);
     node.send(0, "data");
-    assert_eq!(node.goals(), [""; 0]);
+    assert_eq!(node.move_targets(), [""; 0]);
     node.partitions.set_move_rate(f64::MAX);
     node.runtime.clock.sleep(Duration::from_secs(200)).await;
     node.settled().await;
@@ -193,7 +194,7 @@ async fn a_target_that_is_full_or_fails_leaves_the_replica_where_it_is() {
         disk.set_fault_in(Path::new("disk2"), Some(fault));
         node.send(0, "disk2");
         node.runtime.clock.sleep(Duration::from_secs(1)).await;
-        assert_eq!((node.goals().len(), node.folder_of(0).as_str()), (0, "data"), "{fault:?}");
+        assert_eq!((node.move_targets().len(), node.folder_of(0).as_str()), (0, "data"), "{fault:?}");
         node.write(0, "a").await.unwrap();
         disk.set_fault_in(Path::new("disk2"), None);
         node.runtime.clock.sleep(Duration::from_secs(10)).await;
@@ -206,7 +207,7 @@ async fn a_target_that_is_full_or_fails_leaves_the_replica_where_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_folder_that_is_full_can_be_left() {
+async fn replicas_move_out_of_a_full_first_folder() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
     for _ in 0..10 {
@@ -229,23 +230,23 @@ async fn a_first_folder_that_is_full_can_be_left() {
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
     assert!(matches!(node.of(0), Err(Error::FolderOffline { path, .. }) if path == Path::new("disk2")));
     disk.set_fault_in(Path::new("disk2"), None);
-    node.partitions.revive_now().await;
+    node.partitions.reopen_failed_now().await;
     assert_eq!((node.folder_of(0).as_str(), node.read(0).await.len()), ("disk2", 11));
     assert!(names(&disk, "data").await.is_empty());
     node.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_is_deleted_on_its_way_leaves_nothing() {
+async fn deleting_a_moving_topic_leaves_no_files() {
     let disk = Arc::new(SimDisk::new());
     let node = start(&disk, &FOLDERS, one_topic(&[])).await;
     node.write(0, "a").await.unwrap();
     node.partitions.set_move_rate(100.0);
     node.send(0, "disk2");
     node.runtime.clock.sleep(Duration::from_millis(10)).await;
-    assert_eq!(node.goals(), ["disk2"]);
+    assert_eq!(node.move_targets(), ["disk2"]);
     node.decide(&[Record::RemoveTopic { topic: topic(0) }]).await;
-    assert_eq!(node.goals(), [""; 0]);
+    assert_eq!(node.move_targets(), [""; 0]);
     node.settled().await;
     for folder in FOLDERS {
         assert!(names(&disk, folder).await.is_empty(), "{folder}");
@@ -285,7 +286,7 @@ async fn a_move_preserves_deletion_and_compaction() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_that_a_stop_interrupted_is_made_after_it() {
+async fn an_interrupted_move_resumes_after_a_restart() {
     for is_clean in [true, false] {
         let disk = Arc::new(SimDisk::new());
         let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
@@ -295,14 +296,14 @@ async fn a_move_that_a_stop_interrupted_is_made_after_it() {
         node.partitions.set_move_rate(100.0);
         node.send(0, "disk3");
         node.runtime.clock.sleep(Duration::from_secs(3)).await;
-        assert_eq!(node.goals(), ["disk3"]);
+        assert_eq!(node.move_targets(), ["disk3"]);
         if is_clean {
             node.stop().await
         } else {
             node.kill().await
         }
         let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
-        assert_eq!((node.folder_of(0).as_str(), node.goals()), ("data", vec!["disk3".to_owned()]));
+        assert_eq!((node.folder_of(0).as_str(), node.move_targets()), ("data", vec!["disk3".to_owned()]));
         node.settled().await;
         assert_eq!((node.folder_of(0).as_str(), node.read(0).await.len()), ("disk3", 20));
         node.stop().await;
@@ -310,7 +311,7 @@ async fn a_move_that_a_stop_interrupted_is_made_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_cut_at_any_moment_of_a_move_takes_nothing_that_was_synced() {
+async fn a_power_cut_during_a_move_keeps_synced_records() {
     const SYNCED: &[(&str, &str)] = &[("segment.bytes", "300"), ("flush.messages", "1")];
     let disk = Arc::new(SimDisk::slow());
     let node = start(&disk, &FOLDERS, one_topic(SYNCED)).await;
@@ -322,13 +323,13 @@ async fn a_power_cut_at_any_moment_of_a_move_takes_nothing_that_was_synced() {
     let acknowledged = Cell::new(12);
     let write = async {
         while let Some(value) = written.get(acknowledged.get()) {
-            node.insist(0, value).await;
+            node.retry(0, value).await;
             acknowledged.set(acknowledged.get() + 1);
         }
     };
     let mut left = Vec::new();
     let cut = async {
-        while !node.goals().is_empty() || node.has_remains().await {
+        while !node.move_targets().is_empty() || node.has_remains().await {
             // The unsynced data is lost completely, in part or not at all.
             for keeps in [0, 1, u64::MAX] {
                 left.push((disk.after_power_cut(|most| most.min(keeps)), acknowledged.get()));

@@ -66,7 +66,7 @@ impl Simulation {
         match self.draw(20) {
             0 | 1 if self.acked.len() < 12 => self.add_topic().await,
             2 => self.fail_one().await,
-            3 | 4 => self.mend_one().await,
+            3 | 4 => self.heal_one().await,
             5 => self.kill().await,
             6 => self.cut_power().await,
             7 | 8 => self.flush().await,
@@ -90,15 +90,15 @@ impl Simulation {
         self.faults.insert(folder, fault);
         self.counts.faults += 1;
         if self.draw(2) == 0 {
-            self.node().partitions.revive_now().await;
+            self.node().partitions.reopen_failed_now().await;
         }
     }
 
-    async fn mend_one(&mut self) {
+    async fn heal_one(&mut self) {
         let Some(folder) = self.faults.keys().next().copied() else { return };
         self.faults.remove(folder);
         self.disk.set_fault_in(Path::new(folder), None);
-        self.node().partitions.revive_now().await;
+        self.node().partitions.reopen_failed_now().await;
         assert!(!self.node().failed().iter().any(|failed| failed == folder), "{folder} can be used again");
         self.counts.returns += 1;
     }
@@ -171,9 +171,9 @@ impl Simulation {
 
     async fn finish(mut self) -> Counts {
         while !self.faults.is_empty() {
-            self.mend_one().await;
+            self.heal_one().await;
         }
-        self.node().partitions.revive_now().await;
+        self.node().partitions.reopen_failed_now().await;
         self.check().await;
         for number in 0..self.acked.len() as u128 {
             self.node().write(number, "last").await.unwrap();

@@ -59,7 +59,7 @@ async fn a_producers_batches_follow_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gap_is_refused_and_what_fits_goes_on() {
+async fn a_sequence_gap_fails_only_its_own_append() {
     let node = Node::start(&disk(), image(&[])).await;
     let batches = [(0, "a"), (2, "c"), (1, "b")].map(|(sequence, value)| sequenced(9, 0, sequence, &[value]));
     let answers = together(&node, batches.to_vec()).await;
@@ -79,7 +79,7 @@ async fn a_retry_in_the_same_group_gets_the_original_offset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_follows_a_batch_that_could_not_be_written_is_refused() {
+async fn batches_after_a_failed_write_are_refused() {
     let node = Node::start(&disk(), image(&[("segment.bytes", "200")])).await;
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
     let large = "x".repeat(500);

@@ -142,7 +142,7 @@ impl Cluster {
         self.world.cut.lock().insert((follower, leader));
     }
 
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.world.cut.lock().clear();
     }
 

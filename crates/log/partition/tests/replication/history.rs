@@ -62,7 +62,7 @@ impl History {
             0..10 => self.append().await,
             10..20 => self.send().await,
             20 => self.cluster.cut(broker, self.draw()),
-            21..25 => self.cluster.mend(),
+            21..25 => self.cluster.heal(),
             25..27 if self.cluster.is_running(broker) => {
                 self.cluster.kill(broker).await;
                 [T, U].into_iter().for_each(|id| self.cluster.fence(id, broker));
@@ -78,7 +78,7 @@ impl History {
     }
 
     async fn check(mut self) {
-        self.cluster.mend();
+        self.cluster.heal();
         for broker in BROKERS {
             if !self.cluster.is_running(broker) {
                 self.start(broker).await;

@@ -138,7 +138,7 @@ async fn an_append_that_another_leader_replaced_is_not_acknowledged() {
     let mut replaced = cluster.on(A, T).begin_append(vec![batch(&["replaced"])], options).unwrap();
     replaced.write();
     cluster.elect(B, &[B]).await;
-    cluster.mend();
+    cluster.heal();
     cluster.append(B, batch(&["kept"]), Acks::All).await.unwrap();
     cluster.equal(T).await;
     cluster.elect(A, &[A, B]).await;

@@ -4,7 +4,7 @@ use millstream_types::{Offset, TimestampMs, TopicConfig};
 
 /// Properties of a segment that the decision depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SegmentFacts {
+pub(crate) struct SegmentSummary {
     pub base: Offset,
     pub size: u64,
     /// Largest timestamp in the segment, or -1 if there is none.
@@ -15,9 +15,9 @@ pub(crate) struct SegmentFacts {
 
 /// Properties of a log that the decision depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogFacts<'a> {
+pub(crate) struct LogSummary<'a> {
     /// Segments in offset order. The last one is active.
-    pub segments: &'a [SegmentFacts],
+    pub segments: &'a [SegmentSummary],
     pub log_start: Offset,
     pub log_end: Offset,
     pub last_stable: Offset,
@@ -59,7 +59,7 @@ impl Dirty {
 }
 
 /// Computes the part of the log that can be compacted now.
-pub(crate) fn assess(log: &LogFacts<'_>, config: &TopicConfig, now: TimestampMs) -> Dirty {
+pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampMs) -> Dirty {
     let first_dirty = match log.cleaned_to {
         // A log that was truncated or reset since the last compaction is dirty from its start.
         Some(at) if at >= log.log_start && at <= log.log_end => at,
@@ -68,7 +68,7 @@ pub(crate) fn assess(log: &LogFacts<'_>, config: &TopicConfig, now: TimestampMs)
     let active = log.segments.last().map_or(log.log_end, |segment| segment.base);
     let closed = &log.segments[..log.segments.len().saturating_sub(1)];
     let dirty = &closed[floor(closed, first_dirty)..];
-    let lags = |segment: &&SegmentFacts| segment.largest_timestamp > now.0 - config.min_compaction_lag_ms;
+    let lags = |segment: &&SegmentSummary| segment.largest_timestamp > now.0 - config.min_compaction_lag_ms;
     let too_young = if config.min_compaction_lag_ms > 0 { dirty.iter().find(lags) } else { None };
     let bound = log.last_stable.min(active).min(too_young.map_or(active, |segment| segment.base)).max(first_dirty);
     // Only whole segments are compacted, so the segment that contains the bound stays.
@@ -77,7 +77,7 @@ pub(crate) fn assess(log: &LogFacts<'_>, config: &TopicConfig, now: TimestampMs)
     let first_kept = closed.partition_point(|segment| segment.base < until);
     let clean_to = closed.partition_point(|segment| segment.base < first_dirty);
     let dirty_from = floor(closed, first_dirty.min(until)).min(first_kept);
-    let bytes = |segments: &[SegmentFacts]| segments.iter().map(|segment| segment.size).sum();
+    let bytes = |segments: &[SegmentSummary]| segments.iter().map(|segment| segment.size).sum();
     Dirty {
         first_dirty,
         until,
@@ -89,11 +89,11 @@ pub(crate) fn assess(log: &LogFacts<'_>, config: &TopicConfig, now: TimestampMs)
 }
 
 /// Returns the index of the segment that contains `offset`.
-fn floor(segments: &[SegmentFacts], offset: Offset) -> usize {
+fn floor(segments: &[SegmentSummary], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
 }
 
-fn overdue(dirty: &[SegmentFacts], max_lag_ms: i64, now: TimestampMs) -> i64 {
+fn overdue(dirty: &[SegmentSummary], max_lag_ms: i64, now: TimestampMs) -> i64 {
     let earliest = dirty.iter().map(|segment| segment.first_timestamp).filter(|first| *first > 0).min();
     earliest.map_or(0, |earliest| now.0.saturating_sub(max_lag_ms).saturating_sub(earliest).max(0))
 }
@@ -103,8 +103,8 @@ mod tests {
     use super::*;
 
     /// Creates segments of 100 offsets and 100 bytes, one second apart. The last one is active.
-    fn segments(count: i64) -> Vec<SegmentFacts> {
-        let one = |index: i64| SegmentFacts {
+    fn segments(count: i64) -> Vec<SegmentSummary> {
+        let one = |index: i64| SegmentSummary {
             base: Offset(index * 100),
             size: 100,
             largest_timestamp: 1000 * (index + 1),
@@ -218,12 +218,12 @@ mod tests {
     ];
 
     #[test]
-    fn what_can_be_cleaned_follows_from_the_facts() {
+    fn the_cleanable_range_follows_kafkas_rules() {
         for case in CASES {
             let (min_compaction_lag_ms, max_compaction_lag_ms) = case.lags;
             let config = TopicConfig { min_compaction_lag_ms, max_compaction_lag_ms, ..TopicConfig::default() };
             let all = segments(5);
-            let facts = LogFacts {
+            let facts = LogSummary {
                 segments: &all,
                 log_start: Offset(0),
                 log_end: Offset(480),
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_log_of_its_active_segment_alone_is_never_dirty() {
         let all = segments(1);
-        let facts = LogFacts {
+        let facts = LogSummary {
             segments: &all,
             log_start: Offset(0),
             log_end: Offset(80),

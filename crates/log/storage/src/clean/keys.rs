@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_by_what_there_is_to_map() {
+    fn memory_is_bounded_by_the_number_of_keys() {
         assert!(KeyMap::new(128 << 20, 0.9, 100, Offset::ZERO).slots.len() <= 113);
         assert_eq!(KeyMap::new(1 << 20, 0.9, u64::MAX, Offset::ZERO).slots.len(), (1 << 20) / SLOT_BYTES);
         let mut smallest = KeyMap::new(0, 0.9, 0, Offset::ZERO);

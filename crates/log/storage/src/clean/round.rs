@@ -15,14 +15,14 @@ pub struct LastRecord {
 
 /// Properties of a batch that the verdict depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct BatchFacts {
+pub(crate) struct BatchSummary {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,
     pub is_control: bool,
     pub last: Offset,
     pub horizon: Option<TimestampMs>,
     /// Set for batches of an aborted transaction, and for markers whose transaction has no data left.
-    pub is_spent: bool,
+    pub is_discardable: bool,
 }
 
 /// Decision about a batch.
@@ -32,7 +32,7 @@ pub(crate) struct Verdict {
     pub drops_records: bool,
     /// The batch stays as a header if it has no records left, because it holds a producer's last sequence or the end of
     /// the round.
-    pub stays_empty: bool,
+    pub keeps_header: bool,
     /// The batch gets a delete horizon if it has none.
     pub needs_horizon: bool,
 }
@@ -50,17 +50,17 @@ pub(crate) struct Round<'a> {
 
 impl Round<'_> {
     /// Decides about a batch.
-    pub fn verdict(&self, batch: &BatchFacts) -> Verdict {
+    pub fn verdict(&self, batch: &BatchSummary) -> Verdict {
         Verdict {
-            drops_records: batch.is_spent && (!batch.is_control || self.has_expired(batch.horizon)),
-            stays_empty: self.is_last_of_producer(batch) || batch.last + 1 == self.until,
-            needs_horizon: batch.is_spent && batch.is_control,
+            drops_records: batch.is_discardable && (!batch.is_control || self.has_expired(batch.horizon)),
+            keeps_header: self.is_last_of_producer(batch) || batch.last + 1 == self.until,
+            needs_horizon: batch.is_discardable && batch.is_control,
         }
     }
 
     /// Returns whether the batch holds the last known sequence of an active producer, or, if the producer has none, the
     /// marker with its epoch.
-    fn is_last_of_producer(&self, batch: &BatchFacts) -> bool {
+    fn is_last_of_producer(&self, batch: &BatchSummary) -> bool {
         batch.producer != ProducerId::NONE
             && self.producers.get(&batch.producer).is_some_and(|last| match last.offset {
                 Some(offset) => batch.last == offset,
@@ -132,45 +132,50 @@ mod tests {
         }
     }
 
-    const DATA: BatchFacts = BatchFacts {
+    const DATA: BatchSummary = BatchSummary {
         producer: P,
         epoch: ProducerEpoch(2),
         is_control: false,
         last: Offset(20),
         horizon: None,
-        is_spent: false,
+        is_discardable: false,
     };
-    const MARKER: BatchFacts = BatchFacts { is_control: true, ..DATA };
+    const MARKER: BatchSummary = BatchSummary { is_control: true, ..DATA };
 
-    fn verdict(batch: BatchFacts, last: Option<LastRecord>) -> (bool, bool, bool) {
+    fn verdict(batch: BatchSummary, last: Option<LastRecord>) -> (bool, bool, bool) {
         let keys = keys();
         let producers = last.map(|last| (P, last)).into_iter().collect();
         let round = Round { keys: &keys, now: NOW, keeps_expired: false, until: Offset(200), producers: &producers };
-        let Verdict { drops_records, stays_empty, needs_horizon } = round.verdict(&batch);
-        (drops_records, stays_empty, needs_horizon)
+        let Verdict { drops_records, keeps_header, needs_horizon } = round.verdict(&batch);
+        (drops_records, keeps_header, needs_horizon)
     }
 
     #[test]
-    fn a_batch_is_judged_by_its_transaction_and_its_producer() {
+    fn the_verdict_depends_on_transaction_and_producer() {
         let last =
             |offset: Option<i64>, epoch| Some(LastRecord { offset: offset.map(Offset), epoch: ProducerEpoch(epoch) });
         let passed = Some(TimestampMs(1000));
         let table = [
             ("records", DATA, None, (false, false, false)),
-            ("aborted", BatchFacts { is_spent: true, ..DATA }, None, (true, false, false)),
+            ("aborted", BatchSummary { is_discardable: true, ..DATA }, None, (true, false, false)),
             (
                 "aborted, its producer's last",
-                BatchFacts { is_spent: true, ..DATA },
+                BatchSummary { is_discardable: true, ..DATA },
                 last(Some(20), 2),
                 (true, true, false),
             ),
             ("not its last", DATA, last(Some(21), 2), (false, false, false)),
-            ("the round's last", BatchFacts { last: Offset(199), ..DATA }, None, (false, true, false)),
-            ("of no producer", BatchFacts { producer: ProducerId::NONE, ..DATA }, None, (false, false, false)),
+            ("the round's last", BatchSummary { last: Offset(199), ..DATA }, None, (false, true, false)),
+            ("of no producer", BatchSummary { producer: ProducerId::NONE, ..DATA }, None, (false, false, false)),
             ("a marker", MARKER, None, (false, false, false)),
-            ("a spent marker", BatchFacts { is_spent: true, ..MARKER }, None, (false, false, true)),
-            ("past its horizon", BatchFacts { is_spent: true, horizon: passed, ..MARKER }, None, (true, false, true)),
-            ("past it, not spent", BatchFacts { horizon: passed, ..MARKER }, None, (false, false, false)),
+            ("a spent marker", BatchSummary { is_discardable: true, ..MARKER }, None, (false, false, true)),
+            (
+                "past its horizon",
+                BatchSummary { is_discardable: true, horizon: passed, ..MARKER },
+                None,
+                (true, false, true),
+            ),
+            ("past it, not spent", BatchSummary { horizon: passed, ..MARKER }, None, (false, false, false)),
             ("the marker of a producer's epoch", MARKER, last(None, 2), (false, true, false)),
             ("a marker of an epoch before", MARKER, last(None, 3), (false, false, false)),
             ("records of a producer with only a marker", DATA, last(None, 2), (false, false, false)),

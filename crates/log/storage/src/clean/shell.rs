@@ -1,7 +1,7 @@
 //! I/O of a compaction: reads batches, maps keys, and writes the remaining records of a segment group into one segment.
 
 use super::keys::KeyMap;
-use super::round::{BatchFacts, Round};
+use super::round::{BatchSummary, Round};
 use super::transactions::{MarkerDecision, MarkerKind, Transactions};
 use crate::error::Error;
 use crate::pace::Pace;
@@ -52,7 +52,7 @@ pub(crate) type Step<T> = Result<Result<T, Stopped>, Error>;
 #[derive(Default)]
 struct Output {
     bytes: Vec<Bytes>,
-    places: Vec<BatchPosition>,
+    positions: Vec<BatchPosition>,
     size: u64,
     /// Aborted transactions that still have data.
     aborted: Vec<AbortedTxn>,
@@ -64,7 +64,7 @@ pub(crate) struct Cleaner<'a> {
     pub budget: CleaningBudget,
     pub config: &'a TopicConfig,
     pub cleaned: Cleaned,
-    unpaused: usize,
+    unthrottled_bytes: usize,
 }
 
 impl<'a> Cleaner<'a> {
@@ -79,7 +79,7 @@ impl<'a> Cleaner<'a> {
             memory_used: 0.0,
             took: Duration::ZERO,
         };
-        Self { pace, budget, config, cleaned, unpaused: 0 }
+        Self { pace, budget, config, cleaned, unthrottled_bytes: 0 }
     }
 
     /// Adds the keys of a segment to the map, starting at the end of the map. Returns false if the map is full.
@@ -95,8 +95,8 @@ impl<'a> Cleaner<'a> {
         while let Some(place) = scan.next().await? {
             let Some(batch) = self.read(&mut scan, &place).await? else { return Ok(Err(Stopped)) };
             if batch.is_control() {
-                passed.pass_marker(batch.producer_id(), marker_kind(&batch), batch.last_offset());
-            } else if !passed.pass_data(batch.producer_id(), batch.is_transactional(), batch.last_offset()) {
+                passed.on_control_batch(batch.producer_id(), marker_kind(&batch), batch.last_offset());
+            } else if !passed.on_data_batch(batch.producer_id(), batch.is_transactional(), batch.last_offset()) {
                 let mut full_at = None;
                 let each = batch.each(&Limits::default(), |record| {
                     let Some(key) = record.key.filter(|_| full_at.is_none() && record.offset >= from) else { return };
@@ -138,7 +138,7 @@ impl<'a> Cleaner<'a> {
                     // The header's largest timestamp belongs to records that were removed.
                     at.max_timestamp = TimestampMs::NONE;
                 }
-                output.places.push(at);
+                output.positions.push(at);
                 output.size += kept.size() as u64;
                 output.bytes.push(kept.into_bytes());
             }
@@ -159,21 +159,22 @@ impl<'a> Cleaner<'a> {
         aborted: &mut Vec<AbortedTxn>,
     ) -> Result<Option<Batch>, millstream_record::Error> {
         let (producer, last) = (batch.producer_id(), batch.last_offset());
-        let is_spent = if batch.is_control() {
-            let MarkerDecision { is_spent, aborted: stays } = passed.pass_marker(producer, marker_kind(batch), last);
+        let is_discardable = if batch.is_control() {
+            let MarkerDecision { is_discardable, aborted: stays } =
+                passed.on_control_batch(producer, marker_kind(batch), last);
             aborted.extend(stays);
-            is_spent
+            is_discardable
         } else {
-            passed.pass_data(producer, batch.is_transactional(), last)
+            passed.on_data_batch(producer, batch.is_transactional(), last)
         };
         let horizon = batch.delete_horizon();
-        let verdict = round.verdict(&BatchFacts {
+        let verdict = round.verdict(&BatchSummary {
             producer,
             epoch: batch.producer_epoch(),
             is_control: batch.is_control(),
             last,
             horizon,
-            is_spent,
+            is_discardable,
         });
         let how = Retain {
             horizon: TimestampMs(round.now.0.saturating_add(self.config.delete_retention_ms)),
@@ -183,7 +184,7 @@ impl<'a> Cleaner<'a> {
         let mut without_key = 0;
         let retained = batch.retain(&how, |record| {
             let keeps = !verdict.drops_records && (batch.is_control() || round.keeps(record, horizon));
-            without_key += u64::from(!keeps && record.key.is_none() && !is_spent);
+            without_key += u64::from(!keeps && record.key.is_none() && !is_discardable);
             keeps
         })?;
         self.cleaned.records_read += retained.read as u64;
@@ -192,17 +193,17 @@ impl<'a> Cleaner<'a> {
         Ok(match retained.kept {
             RetainedBatch::Whole => Some(batch.clone()),
             RetainedBatch::Rewritten(batch) => Some(batch),
-            RetainedBatch::Nothing => verdict.stays_empty.then(|| batch.emptied()),
+            RetainedBatch::Nothing => verdict.keeps_header.then(|| batch.emptied()),
         })
     }
 
     /// Reads the batch at `place`, or returns `None` if the node is stopping. Yields to other tasks from time to time.
     async fn read(&mut self, scan: &mut Scan<'_>, place: &BatchPosition) -> Result<Option<Batch>, Error> {
         let batch = scan.batch(place).await?;
-        self.pace.took(batch.size()).await;
-        self.unpaused += batch.size().max(BATCH_HEADER_BYTES);
-        if self.unpaused >= self.budget.io_bytes {
-            self.unpaused = 0;
+        self.pace.throttle(batch.size()).await;
+        self.unthrottled_bytes += batch.size().max(BATCH_HEADER_BYTES);
+        if self.unthrottled_bytes >= self.budget.io_bytes {
+            self.unthrottled_bytes = 0;
             tokio::task::yield_now().await;
         }
         Ok((!self.pace.is_stopped()).then_some(batch))
@@ -213,11 +214,14 @@ impl<'a> Cleaner<'a> {
             return Ok(());
         }
         let interval = u64::try_from(self.config.index_interval_bytes).unwrap_or(0);
-        let (bytes, places, size) =
-            (std::mem::take(&mut output.bytes), std::mem::take(&mut output.places), std::mem::take(&mut output.size));
-        into.append_cleaned(bytes, &places, interval).await?;
+        let (bytes, positions, size) = (
+            std::mem::take(&mut output.bytes),
+            std::mem::take(&mut output.positions),
+            std::mem::take(&mut output.size),
+        );
+        into.append_cleaned(bytes, &positions, interval).await?;
         self.cleaned.bytes_written += size;
-        self.pace.took(usize::try_from(size).unwrap_or(usize::MAX)).await;
+        self.pace.throttle(usize::try_from(size).unwrap_or(usize::MAX)).await;
         Ok(())
     }
 }

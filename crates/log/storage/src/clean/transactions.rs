@@ -19,7 +19,7 @@ pub(crate) enum MarkerKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MarkerDecision {
     /// Set if the transaction has no data left. The marker can be removed after its delete horizon.
-    pub is_spent: bool,
+    pub is_discardable: bool,
     /// Entry that stays in the index of aborted transactions.
     pub aborted: Option<AbortedTxn>,
 }
@@ -48,8 +48,8 @@ impl Transactions {
     }
 
     /// Handles a data batch that ends at offset `last`. Returns whether its transaction was aborted.
-    pub fn pass_data(&mut self, producer: ProducerId, is_transactional: bool, last: Offset) -> bool {
-        self.begin_to(last);
+    pub fn on_data_batch(&mut self, producer: ProducerId, is_transactional: bool, last: Offset) -> bool {
+        self.begin_aborted_up_to(last);
         if !is_transactional {
             return false;
         }
@@ -66,21 +66,21 @@ impl Transactions {
     }
 
     /// Handles a control batch that ends at offset `last`.
-    pub fn pass_marker(&mut self, producer: ProducerId, kind: MarkerKind, last: Offset) -> MarkerDecision {
-        self.begin_to(last);
+    pub fn on_control_batch(&mut self, producer: ProducerId, kind: MarkerKind, last: Offset) -> MarkerDecision {
+        self.begin_aborted_up_to(last);
         match kind {
             MarkerKind::Abort => {
                 let aborted =
                     self.aborted.remove(&producer).filter(|ongoing| ongoing.has_data).map(|ongoing| ongoing.txn);
-                MarkerDecision { is_spent: aborted.is_none(), aborted }
+                MarkerDecision { is_discardable: aborted.is_none(), aborted }
             }
-            MarkerKind::Commit => MarkerDecision { is_spent: !self.committed.remove(&producer), aborted: None },
-            MarkerKind::Empty => MarkerDecision { is_spent: true, aborted: None },
-            MarkerKind::Other => MarkerDecision { is_spent: false, aborted: None },
+            MarkerKind::Commit => MarkerDecision { is_discardable: !self.committed.remove(&producer), aborted: None },
+            MarkerKind::Empty => MarkerDecision { is_discardable: true, aborted: None },
+            MarkerKind::Other => MarkerDecision { is_discardable: false, aborted: None },
         }
     }
 
-    fn begin_to(&mut self, offset: Offset) {
+    fn begin_aborted_up_to(&mut self, offset: Offset) {
         while let Some(entry) = self.upcoming.first_entry()
             && entry.key().0 <= offset
         {
@@ -101,45 +101,45 @@ mod tests {
         AbortedTxn { producer, first_offset: Offset(first), last_offset: Offset(last), last_stable: Offset(last + 1) }
     }
 
-    const SPENT: MarkerDecision = MarkerDecision { is_spent: true, aborted: None };
-    const STAYS: MarkerDecision = MarkerDecision { is_spent: false, aborted: None };
+    const SPENT: MarkerDecision = MarkerDecision { is_discardable: true, aborted: None };
+    const STAYS: MarkerDecision = MarkerDecision { is_discardable: false, aborted: None };
 
     #[test]
     fn data_is_aborted_from_its_transactions_first_offset_to_its_marker() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 30), txn(A, 10, 30)]);
-        assert!(!passed.pass_data(A, true, Offset(9)), "an earlier one of its own");
-        assert_eq!(passed.pass_marker(A, MarkerKind::Commit, Offset(9)), STAYS);
-        assert!(passed.pass_data(A, true, Offset(12)));
-        assert!(!passed.pass_data(B, true, Offset(14)), "another's");
-        assert!(!passed.pass_data(A, false, Offset(15)), "not of a transaction");
-        let fate = passed.pass_marker(A, MarkerKind::Abort, Offset(30));
-        assert_eq!(fate, MarkerDecision { is_spent: false, aborted: Some(txn(A, 10, 30)) });
-        assert!(!passed.pass_data(A, true, Offset(31)));
+        assert!(!passed.on_data_batch(A, true, Offset(9)), "an earlier one of its own");
+        assert_eq!(passed.on_control_batch(A, MarkerKind::Commit, Offset(9)), STAYS);
+        assert!(passed.on_data_batch(A, true, Offset(12)));
+        assert!(!passed.on_data_batch(B, true, Offset(14)), "another's");
+        assert!(!passed.on_data_batch(A, false, Offset(15)), "not of a transaction");
+        let fate = passed.on_control_batch(A, MarkerKind::Abort, Offset(30));
+        assert_eq!(fate, MarkerDecision { is_discardable: false, aborted: Some(txn(A, 10, 30)) });
+        assert!(!passed.on_data_batch(A, true, Offset(31)));
     }
 
     #[test]
-    fn a_marker_is_spent_when_none_of_its_data_is_met() {
+    fn a_marker_without_data_is_discardable() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 30)]);
-        assert_eq!(passed.pass_marker(A, MarkerKind::Abort, Offset(30)), SPENT);
-        assert_eq!(passed.pass_marker(B, MarkerKind::Commit, Offset(31)), SPENT);
-        passed.pass_data(B, true, Offset(32));
-        assert_eq!(passed.pass_marker(B, MarkerKind::Commit, Offset(33)), STAYS);
-        assert_eq!(passed.pass_marker(B, MarkerKind::Commit, Offset(34)), SPENT);
-        assert_eq!(passed.pass_marker(A, MarkerKind::Empty, Offset(35)), SPENT);
-        assert_eq!(passed.pass_marker(A, MarkerKind::Other, Offset(36)), STAYS);
+        assert_eq!(passed.on_control_batch(A, MarkerKind::Abort, Offset(30)), SPENT);
+        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(31)), SPENT);
+        passed.on_data_batch(B, true, Offset(32));
+        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(33)), STAYS);
+        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(34)), SPENT);
+        assert_eq!(passed.on_control_batch(A, MarkerKind::Empty, Offset(35)), SPENT);
+        assert_eq!(passed.on_control_batch(A, MarkerKind::Other, Offset(36)), STAYS);
     }
 
     #[test]
     fn an_abort_reported_again_is_the_same_transaction() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 130)]);
-        assert!(passed.pass_data(A, true, Offset(12)));
+        assert!(passed.on_data_batch(A, true, Offset(12)));
         passed.expect([txn(A, 10, 130), txn(A, 150, 160)]);
-        assert!(passed.pass_data(A, true, Offset(120)));
-        assert_eq!(passed.pass_marker(A, MarkerKind::Abort, Offset(130)).aborted, Some(txn(A, 10, 130)));
-        assert!(!passed.pass_data(A, true, Offset(140)));
-        assert!(passed.pass_data(A, true, Offset(155)));
+        assert!(passed.on_data_batch(A, true, Offset(120)));
+        assert_eq!(passed.on_control_batch(A, MarkerKind::Abort, Offset(130)).aborted, Some(txn(A, 10, 130)));
+        assert!(!passed.on_data_batch(A, true, Offset(140)));
+        assert!(passed.on_data_batch(A, true, Offset(155)));
     }
 }

@@ -85,7 +85,7 @@ impl Log {
     ) -> Result<(Slice, Vec<AbortedTxn>), Error> {
         // An abort is stored before its records become readable, and compaction removes both together.
         let has_aborted = !self.0.txn_indexes.lock().digests.is_empty();
-        let _steady = if has_aborted { Some(self.0.swapping.read().await) } else { None };
+        let _swap_guard = if has_aborted { Some(self.0.swapping.read().await) } else { None };
         let slice = self.read(from, below, max_bytes, at_least_one).await?;
         let aborted = match has_aborted && slice.next_offset > from {
             true => self.aborted(from, slice.next_offset).await?,
@@ -119,7 +119,7 @@ impl Log {
     pub async fn forget_aborted_from(&self, from: Offset) -> Result<bool, Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
-        self.0.cut_aborted(from).await
+        self.0.truncate_aborted(from).await
     }
 }
 
@@ -163,7 +163,7 @@ impl Shared {
 
     /// Removes aborts from `from` on. The caller holds `writer`. A file with a torn end is cut if only markers at or
     /// after `from` can be missing. Returns false if an earlier marker may be missing.
-    pub(super) async fn cut_aborted(&self, from: Offset) -> Result<bool, Error> {
+    pub(super) async fn truncate_aborted(&self, from: Offset) -> Result<bool, Error> {
         let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         let mut cut = Vec::new();
         for (place, &base) in bases.iter().enumerate() {

@@ -33,7 +33,7 @@ pub(super) async fn check(
     for base in files {
         let path = names::file(folder, base, Suffix::TxnIndex);
         let (entries, is_whole) = txn_index::decode(disk.read(&path).await.map_err(Error::io("read", &path))?);
-        let is_intact = unmatched.get(&base).is_none_or(|digest| digest.is_start_of(&entries));
+        let is_intact = unmatched.get(&base).is_none_or(|digest| digest.is_prefix_of(&entries));
         if is_intact {
             unmatched.remove(&base);
         }

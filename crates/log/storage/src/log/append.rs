@@ -3,7 +3,7 @@
 use super::{Log, Shared};
 use crate::error::Error;
 use crate::scan::BatchPosition;
-use crate::segment::{Next, Segment};
+use crate::segment::{NextBatch, Segment};
 use bytes::Bytes;
 use millstream_record::Batch;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
@@ -22,7 +22,7 @@ pub struct Appended {
     pub rolled: bool,
 }
 
-struct Placed {
+struct PlacedBatch {
     place: BatchPosition,
     buffers: [Bytes; 2],
 }
@@ -52,7 +52,7 @@ impl Log {
                 epoch,
             };
             next = place.next;
-            placed.push(Placed { place, buffers: batch.placed(place.base, epoch, append_time) });
+            placed.push(PlacedBatch { place, buffers: batch.placed(place.base, epoch, append_time) });
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended { base_offset: base, next_offset: next, append_time, rolled })
@@ -77,7 +77,10 @@ impl Log {
             check_epoch(newest, batch.partition_leader_epoch())?;
             newest = Some(batch.partition_leader_epoch());
             next = batch.next_offset();
-            placed.push(Placed { place: BatchPosition::of(batch, 0), buffers: [batch.bytes().clone(), Bytes::new()] });
+            placed.push(PlacedBatch {
+                place: BatchPosition::of(batch, 0),
+                buffers: [batch.bytes().clone(), Bytes::new()],
+            });
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended { base_offset: base, next_offset: next, append_time: None, rolled })
@@ -89,7 +92,7 @@ impl Log {
     pub fn rolls_before(&self, batches: &[Batch]) -> Option<Offset> {
         let (batch, active) = (batches.first()?, self.0.active().ok()?);
         let base = self.log_end();
-        let next = Next {
+        let next = NextBatch {
             pending: 0,
             pending_timestamp: None,
             bytes: batch.size() as u64,
@@ -118,8 +121,8 @@ impl Log {
 
 impl Shared {
     /// Returns whether a segment was started. The caller holds `writer`.
-    async fn append_all(self: &Arc<Self>, placed: Vec<Placed>, config: &TopicConfig) -> Result<bool, Error> {
-        let fits = |placed: &Placed| placed.place.size <= u64::try_from(config.segment_bytes).unwrap_or(0);
+    async fn append_all(self: &Arc<Self>, placed: Vec<PlacedBatch>, config: &TopicConfig) -> Result<bool, Error> {
+        let fits = |placed: &PlacedBatch| placed.place.size <= u64::try_from(config.segment_bytes).unwrap_or(0);
         if let Some(large) = placed.iter().find(|placed| !fits(placed)) {
             let bytes = usize::try_from(large.place.size).unwrap_or(usize::MAX);
             return Err(Error::BatchTooLarge { bytes, segment_bytes: config.segment_bytes });
@@ -129,7 +132,7 @@ impl Shared {
         let result = self.append_runs(placed, config).await;
         if result.is_err() && self.state.lock().log_end() > before {
             // A part was written to an earlier segment. Remove it, so that a failed append leaves nothing in the log.
-            if let Err(error) = Box::pin(self.cut_to(before)).await {
+            if let Err(error) = Box::pin(self.truncate_segments_to(before)).await {
                 self.fail(&error);
                 return Err(error);
             }
@@ -138,7 +141,7 @@ impl Shared {
     }
 
     /// Writes the batches that go into the same segment with one call.
-    async fn append_runs(self: &Arc<Self>, mut placed: Vec<Placed>, config: &TopicConfig) -> Result<bool, Error> {
+    async fn append_runs(self: &Arc<Self>, mut placed: Vec<PlacedBatch>, config: &TopicConfig) -> Result<bool, Error> {
         let now = self.runtime.clock.now();
         let mut active = self.active()?;
         let mut rest = placed.as_mut_slice();
@@ -151,21 +154,21 @@ impl Shared {
             active = Box::pin(self.roll_to(&active, first.place.base)).await?;
             (rest, rolled) = (others, true);
         }
-        if let Some(len) = active.space_wanted(config) {
-            self.set_space_aside(active, len);
+        if let Some(len) = active.next_preallocation(config) {
+            self.preallocate_in_background(active, len);
         }
         Ok(rolled)
     }
 
     /// Preallocates disk space for a segment of `len` bytes in the background.
-    fn set_space_aside(self: &Arc<Self>, segment: Arc<Segment>, len: u64) {
+    fn preallocate_in_background(self: &Arc<Self>, segment: Arc<Segment>, len: u64) {
         let shared = self.clone();
         self.runtime.tasks.spawn("disk space", async move {
             if let Err(error) = segment.log().reserve(len).await {
                 // A full disk is reported when an append fails.
                 tracing::debug!(file = %segment.path().display(), %error, "could not preallocate disk space");
             }
-            if segment.wants_space(len) {
+            if segment.needs_preallocation(len) {
                 return;
             }
             // The segment was closed or became idle in the meantime.
@@ -190,7 +193,7 @@ impl Shared {
         let segment = Arc::new(Segment::create(&self.runtime, &self.folder, base, self.jitter_ms()).await?);
         let config = self.config.lock().clone();
         segment.preallocate(&config).await?;
-        active.give_back(&config).await;
+        active.release_preallocation(&config).await;
         active.close();
         {
             let mut state = self.state.lock();
@@ -213,11 +216,11 @@ fn check_epoch(newest: Option<LeaderEpoch>, given: LeaderEpoch) -> Result<(), Er
 
 /// Returns the number of batches that fit into the segment. A segment that was started for the first batch always
 /// accepts it.
-fn fitting(segment: &Segment, batches: &[Placed], is_new: bool, config: &TopicConfig, now: TimestampMs) -> usize {
+fn fitting(segment: &Segment, batches: &[PlacedBatch], is_new: bool, config: &TopicConfig, now: TimestampMs) -> usize {
     let pending_timestamp = batches.first().map(|first| first.place.max_timestamp.0);
     let mut pending = 0;
-    let is_full = |(at, Placed { place, .. }): (usize, &Placed)| {
-        let next = Next {
+    let is_full = |(at, PlacedBatch { place, .. }): (usize, &PlacedBatch)| {
+        let next = NextBatch {
             pending,
             pending_timestamp: pending_timestamp.filter(|_| at > 0),
             bytes: place.size,
@@ -230,7 +233,7 @@ fn fitting(segment: &Segment, batches: &[Placed], is_new: bool, config: &TopicCo
     batches.iter().enumerate().position(is_full).unwrap_or(batches.len())
 }
 
-async fn write_run(segment: &Segment, run: &mut [Placed], config: &TopicConfig) -> Result<(), Error> {
+async fn write_run(segment: &Segment, run: &mut [PlacedBatch], config: &TopicConfig) -> Result<(), Error> {
     let written = match &mut *run {
         [] => return Ok(()),
         // Most appends have one batch and need no list of buffers.
@@ -244,11 +247,11 @@ async fn write_run(segment: &Segment, run: &mut [Placed], config: &TopicConfig) 
         }
     };
     let mut position = written.map_err(Error::io("append to", segment.path()))?;
-    let places = run.iter().map(|placed| {
+    let positions = run.iter().map(|placed| {
         let place = BatchPosition { position, ..placed.place };
         position = place.end();
         place
     });
-    segment.grow(places, u64::try_from(config.index_interval_bytes).unwrap_or(0));
+    segment.grow(positions, u64::try_from(config.index_interval_bytes).unwrap_or(0));
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::swap::Replacement;
 use super::{Log, Shared};
-use crate::clean::{Cleaned, Cleaner, CleaningBudget, Dirty, KeyMap, LastRecord, LogFacts, Round, SegmentFacts};
+use crate::clean::{Cleaned, Cleaner, CleaningBudget, Dirty, KeyMap, LastRecord, LogSummary, Round, SegmentSummary};
 use crate::clean::{Sizes, Step, Stopped, Transactions, assess, group};
 use crate::error::Error;
 use crate::pace::Pace;
@@ -51,9 +51,9 @@ impl Log {
             let largest = if config.min_compaction_lag_ms > 0 { segment.largest().await?.timestamp } else { -1 };
             let first = if config.max_compaction_lag_ms < i64::MAX { segment.first_timestamp().await? } else { -1 };
             let (base, size) = (segment.base, segment.size());
-            facts.push(SegmentFacts { base, size, largest_timestamp: largest, first_timestamp: first });
+            facts.push(SegmentSummary { base, size, largest_timestamp: largest, first_timestamp: first });
         }
-        let facts = LogFacts { segments: &facts, log_start, log_end, last_stable, cleaned_to };
+        let facts = LogSummary { segments: &facts, log_start, log_end, last_stable, cleaned_to };
         let dirty = assess(&facts, &config, self.0.runtime.clock.now());
         Ok(Some(dirty).filter(|dirty| dirty.cleanable_bytes > 0))
     }
@@ -85,7 +85,7 @@ impl Log {
         // Above the recovery point, recovery treats a gap between segments as damage. Compaction also removes records
         // because of later ones, such as the end of a transaction or a producer's next batch. A power failure must not
         // remove those later records.
-        self.0.settle_below(self.log_end()).await?;
+        self.0.checkpoint_below(self.log_end()).await?;
         let clock = &self.0.runtime.clock;
         let (begun_at, now) = (clock.elapsed(), clock.now());
         let begun = self.0.begin(dirty.until);
@@ -191,7 +191,7 @@ impl Shared {
     }
 
     /// Syncs everything below `offset` and stores the recovery point.
-    async fn settle_below(self: &Arc<Self>, offset: Offset) -> Result<(), Error> {
+    async fn checkpoint_below(self: &Arc<Self>, offset: Offset) -> Result<(), Error> {
         if self.state.lock().stored.recovery_point >= offset {
             return Ok(());
         }

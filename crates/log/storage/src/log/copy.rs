@@ -14,14 +14,14 @@ mod finish;
 mod folder;
 mod plan;
 
-pub use finish::KnownProducers;
-pub use folder::{copy_folder, discard_copy, empty_moved, is_whole_copy, place_copy};
+pub use finish::EncodedProducerState;
+pub use folder::{copy_folder, discard_copy, empty_moved, is_complete_copy, promote_copy};
 
 use super::Log;
 use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::pace::Pace;
-use crate::partition_metadata::{self, Claim};
+use crate::partition_metadata::{self, MetadataState};
 use crate::segment::{Extent, Segment};
 use bytes::Bytes;
 use millstream_runtime::{Disk, OpenMode};
@@ -56,7 +56,7 @@ pub struct LogCopy {
     truncations: u64,
     copied: BTreeMap<Offset, Copied>,
     /// Other copied files and their lengths.
-    beside: BTreeMap<String, u64>,
+    auxiliary_files: BTreeMap<String, u64>,
     progress: CopyProgress,
 }
 
@@ -65,7 +65,7 @@ pub struct LogCopy {
 struct CopyOptions<'a> {
     pace: &'a Pace,
     /// Receives the progress. The copy stops when it returns false.
-    goes_on: &'a (dyn Fn(CopyProgress) -> bool + Send + Sync),
+    should_continue: &'a (dyn Fn(CopyProgress) -> bool + Send + Sync),
 }
 
 impl Log {
@@ -79,7 +79,7 @@ impl Log {
         let folder = copy_folder(dir, (&id.topic, id.partition.partition), unique);
         discard_copy(disk, &folder).await?;
         disk.create_dir_all(&folder).await.map_err(Error::io("make", &folder))?;
-        partition_metadata::claim(disk, &folder, id.partition.topic, Claim::New).await?;
+        partition_metadata::check_or_write(disk, &folder, id.partition.topic, MetadataState::New).await?;
         partition_metadata::sync(disk, &folder).await?;
         for path in [&*folder, dir] {
             disk.sync_dir(path).await.map_err(Error::io("sync", path))?;
@@ -91,7 +91,7 @@ impl Log {
             unique,
             truncations: self.0.state.lock().truncations,
             copied: BTreeMap::new(),
-            beside: BTreeMap::new(),
+            auxiliary_files: BTreeMap::new(),
             progress: CopyProgress::default(),
         })
     }
@@ -99,16 +99,16 @@ impl Log {
 
 impl LogCopy {
     /// Copies the current content of the log. Returns the number of bytes that were appended in the meantime, or `None`
-    /// if `pace` or `goes_on` stopped the copy.
+    /// if `pace` or `should_continue` stopped the copy.
     ///
     /// # Errors
     /// I/O errors of either disk.
     pub async fn catch_up(
         &mut self,
         pace: &Pace,
-        goes_on: &(dyn Fn(CopyProgress) -> bool + Send + Sync),
+        should_continue: &(dyn Fn(CopyProgress) -> bool + Send + Sync),
     ) -> Result<Option<u64>, Error> {
-        if !self.look(Some(CopyOptions { pace, goes_on })).await? {
+        if !self.run_pass(Some(CopyOptions { pace, should_continue })).await? {
             return Ok(None);
         }
         let (_, wanted) = self.wanted();
@@ -136,10 +136,10 @@ impl LogCopy {
     }
 
     /// Updates the copy to the current state of the log. Returns false if it was stopped.
-    async fn look(&mut self, way: Option<CopyOptions<'_>>) -> Result<bool, Error> {
-        let (truncations, segments, wanted) = self.now(way.is_some()).await;
+    async fn run_pass(&mut self, options: Option<CopyOptions<'_>>) -> Result<bool, Error> {
+        let (truncations, segments, wanted) = self.now(options.is_some()).await;
         if truncations != self.truncations {
-            self.begin_anew().await?;
+            self.restart().await?;
             self.truncations = truncations;
         }
         for step in plan::plan(&wanted, &self.copied) {
@@ -148,7 +148,7 @@ impl LogCopy {
                 Step::Records(base) => {
                     let found = segments.iter().zip(&wanted).find(|(segment, _)| segment.base == base);
                     let Some((segment, wanted)) = found else { continue };
-                    if !self.copy_records(segment, wanted, way).await? {
+                    if !self.copy_records(segment, wanted, options).await? {
                         return Ok(false);
                     }
                 }
@@ -158,7 +158,7 @@ impl LogCopy {
                 }
             }
         }
-        self.copy_beside().await?;
+        self.copy_auxiliary_files().await?;
         Ok(true)
     }
 
@@ -167,13 +167,13 @@ impl LogCopy {
         &mut self,
         segment: &Segment,
         to: &SourceSegment,
-        way: Option<CopyOptions<'_>>,
+        options: Option<CopyOptions<'_>>,
     ) -> Result<bool, Error> {
         let path = names::file(&self.folder, segment.base, Suffix::Log);
         let disk = &self.log.0.runtime.disk;
         let file = disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
-        let (mut at, mut unsynced, mut goes_on) = (file.len(), 0, true);
-        while at < to.size && goes_on {
+        let (mut at, mut unsynced, mut should_continue) = (file.len(), 0, true);
+        while at < to.size && should_continue {
             let len = usize::try_from((to.size - at).min(CHUNK_BYTES)).unwrap_or(usize::MAX);
             let bytes = segment.log().read_at(at, len).await.map_err(Error::io("read", segment.path()))?;
             if bytes.is_empty() {
@@ -190,9 +190,9 @@ impl LogCopy {
                 unsynced = 0;
             }
             self.copied.entry(segment.base).or_default().size = at;
-            if let Some(way) = way {
-                way.pace.took(len).await;
-                goes_on = !way.pace.is_stopped() && (way.goes_on)(self.progress);
+            if let Some(options) = options {
+                options.pace.throttle(len).await;
+                should_continue = !options.pace.is_stopped() && (options.should_continue)(self.progress);
             }
         }
         file.sync().await.map_err(Error::io("sync", &path))?;
@@ -200,7 +200,7 @@ impl LogCopy {
         if at >= to.size {
             self.progress.next = to.next;
         }
-        Ok(goes_on)
+        Ok(should_continue)
     }
 
     async fn copy_indexes(&mut self, segment: &Segment) -> Result<(), Error> {
@@ -217,20 +217,20 @@ impl LogCopy {
     }
 
     /// Copies producer snapshots and transaction indexes that are missing or have changed in length.
-    async fn copy_beside(&mut self) -> Result<(), Error> {
+    async fn copy_auxiliary_files(&mut self) -> Result<(), Error> {
         let (disk, source) = (self.log.0.runtime.disk.clone(), self.log.folder().to_owned());
         let entries = disk.read_dir(&source).await.map_err(Error::io("list", &source))?;
-        let is_beside = |name: &String| matches!(names::parse(name), Some((_, Suffix::Snapshot | Suffix::TxnIndex)));
-        let there: BTreeSet<String> = entries.into_iter().map(|(name, _)| name).filter(is_beside).collect();
-        let gone: Vec<String> = self.beside.keys().filter(|name| !there.contains(*name)).cloned().collect();
+        let is_auxiliary = |name: &String| matches!(names::parse(name), Some((_, Suffix::Snapshot | Suffix::TxnIndex)));
+        let there: BTreeSet<String> = entries.into_iter().map(|(name, _)| name).filter(is_auxiliary).collect();
+        let gone: Vec<String> = self.auxiliary_files.keys().filter(|name| !there.contains(*name)).cloned().collect();
         for name in gone {
             remove(&*disk, &self.folder.join(&name)).await?;
-            self.beside.remove(&name);
+            self.auxiliary_files.remove(&name);
         }
         for name in there {
             let path = source.join(&name);
             let file = match disk.open(&path, OpenMode::Read).await {
-                Ok(file) if self.beside.get(&name) == Some(&file.len()) => continue,
+                Ok(file) if self.auxiliary_files.get(&name) == Some(&file.len()) => continue,
                 Ok(file) => file,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(Error::io("open", &path)(error)),
@@ -239,7 +239,7 @@ impl LogCopy {
             let content = file.read_at(0, len).await.map_err(Error::io("read", &path))?;
             let len = content.len() as u64;
             self.put(&self.folder.join(&name), content).await?;
-            self.beside.insert(name, len);
+            self.auxiliary_files.insert(name, len);
         }
         Ok(())
     }
@@ -266,12 +266,12 @@ impl LogCopy {
         Ok(())
     }
 
-    async fn begin_anew(&mut self) -> Result<(), Error> {
+    async fn restart(&mut self) -> Result<(), Error> {
         let bases: Vec<Offset> = self.copied.keys().copied().collect();
         for base in bases {
             self.drop_segment(base).await?;
         }
-        for name in std::mem::take(&mut self.beside).into_keys() {
+        for name in std::mem::take(&mut self.auxiliary_files).into_keys() {
             remove(&*self.log.0.runtime.disk, &self.folder.join(name)).await?;
         }
         self.progress = CopyProgress::default();

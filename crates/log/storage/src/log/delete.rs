@@ -14,7 +14,7 @@ impl Log {
     /// I/O errors.
     pub async fn delete(&self) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
-        let _sweeper = self.0.sweeper.lock().await;
+        let _removal_guard = self.0.removal_lock.lock().await;
         self.0.usable()?;
         let id = &self.0.id;
         let target = id.dir.join(names::deleted_folder_name(

@@ -49,13 +49,13 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn rest(&self) -> Result<(), Error> {
-        if !self.0.active().is_ok_and(|active| active.has_come_to_rest()) {
+    pub async fn trim_preallocation(&self) -> Result<(), Error> {
+        if !self.0.active().is_ok_and(|active| active.is_idle_with_spare_space()) {
             return Ok(());
         }
         let _writer = self.0.writer.lock().await;
         // Leave the files of a failed or deleted log unchanged.
-        if self.0.writable().is_err() { Ok(()) } else { self.0.active()?.rest().await }
+        if self.0.writable().is_err() { Ok(()) } else { self.0.active()?.trim_preallocation().await }
     }
 
     /// Closes the log cleanly: syncs everything and completes the indexes. `producers` is written as the snapshot at
@@ -128,7 +128,7 @@ impl Shared {
         }
         if folder {
             // The folder may be new, and its own name may be unsynced.
-            self.sync_claim().await?;
+            self.sync_partition_metadata().await?;
             for path in [&self.folder, &self.id.dir] {
                 self.runtime.disk.sync_dir(path).await.map_err(Error::io("sync", path))?;
             }

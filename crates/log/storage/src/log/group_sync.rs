@@ -21,7 +21,7 @@ use std::sync::Arc;
 use tokio::sync::MutexGuard;
 
 /// Operation for each log of a group.
-enum Goal {
+enum SyncOperation {
     Flush,
     /// Write a checkpoint, and the producer state at an offset if there is new state.
     Checkpoint(Option<(Offset, Bytes)>),
@@ -30,7 +30,7 @@ enum Goal {
 }
 
 /// A log that is being synced, with its locks.
-struct Turn<'a> {
+struct LockedLog<'a> {
     log: &'a Arc<Shared>,
     _locks: (Option<MutexGuard<'a, ()>>, MutexGuard<'a, ()>, MutexGuard<'a, ()>),
     /// Files in the order of their renames. The checkpoint is last, because it is valid only with the others.
@@ -41,7 +41,7 @@ struct Turn<'a> {
     end: Offset,
     epochs: Option<Epochs>,
     checkpoint: Option<Checkpoint>,
-    kept_to: Option<Offset>,
+    producer_state_offset: Option<Offset>,
     flushes: bool,
     closes: bool,
 }
@@ -49,74 +49,74 @@ struct Turn<'a> {
 impl Log {
     /// Calls [`Log::flush`] for many logs of one data directory. The results are in the order of the logs.
     pub async fn flush_all(logs: &[Self]) -> Vec<Result<(), Error>> {
-        together(logs, logs.iter().map(|_| Goal::Flush)).await
+        sync_group(logs, logs.iter().map(|_| SyncOperation::Flush)).await
     }
 
-    /// Calls [`Log::keep_producers`], if there is state to store, and [`Log::checkpoint`] for many logs of one data
+    /// Calls [`Log::store_producer_state`], if there is state to store, and [`Log::checkpoint`] for many logs of one data
     /// directory. The results are in the order of the logs.
     pub async fn checkpoint_all(logs: &[Self], producers: Vec<Option<(Offset, Bytes)>>) -> Vec<Result<(), Error>> {
-        together(logs, producers.into_iter().map(Goal::Checkpoint)).await
+        sync_group(logs, producers.into_iter().map(SyncOperation::Checkpoint)).await
     }
 
     /// Calls [`Log::close`] for many logs of one data directory, each with its producer state. The results are in the
     /// order of the logs.
     pub async fn close_all(logs: &[Self], producers: Vec<Bytes>) -> Vec<Result<(), Error>> {
-        together(logs, producers.into_iter().map(Goal::Close)).await
+        sync_group(logs, producers.into_iter().map(SyncOperation::Close)).await
     }
 }
 
-async fn together(logs: &[Log], goals: impl Iterator<Item = Goal> + Send) -> Vec<Result<(), Error>> {
-    let mut turns: Vec<Result<Turn<'_>, Error>> = Vec::with_capacity(logs.len());
-    for (log, goal) in logs.iter().zip(goals) {
-        let turn = match Turn::begin(&log.0, goal).await {
-            Ok(mut turn) => turn.write().await.map(|()| turn).map_err(|error| log.0.cause(error)),
+async fn sync_group(logs: &[Log], operations: impl Iterator<Item = SyncOperation> + Send) -> Vec<Result<(), Error>> {
+    let mut locked_logs: Vec<Result<LockedLog<'_>, Error>> = Vec::with_capacity(logs.len());
+    for (log, operation) in logs.iter().zip(operations) {
+        let locked = match LockedLog::begin(&log.0, operation).await {
+            Ok(mut locked) => locked.write().await.map(|()| locked).map_err(|error| log.0.cause(error)),
             Err(error) => Err(error),
         };
-        turns.push(turn);
+        locked_logs.push(locked);
     }
-    if turns.iter().flatten().all(|turn| !turn.flushes && turn.files.is_empty()) {
-        return turns.into_iter().map(|turn| turn.map(Turn::finish)).collect();
+    if locked_logs.iter().flatten().all(|locked| !locked.flushes && locked.files.is_empty()) {
+        return locked_logs.into_iter().map(|locked| locked.map(LockedLog::finish)).collect();
     }
-    sync(&mut turns).await;
+    sync(&mut locked_logs).await;
     let mut renamed = false;
-    for turn in &mut turns {
-        if let Ok(own) = turn {
+    for locked in &mut locked_logs {
+        if let Ok(own) = locked {
             renamed |= !own.files.is_empty();
             if let Err(error) = own.rename().await {
-                *turn = Err(own.log.cause(error));
+                *locked = Err(own.log.cause(error));
             }
         }
     }
     if renamed {
-        sync(&mut turns).await;
+        sync(&mut locked_logs).await;
     }
-    turns.into_iter().map(|turn| turn.map(Turn::finish)).collect()
+    locked_logs.into_iter().map(|locked| locked.map(LockedLog::finish)).collect()
 }
 
 /// Syncs the file system. After a failure the content of the disk is unknown, so no log of the group accepts more
 /// writes.
-async fn sync(turns: &mut [Result<Turn<'_>, Error>]) {
-    let Some(Ok(any)) = turns.iter().find(|turn| turn.is_ok()) else { return };
+async fn sync(locked_logs: &mut [Result<LockedLog<'_>, Error>]) {
+    let Some(Ok(any)) = locked_logs.iter().find(|locked| locked.is_ok()) else { return };
     let Err(error) = any.log.runtime.disk.sync_all(&any.log.id.dir).await else { return };
-    for turn in turns {
-        if let Ok(own) = turn {
+    for locked in locked_logs {
+        if let Ok(own) = locked {
             let same = io::Error::new(error.kind(), error.to_string());
             let error = Error::io("sync", &own.log.id.dir)(same);
             own.log.fail(&error);
-            *turn = Err(error);
+            *locked = Err(error);
         }
     }
 }
 
-impl<'a> Turn<'a> {
-    async fn begin(log: &'a Arc<Shared>, goal: Goal) -> Result<Self, Error> {
-        let (closes, producers) = match &goal {
-            Goal::Close(producers) => (true, Some(producers.clone())),
-            Goal::Flush | Goal::Checkpoint(_) => (false, None),
+impl<'a> LockedLog<'a> {
+    async fn begin(log: &'a Arc<Shared>, operation: SyncOperation) -> Result<Self, Error> {
+        let (closes, producers) = match &operation {
+            SyncOperation::Close(producers) => (true, Some(producers.clone())),
+            SyncOperation::Flush | SyncOperation::Checkpoint(_) => (false, None),
         };
         let writer = if closes { Some(log.writer.lock().await) } else { None };
         let locks = (writer, log.flusher.lock().await, log.checkpointer.lock().await);
-        if matches!(goal, Goal::Checkpoint(_)) {
+        if matches!(operation, SyncOperation::Checkpoint(_)) {
             log.usable()?
         } else {
             log.writable()?
@@ -125,14 +125,14 @@ impl<'a> Turn<'a> {
             let state = log.state.lock();
             state.recovery_point != state.stored.recovery_point
         };
-        match goal {
-            Goal::Close(_) => log.active()?.complete_files().await?,
+        match operation {
+            SyncOperation::Close(_) => log.active()?.complete_files().await?,
             // After a crash, the indexes must cover the records below the recovery point.
-            Goal::Checkpoint(_) if moves => log.active()?.extend_indexes().await?,
-            Goal::Checkpoint(_) | Goal::Flush => {}
+            SyncOperation::Checkpoint(_) if moves => log.active()?.extend_indexes().await?,
+            SyncOperation::Checkpoint(_) | SyncOperation::Flush => {}
         }
         let state = log.state.lock();
-        let mut turn = Self {
+        let mut locked = Self {
             log,
             _locks: locks,
             files: Vec::new(),
@@ -142,31 +142,31 @@ impl<'a> Turn<'a> {
             end: state.log_end(),
             epochs: None,
             checkpoint: None,
-            kept_to: None,
-            flushes: !matches!(goal, Goal::Checkpoint(_)),
+            producer_state_offset: None,
+            flushes: !matches!(operation, SyncOperation::Checkpoint(_)),
             closes,
         };
-        if turn.flushes && state.epochs_unstored {
-            turn.files.push((Epochs::path(&log.folder), state.epochs.text().into()));
-            turn.epochs = Some(state.epochs.clone());
+        if locked.flushes && state.epochs_unstored {
+            locked.files.push((Epochs::path(&log.folder), state.epochs.text().into()));
+            locked.epochs = Some(state.epochs.clone());
         }
-        if let Goal::Checkpoint(Some((at, producers))) = &goal
-            && state.is_to_keep(*at)
+        if let SyncOperation::Checkpoint(Some((at, producers))) = &operation
+            && state.should_store_state(*at)
         {
-            turn.files.push((producer_checkpoint::path(&log.folder), producer_checkpoint::encode(*at, producers)));
-            turn.kept_to = Some(*at);
+            locked.files.push((producer_checkpoint::path(&log.folder), producer_checkpoint::encode(*at, producers)));
+            locked.producer_state_offset = Some(*at);
         }
         if let Some(producers) = producers {
-            turn.files.push((names::file(&log.folder, turn.end, Suffix::Snapshot), producers));
+            locked.files.push((names::file(&log.folder, locked.end, Suffix::Snapshot), producers));
         }
-        let recovery_point = if closes { turn.end } else { state.recovery_point };
+        let recovery_point = if closes { locked.end } else { state.recovery_point };
         let wanted = log.checkpoint_at(&state, recovery_point);
-        if !matches!(goal, Goal::Flush) && wanted != state.stored {
-            turn.files.push((Checkpoint::path(&log.folder), wanted.text().into()));
-            turn.checkpoint = Some(wanted);
+        if !matches!(operation, SyncOperation::Flush) && wanted != state.stored {
+            locked.files.push((Checkpoint::path(&log.folder), wanted.text().into()));
+            locked.checkpoint = Some(wanted);
         }
         drop(state);
-        Ok(turn)
+        Ok(locked)
     }
 
     async fn write(&mut self) -> Result<(), Error> {
@@ -188,7 +188,7 @@ impl<'a> Turn<'a> {
     fn finish(self) {
         let mut state = self.log.state.lock();
         if self.flushes || self.checkpoint.is_some() {
-            state.claim_unsynced = false;
+            state.is_metadata_unsynced = false;
         }
         if let Some(epochs) = &self.epochs {
             state.epochs_unstored = state.epochs != *epochs;
@@ -196,7 +196,7 @@ impl<'a> Turn<'a> {
         if let Some(checkpoint) = self.checkpoint {
             state.stored = checkpoint;
         }
-        state.kept_to = self.kept_to.unwrap_or(state.kept_to);
+        state.producer_state_offset = self.producer_state_offset.unwrap_or(state.producer_state_offset);
         // Records that were written after a concurrent truncation are not synced.
         if self.flushes && state.truncations == self.truncations {
             state.recovery_point = state.recovery_point.max(self.end);

@@ -76,7 +76,7 @@ impl Listing {
     }
 
     /// Removes leftover files. With remote storage, keeps the transaction indexes of segments that exist only there.
-    pub async fn tidy(&self, runtime: &Runtime, folder: &Path, has_remote: bool) -> Result<(), Error> {
+    pub async fn remove_leftovers(&self, runtime: &Runtime, folder: &Path, has_remote: bool) -> Result<(), Error> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
         for name in &self.names {
             let is_orphan = match names::parse(name) {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Properties of a folder that decide which files must be there.
 #[derive(Debug, Clone, Copy)]
-pub struct Expectation {
+pub struct ExpectedFiles {
     /// Compaction merges segments, so the list of segments in the checkpoint may be outdated.
     pub is_compacted: bool,
     /// The first segments may be only in remote storage.
@@ -28,7 +28,12 @@ pub struct Expectation {
 
 /// Returns the offset ranges that are missing before or between the segments at `bases`. Lowers the log start offset
 /// of the checkpoint if missing files at the start of the log were restored.
-pub fn find(listing: &Listing, bases: &[Offset], stored: &mut Checkpoint, expected: Expectation) -> Vec<Range<Offset>> {
+pub fn find(
+    listing: &Listing,
+    bases: &[Offset],
+    stored: &mut Checkpoint,
+    expected: ExpectedFiles,
+) -> Vec<Range<Offset>> {
     let mut missing = Vec::new();
     for range in std::mem::take(&mut stored.missing) {
         match bases.iter().copied().find(|base| range.contains(base)) {
@@ -240,7 +245,7 @@ mod tests {
             missing: offsets(missing),
             ..Checkpoint::default()
         };
-        let expected = Expectation { is_compacted: false, has_remote: false };
+        let expected = ExpectedFiles { is_compacted: false, has_remote: false };
         let found = find(&listing, &listing.segments(), &mut stored, expected);
         (found, stored.log_start.0)
     }

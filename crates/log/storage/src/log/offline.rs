@@ -33,14 +33,14 @@ impl Log {
     /// except reads, which complete normally.
     pub async fn retire(&self) {
         let _writer = self.0.writer.lock().await;
-        let _sweeper = self.0.sweeper.lock().await;
+        let _removal_guard = self.0.removal_lock.lock().await;
         let _flusher = self.0.flusher.lock().await;
         let _checkpointer = self.0.checkpointer.lock().await;
         self.0.state.lock().deleted = true;
     }
 
     /// Returns whether the log's folder is writable again.
-    pub async fn disk_takes_writes(&self) -> bool {
+    pub async fn is_disk_writable(&self) -> bool {
         probe_folder(&*self.0.runtime.disk, &self.0.folder).await.is_ok()
     }
 
@@ -49,7 +49,7 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors. The log then accepts no writes.
-    pub async fn write_again(&self) -> Result<(), Error> {
+    pub async fn rewrite_unsynced(&self) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         let rewritten = async {
@@ -58,7 +58,7 @@ impl Log {
                     continue;
                 }
                 let (file, path) = (segment.log(), segment.path());
-                let unsynced = segment.place_of(self.recovery_point().max(segment.base)).await?;
+                let unsynced = segment.position_of(self.recovery_point().max(segment.base)).await?;
                 let mut at = unsynced.map_or(file.len(), |place| place.position);
                 while at < file.len() {
                     let bytes = file.read_at(at, RECOVERY_CHUNK_BYTES).await.map_err(Error::io("read", path))?;

@@ -2,14 +2,14 @@
 
 use super::aborted::TxnIndexes;
 use super::listing::Listing;
-use super::missing::{self, Expectation};
+use super::missing::{self, ExpectedFiles};
 use super::{Log, LogId, Shared, State, aborted_check, producer_checkpoint, swap};
 use crate::checkpoint::{self, Checkpoint};
 use crate::epochs::{self, Epochs};
 use crate::error::Error;
 use crate::names::{self, Suffix};
-use crate::partition_metadata::{self, Claim};
-use crate::segment::{Cut, Segment, Trust};
+use crate::partition_metadata::{self, MetadataState};
+use crate::segment::{Cut, RecoveryScope, Segment};
 use crate::txn_index::Digest;
 use millstream_runtime::Runtime;
 use millstream_types::{Offset, TopicConfig};
@@ -39,7 +39,7 @@ impl Recovery {
 
 /// Findings of the recovery when a log was opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Opening {
+pub struct RecoveryReport {
     /// Number of segments that were scanned.
     pub segments_checked: usize,
     /// Bytes that were truncated from the end: an interrupted append, or records lost in a power failure.
@@ -72,16 +72,16 @@ impl Log {
         };
         let mut stored = stored_or_derived(&runtime, (&folder, &listing), (&config, epochs.as_ref())).await?;
         let claim = match listing.has(partition_metadata::NAME) {
-            false => Claim::New,
+            false => MetadataState::New,
             // The file is synced before the first checkpoint is written.
-            true if !recovery.same_boot && stored.is_none() => Claim::Unsure,
-            true => Claim::Settled,
+            true if !recovery.same_boot && stored.is_none() => MetadataState::MaybeTorn,
+            true => MetadataState::Complete,
         };
-        partition_metadata::claim(&*runtime.disk, &folder, id.partition.topic, claim).await?;
+        partition_metadata::check_or_write(&*runtime.disk, &folder, id.partition.topic, claim).await?;
         let has_remote = config.remote_storage_enable;
-        let expected = Expectation { is_compacted: config.compact, has_remote };
+        let expected = ExpectedFiles { is_compacted: config.compact, has_remote };
         let missing = stored.as_mut().map_or_else(Vec::new, |stored| missing::find(&listing, &bases, stored, expected));
-        listing.tidy(&runtime, &folder, has_remote).await?;
+        listing.remove_leftovers(&runtime, &folder, has_remote).await?;
         let digests =
             aborted_check::check((&*runtime.disk, &folder), &mut listing, stored.as_ref(), has_remote).await?;
         let mut opener = Opener {
@@ -91,24 +91,25 @@ impl Log {
             recovery,
             recovery_point: stored.as_ref().map_or(Offset::ZERO, |stored| stored.recovery_point),
             log_start: stored.as_ref().map_or(Offset::ZERO, |stored| stored.log_start),
-            is_ours: stored.is_some(),
+            has_checkpoint: stored.is_some(),
             stored: stored.as_ref(),
             has_epochs: epochs.is_some(),
             epochs: epochs.unwrap_or_default(),
             listing: &listing,
             missing,
-            opening: Opening::default(),
+            recovery_report: RecoveryReport::default(),
             segments: BTreeMap::new(),
         };
         let epochs_before = opener.epochs.clone();
         opener.open_all(&bases).await?;
-        let Opener { epochs, opening, segments, missing, .. } = opener;
+        let Opener { epochs, recovery_report, segments, missing, .. } = opener;
         let unstored = epochs != epochs_before;
-        let log = Self::assemble((runtime.clone(), id, config), recovery, (stored, segments), (epochs, opening));
+        let log =
+            Self::assemble((runtime.clone(), id, config), recovery, (stored, segments), (epochs, recovery_report));
         log.0.state.lock().epochs_unstored = unstored;
         log.0.state.lock().missing = missing;
         *log.0.txn_indexes.lock() = TxnIndexes::new(digests);
-        log.settle(&listing, recovery).await?;
+        log.reconcile_files(&listing, recovery).await?;
         Ok(log)
     }
 
@@ -116,7 +117,7 @@ impl Log {
         (runtime, id, config): (Runtime, LogId, Arc<TopicConfig>),
         recovery: Recovery,
         (stored, segments): (Option<Checkpoint>, BTreeMap<Offset, Arc<Segment>>),
-        (epochs, opening): (Epochs, Opening),
+        (epochs, recovery_report): (Epochs, RecoveryReport),
     ) -> Self {
         let first = segments.first_key_value().map_or(Offset::ZERO, |(base, _)| *base);
         let end = segments.last_key_value().map_or(Offset::ZERO, |(_, segment)| segment.extent().next);
@@ -133,7 +134,7 @@ impl Log {
             stored: stored.unwrap_or_default(),
             missing: Vec::new(),
             replaced: Offset::ZERO..Offset::ZERO,
-            kept_to: Offset::ZERO,
+            producer_state_offset: Offset::ZERO,
             cleaned_to: None,
             epochs,
             epochs_unstored: false,
@@ -141,7 +142,7 @@ impl Log {
             last_flush: runtime.clock.elapsed(),
             folder_changes: 1,
             folder_synced: 0,
-            claim_unsynced: true,
+            is_metadata_unsynced: true,
             failed: None,
             closed: false,
             deleted: false,
@@ -151,12 +152,12 @@ impl Log {
             runtime,
             id,
             folder,
-            opening,
+            recovery_report,
             config: Mutex::new(config),
             writer: tokio::sync::Mutex::new(()),
             flusher: tokio::sync::Mutex::new(()),
             checkpointer: tokio::sync::Mutex::new(()),
-            sweeper: tokio::sync::Mutex::new(()),
+            removal_lock: tokio::sync::Mutex::new(()),
             swapping: tokio::sync::RwLock::new(()),
             txn_indexes: Mutex::default(),
             kept: Mutex::default(),
@@ -166,7 +167,7 @@ impl Log {
     }
 
     /// Makes the other files of the folder consistent with the segments.
-    async fn settle(&self, listing: &Listing, recovery: Recovery) -> Result<(), Error> {
+    async fn reconcile_files(&self, listing: &Listing, recovery: Recovery) -> Result<(), Error> {
         self.continue_after_missing().await?;
         let (start, end) = (self.log_start(), self.log_end());
         {
@@ -182,7 +183,7 @@ impl Log {
             self.0.runtime.disk.sync_dir(self.folder()).await.map_err(Error::io("sync", self.folder()))?;
         }
         if listing.has(producer_checkpoint::NAME) {
-            self.0.read_kept_producers(end, recovery.clean).await?;
+            self.0.read_producer_state(end, recovery.clean).await?;
         }
         if !self.config().remote_storage_enable {
             self.delete_before(start).await?;
@@ -202,8 +203,8 @@ impl Log {
             missing::add(&mut state.missing, end.max(log_start)..synced);
             (log_start, state.missing.clone())
         };
-        let is_news = |range: &&Range<Offset>| !self.0.state.lock().stored.missing.contains(range);
-        missing.iter().filter(is_news).for_each(|range| self.0.report_missing(range));
+        let is_new_epoch = |range: &&Range<Offset>| !self.0.state.lock().stored.missing.contains(range);
+        missing.iter().filter(is_new_epoch).for_each(|range| self.0.report_missing(range));
         if !missing.is_empty() {
             // Store the missing ranges first: the next steps change the files from which they were derived.
             self.0.store_checkpoint().await?;
@@ -263,14 +264,14 @@ struct Opener<'a> {
     recovery_point: Offset,
     log_start: Offset,
     /// Set if the folder has a `millstream.checkpoint`.
-    is_ours: bool,
+    has_checkpoint: bool,
     stored: Option<&'a Checkpoint>,
     epochs: Epochs,
     /// Set if the leader epochs could be read from their file.
     has_epochs: bool,
     /// Offsets whose files are missing, in order.
     missing: Vec<Range<Offset>>,
-    opening: Opening,
+    recovery_report: RecoveryReport,
     segments: BTreeMap<Offset, Arc<Segment>>,
 }
 
@@ -300,10 +301,10 @@ impl Opener<'_> {
             };
             tracing::warn!(file = %segment.path().display(), bytes = cut.bytes, next_offset = cut.next.0, problem = cut.problem.as_deref(), "truncated an incomplete write after an unclean shutdown");
             self.segments.insert(base, Arc::new(segment));
-            self.drop_rest(&bases[place + 1..], &cut).await?;
+            self.remove_later_segments(&bases[place + 1..], &cut).await?;
             break;
         }
-        if !self.has_epochs && self.is_ours {
+        if !self.has_epochs && self.has_checkpoint {
             for segment in self.segments.values() {
                 segment.read_epochs(&mut self.epochs).await?;
             }
@@ -324,17 +325,20 @@ impl Opener<'_> {
                 return Ok((unchecked(Segment::open_closed(self.runtime, self.folder, base, next).await?), None));
             }
         }
-        let trust = Trust {
+        let scope = RecoveryScope {
             recovery_point: self.recovery_point,
             log_start: self.log_start,
             same_boot: self.recovery.same_boot,
             is_last: next.is_none(),
-            has_resumable: self.recovery.same_boot && self.is_ours && self.listing.has_indexes(base) && self.has_epochs,
+            is_resumable: self.recovery.same_boot
+                && self.has_checkpoint
+                && self.listing.has_indexes(base)
+                && self.has_epochs,
         };
         let at = (base, self.jitter_ms());
         let (segment, mut cut) =
-            Segment::recover(self.runtime, self.folder, at, (trust, self.config), &mut self.epochs).await?;
-        self.opening.segments_checked += 1;
+            Segment::recover(self.runtime, self.folder, at, (scope, self.config), &mut self.epochs).await?;
+        self.recovery_report.segments_checked += 1;
         if let Some(next) = next
             && cut.problem.is_none()
         {
@@ -350,7 +354,7 @@ impl Opener<'_> {
     /// All remaining batches are valid, but the following segments must be removed. In a compacted log written by Kafka
     /// such a gap can be legitimate.
     fn missing(&mut self, segment: &Segment, end: Offset, next: Offset) -> Result<Option<String>, Error> {
-        let may_be_compacted = self.config.compact && !self.is_ours;
+        let may_be_compacted = self.config.compact && !self.has_checkpoint;
         // Records below the log start offset may be missing, because a truncation can end there.
         let known = end.max(self.log_start);
         let problem = if end > next {
@@ -376,9 +380,9 @@ impl Opener<'_> {
     }
 
     /// Removes the segments after a truncated one, newest first. They were not synced before the power failure either.
-    async fn drop_rest(&mut self, rest: &[Offset], cut: &Cut) -> Result<(), Error> {
-        self.opening.bytes_cut += cut.bytes;
-        self.opening.problem.clone_from(&cut.problem);
+    async fn remove_later_segments(&mut self, rest: &[Offset], cut: &Cut) -> Result<(), Error> {
+        self.recovery_report.bytes_cut += cut.bytes;
+        self.recovery_report.problem.clone_from(&cut.problem);
         for base in rest.iter().rev() {
             for suffix in [Suffix::Log, Suffix::Index, Suffix::TimeIndex, Suffix::TxnIndex] {
                 let path = names::file(self.folder, *base, suffix);
@@ -389,7 +393,7 @@ impl Opener<'_> {
                         .open(&path, millstream_runtime::OpenMode::Read)
                         .await
                         .map_err(Error::io("open", &path))?;
-                    self.opening.bytes_cut += file.len();
+                    self.recovery_report.bytes_cut += file.len();
                 }
                 if self.runtime.disk.exists(&path).await.map_err(Error::io("look for", &path))? {
                     self.runtime.disk.remove_file(&path).await.map_err(Error::io("remove", &path))?;

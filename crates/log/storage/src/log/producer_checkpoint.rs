@@ -29,23 +29,23 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn keep_producers(&self, at: Offset, content: Bytes) -> Result<(), Error> {
+    pub async fn store_producer_state(&self, at: Offset, content: Bytes) -> Result<(), Error> {
         self.0.usable()?;
         let _checkpointer = self.0.checkpointer.lock().await;
-        if !self.0.state.lock().is_to_keep(at) {
+        if !self.0.state.lock().should_store_state(at) {
             return Ok(());
         }
         self.0.sync_aborted().await?;
         let path = path(&self.0.folder);
         self.0.runtime.disk.write_atomic(&path, encode(at, &content)).await.map_err(Error::io("write", &path))?;
-        self.0.state.lock().kept_to = at;
+        self.0.state.lock().producer_state_offset = at;
         Ok(())
     }
 
     /// Takes the producer state that was stored when the log was opened, with its offset.
     /// Returns `None` if there is none, if it is damaged, if its records were lost, or if it was already taken.
     #[must_use]
-    pub fn kept_producers(&self) -> Option<(Offset, Bytes)> {
+    pub fn take_producer_state(&self) -> Option<(Offset, Bytes)> {
         self.0.kept.lock().take()
     }
 
@@ -53,9 +53,9 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn forget_kept_producers(&self) -> Result<(), Error> {
+    pub async fn remove_producer_state(&self) -> Result<(), Error> {
         self.0.usable()?;
-        self.0.forget_kept_producers().await
+        self.0.remove_producer_state().await
     }
 }
 
@@ -63,15 +63,15 @@ impl Shared {
     /// Reads the stored producer state when the log is opened. State of lost records is deleted immediately, because
     /// other records will get their offsets. A cleanly closed log has a snapshot at its end, so earlier state is not
     /// needed.
-    pub(super) async fn read_kept_producers(&self, end: Offset, was_closed: bool) -> Result<(), Error> {
+    pub(super) async fn read_producer_state(&self, end: Offset, was_closed: bool) -> Result<(), Error> {
         let path = path(&self.folder);
         match decode(self.runtime.disk.read(&path).await.map_err(Error::io("read", &path))?) {
             Ok((at, _)) if was_closed && at < end => {}
             Ok(kept) if kept.0 <= end => {
-                self.state.lock().kept_to = kept.0;
+                self.state.lock().producer_state_offset = kept.0;
                 *self.kept.lock() = Some(kept);
             }
-            Ok(_) => self.forget_kept_producers().await?,
+            Ok(_) => self.remove_producer_state().await?,
             Err(problem) => {
                 tracing::warn!(file = %path.display(), problem, "the producer checkpoint is unusable; a snapshot and the log are read instead");
             }
@@ -81,9 +81,9 @@ impl Shared {
 
     /// Removes the stored producer state if its offset no longer exists, because other records will get that offset.
     /// The removal is synced.
-    pub(super) async fn forget_kept_producers(&self) -> Result<(), Error> {
+    pub(super) async fn remove_producer_state(&self) -> Result<(), Error> {
         let _checkpointer = self.checkpointer.lock().await;
-        self.state.lock().kept_to = Offset::ZERO;
+        self.state.lock().producer_state_offset = Offset::ZERO;
         let path = path(&self.folder);
         match self.runtime.disk.remove_file(&path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -96,8 +96,8 @@ impl Shared {
 impl State {
     /// Returns whether the log has the offset and no state of a later offset is stored. The state for a new segment is
     /// written in the background and may be late.
-    pub(super) fn is_to_keep(&self, at: Offset) -> bool {
-        (self.kept_to..=self.log_end()).contains(&at)
+    pub(super) fn should_store_state(&self, at: Offset) -> bool {
+        (self.producer_state_offset..=self.log_end()).contains(&at)
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_read_and_every_flipped_or_missing_bit_is_found() {
+    fn the_state_round_trips_and_damage_is_detected() {
         let content = Bytes::from_static(b"of two producers");
         let file = encode(Offset(4711), &content);
         assert_eq!(decode(file.clone()), Ok((Offset(4711), content)));

@@ -21,7 +21,7 @@ pub struct Slice {
 
 /// Range of records that a read may return.
 #[derive(Clone, Copy)]
-enum Reach {
+enum ReadScope {
     /// Records at or after the log start offset.
     Log,
     /// All records in the segments, including deleted ones.
@@ -60,7 +60,7 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Slice, Error> {
-        self.read_of(Reach::Log, (from, below), max_bytes, at_least_one).await
+        self.read_of(ReadScope::Log, (from, below), max_bytes, at_least_one).await
     }
 
     /// Reads like [`Self::read`], but also returns records below the log start offset that still exist in the first
@@ -69,12 +69,12 @@ impl Log {
     /// # Errors
     /// The errors of [`Self::read`].
     pub async fn read_with_deleted(&self, from: Offset, below: Offset, max_bytes: usize) -> Result<Slice, Error> {
-        self.read_of(Reach::Files, (from, below), max_bytes, true).await
+        self.read_of(ReadScope::Files, (from, below), max_bytes, true).await
     }
 
     async fn read_of(
         &self,
-        reach: Reach,
+        reach: ReadScope,
         (from, below): (Offset, Offset),
         max_bytes: usize,
         at_least_one: bool,
@@ -83,8 +83,10 @@ impl Log {
         loop {
             let Some((segment, extent)) = self.segment_for(reach, from, end)? else { return Ok(Slice::empty(from)) };
             let below = match (self.missing_from(from), reach) {
-                (Some(missing), Reach::Log) if missing.contains(&from) => return Err(self.0.missing_error(missing)),
-                (Some(missing), Reach::Files) if missing.contains(&from) => {
+                (Some(missing), ReadScope::Log) if missing.contains(&from) => {
+                    return Err(self.0.missing_error(missing));
+                }
+                (Some(missing), ReadScope::Files) if missing.contains(&from) => {
                     from = missing.end;
                     continue;
                 }
@@ -102,13 +104,18 @@ impl Log {
     }
 
     /// Returns the segment that contains `from`, or `None` if there is no record below `below`.
-    fn segment_for(&self, reach: Reach, from: Offset, below: Offset) -> Result<Option<(Arc<Segment>, Extent)>, Error> {
+    fn segment_for(
+        &self,
+        reach: ReadScope,
+        from: Offset,
+        below: Offset,
+    ) -> Result<Option<(Arc<Segment>, Extent)>, Error> {
         self.0.usable()?;
         let state = self.0.state.lock();
         let (start, end) = (state.log_start, state.log_end());
         let (start, local_start) = match reach {
-            Reach::Log => (start, state.local_start()),
-            Reach::Files => state.segments.first_key_value().map_or((start, start), |(base, _)| (*base, *base)),
+            ReadScope::Log => (start, state.local_start()),
+            ReadScope::Files => state.segments.first_key_value().map_or((start, start), |(base, _)| (*base, *base)),
         };
         if from < start || from > end {
             return Err(Error::OutOfRange { offset: from, start, end });
@@ -131,7 +138,7 @@ async fn slice_of(
     max_bytes: usize,
     at_least_one: bool,
 ) -> Result<Option<Slice>, Error> {
-    let start = match segment.place_of(from).await {
+    let start = match segment.position_of(from).await {
         Ok(Some(start)) if start.base <= from => start,
         // Compaction leaves gaps between batches, and so does a damaged header.
         Ok(start) => match (segment.damage_at(from), start) {
@@ -147,7 +154,7 @@ async fn slice_of(
     let visible = if below >= extent.next {
         extent
     } else {
-        match segment.place_of(below).await? {
+        match segment.position_of(below).await? {
             Some(hidden) => Extent { size: hidden.position, next: hidden.base.min(below) },
             None => Extent { size: extent.size, next: below },
         }

@@ -23,7 +23,7 @@ impl Log {
             return Ok(start);
         }
         let limits = (config.retention_ms, config.retention_bytes);
-        Ok(start.max(kept_from(&self.0.segments(), now, below, limits).await?))
+        Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
     }
 
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if the log already starts
@@ -56,7 +56,7 @@ impl Log {
 
 /// Returns the base offset of the first segment that stays, or the end offset of the last segment if all can be
 /// deleted.
-async fn kept_from(
+async fn first_retained_base(
     segments: &[Arc<Segment>],
     now: TimestampMs,
     below: Offset,
@@ -118,7 +118,7 @@ impl Shared {
     /// Deletes closed segments that are entirely below `offset`, oldest first, so that a crash leaves no gap. With
     /// `stays_remote` the transaction indexes stay, because the records are still readable from remote storage.
     pub(super) async fn drop_below(&self, offset: Offset, stays_remote: bool) -> Result<usize, Error> {
-        let _sweeper = self.sweeper.lock().await;
+        let _removal_guard = self.removal_lock.lock().await;
         let segments = self.segments();
         let bases: Vec<Offset> =
             segments.windows(2).take_while(|pair| pair[1].base <= offset).map(|pair| pair[0].base).collect();

@@ -62,12 +62,12 @@ impl Log {
 
     /// Returns whether the log has known damage or unchecked records.
     #[must_use]
-    pub fn is_doubtful(&self) -> bool {
+    pub fn needs_scrub(&self) -> bool {
         self.0.segments().iter().any(|segment| segment.unchecked().size > 0 || segment.damage_count() > 0)
     }
 
     /// Marks all current records as unchecked, because they were copied from a log with damage or unchecked records.
-    pub fn doubt(&self) {
+    pub fn mark_unchecked(&self) {
         self.0.segments().iter().for_each(|segment| segment.set_unchecked(segment.extent()));
     }
 

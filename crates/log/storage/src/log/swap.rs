@@ -58,8 +58,8 @@ impl Shared {
         let Replacement { segment, old, until, aborted, truncations } = replacement;
         let base = segment.base;
         let swap = Swap { base, until, has_txn_index: !aborted.is_empty() };
-        let _sweeper = self.sweeper.lock().await;
-        if !self.is_as_it_was(old, truncations) {
+        let _removal_guard = self.removal_lock.lock().await;
+        if !self.is_unchanged(old, truncations) {
             self.drop_cleaned(base).await?;
             return Ok(false);
         }
@@ -79,7 +79,7 @@ impl Shared {
             sync(disk, folder).await?;
             // Readers of committed records need a consistent pair of segment and aborted transactions.
             let _swapping = self.swapping.write().await;
-            self.take_over(segment, old, &aborted);
+            self.replace_segments(segment, old, &aborted);
             finish(disk, folder, &swap).await
         };
         settled.await.inspect_err(|error| self.fail(error))?;
@@ -87,7 +87,7 @@ impl Shared {
         Ok(true)
     }
 
-    fn take_over(&self, segment: Segment, old: &[Arc<Segment>], aborted: &[AbortedTxn]) {
+    fn replace_segments(&self, segment: Segment, old: &[Arc<Segment>], aborted: &[AbortedTxn]) {
         let base = segment.base;
         let mut state = self.state.lock();
         old.iter().for_each(|segment| drop(state.segments.remove(&segment.base)));
@@ -99,7 +99,7 @@ impl Shared {
         }
     }
 
-    fn is_as_it_was(&self, old: &[Arc<Segment>], truncations: u64) -> bool {
+    fn is_unchanged(&self, old: &[Arc<Segment>], truncations: u64) -> bool {
         let state = self.state.lock();
         let is_there =
             |segment: &Arc<Segment>| state.segments.get(&segment.base).is_some_and(|known| Arc::ptr_eq(known, segment));
@@ -173,7 +173,7 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path, names: &BTreeSet<Str
             Some(swap) => swap,
             None => {
                 // Written by Kafka. Read the range before anything is renamed.
-                let swap = of_kafka(disk, folder, base, names).await?;
+                let swap = infer_swap(disk, folder, base, names).await?;
                 swap.write(disk, folder).await?;
                 swap
             }
@@ -185,7 +185,7 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path, names: &BTreeSet<Str
 }
 
 /// Computes the replaced range by Kafka's rule: a swapped segment replaces those that start before its end.
-async fn of_kafka(disk: &dyn Disk, folder: &Path, base: Offset, names: &BTreeSet<String>) -> Result<Swap, Error> {
+async fn infer_swap(disk: &dyn Disk, folder: &Path, base: Offset, names: &BTreeSet<String>) -> Result<Swap, Error> {
     let path = names::file_ending(folder, base, Suffix::Log, SWAP);
     let file = disk.open(&path, OpenMode::Read).await.map_err(Error::io("open", &path))?;
     let mut scan = Scan::new(&file, &path, 0, file.len(), base);
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_is_read() {
+    fn the_stored_form_round_trips() {
         for has_txn_index in [true, false] {
             let swap = Swap { base: Offset(7), until: Offset(900), has_txn_index };
             assert_eq!(Swap::parse(swap.text().as_bytes()), Some(swap));

@@ -19,7 +19,7 @@ impl Log {
             if segment.extent().next <= from || segment.largest().await?.timestamp < timestamp.0 {
                 continue;
             }
-            while let Some(place) = segment.place_of_time(timestamp.0, from).await? {
+            while let Some(place) = segment.position_of_time(timestamp.0, from).await? {
                 let found = self.0.find_record(&segment, &place, (from, timestamp)).await?;
                 if found.is_some() {
                     return Ok(found);
@@ -38,7 +38,7 @@ impl Log {
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<(Offset, TimestampMs)>, Error> {
         self.0.usable()?;
         let start = self.local_start();
-        let mut best: Option<(std::sync::Arc<Segment>, crate::segment::Largest)> = None;
+        let mut best: Option<(std::sync::Arc<Segment>, crate::segment::MaxTimestamp)> = None;
         for segment in self.0.segments() {
             let largest = segment.largest().await?;
             let is_later = best.as_ref().is_none_or(|(_, best)| largest.timestamp > best.timestamp);
@@ -47,7 +47,7 @@ impl Log {
             }
         }
         let Some((segment, largest)) = best else { return Ok(None) };
-        let Some(place) = segment.place_of(largest.offset).await? else { return Ok(None) };
+        let Some(place) = segment.position_of(largest.offset).await? else { return Ok(None) };
         self.0.find_record(&segment, &place, (Offset(0), TimestampMs(largest.timestamp))).await
     }
 }

@@ -21,12 +21,12 @@ impl Log {
         if end < self.local_start() {
             self.0.restart_at(end).await.inspect_err(|error| self.0.fail(error))?;
         } else if end < self.log_end() {
-            self.0.cut_to(end).await.inspect_err(|error| self.0.fail(error))?;
+            self.0.truncate_segments_to(end).await.inspect_err(|error| self.0.fail(error))?;
         }
         // A leader that appended nothing in its epoch has started the epoch at the log end.
         let end = self.log_end();
         self.0.change_epochs(|epochs| epochs.truncate_end(end)).await?;
-        self.0.forget_kept_producers().await?;
+        self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|offset| offset > end).await?;
         Ok(self.log_end())
     }
@@ -40,7 +40,7 @@ impl Log {
         self.0.writable()?;
         self.0.forget_missing_from(Offset::ZERO);
         self.0.restart_at(start).await.inspect_err(|error| self.0.fail(error))?;
-        self.0.forget_kept_producers().await?;
+        self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
     }
 
@@ -68,15 +68,15 @@ impl Log {
                 .await
         };
         restored.await.inspect_err(|error| self.0.fail(error))?;
-        self.0.forget_kept_producers().await?;
+        self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
     }
 }
 
 impl Shared {
     /// Truncates the log to `end`. The caller holds `writer`.
-    pub(super) async fn cut_to(&self, end: Offset) -> Result<(), Error> {
-        let _sweeper = self.sweeper.lock().await;
+    pub(super) async fn truncate_segments_to(&self, end: Offset) -> Result<(), Error> {
+        let _removal_guard = self.removal_lock.lock().await;
         self.forget_synced_from(end).await?;
         let gone: Vec<Arc<Segment>> = {
             let mut state = self.state.lock();
@@ -101,7 +101,7 @@ impl Shared {
         // The segment may end before `end`, at the start of a batch, and a flush may have moved the recovery point
         // meanwhile.
         let end = active.truncate(end).await?;
-        if !self.cut_aborted(end).await? {
+        if !self.truncate_aborted(end).await? {
             tracing::warn!(folder = %self.folder.display(), "an index of aborted transactions is damaged; the next start rebuilds it");
         }
         self.forget_synced_from(end).await?;
@@ -114,7 +114,7 @@ impl Shared {
 
     /// Deletes all records. The log starts at `log_start`, and the next record gets offset `start`.
     async fn restart_between(&self, log_start: Offset, start: Offset) -> Result<(), Error> {
-        let _sweeper = self.sweeper.lock().await;
+        let _removal_guard = self.removal_lock.lock().await;
         self.forget_synced_from(Offset::ZERO).await?;
         let gone = self.segments();
         for segment in gone.iter().rev() {

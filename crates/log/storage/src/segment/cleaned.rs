@@ -1,7 +1,7 @@
 //! Segments written by a compaction, and the queries that a compaction needs on existing segments.
 
 use super::preallocation::Preallocation;
-use super::{Extent, Largest, Segment, Tail};
+use super::{Extent, MaxTimestamp, Segment, Tail};
 use crate::error::Error;
 use crate::index::Index;
 use crate::names::{self, CLEANED, Suffix};
@@ -28,9 +28,9 @@ impl Segment {
         };
         let tail = Tail {
             size: 0,
-            ahead: Preallocation::none(0),
+            preallocation: Preallocation::none(0),
             next: base,
-            largest: Some(Largest { timestamp: -1, offset: base }),
+            largest: Some(MaxTimestamp { timestamp: -1, offset: base }),
             first_timestamp: None,
             created: runtime.clock.now(),
             bytes_since_entry: 0,
@@ -55,12 +55,12 @@ impl Segment {
     pub async fn append_cleaned(
         &self,
         bytes: Vec<Bytes>,
-        places: &[BatchPosition],
+        positions: &[BatchPosition],
         index_interval: u64,
     ) -> Result<(), Error> {
         let at = self.log.append(&bytes).await.map_err(Error::io("append to", &self.path))?;
-        let places = places.iter().map(|place| BatchPosition { position: place.position + at, ..*place });
-        self.grow(places, index_interval);
+        let positions = positions.iter().map(|place| BatchPosition { position: place.position + at, ..*place });
+        self.grow(positions, index_interval);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Segment {
     /// Iterates over the batches of a closed segment from the one that contains `from`, with reads of `chunk_bytes`.
     pub async fn batches_from(&self, from: Offset, chunk_bytes: usize) -> Result<Scan<'_>, Error> {
         let start = match from > self.base {
-            true => self.place_of(from).await?,
+            true => self.position_of(from).await?,
             false => None,
         };
         let end = self.size();

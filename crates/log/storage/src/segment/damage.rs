@@ -53,7 +53,7 @@ struct DamagedBatch {
 }
 
 /// Reads the next batch of a scan and checks header, offsets and CRC. Returns `None` at the end of the scan.
-async fn next_sound(
+async fn next_valid(
     scan: &mut Scan<'_>,
     segment_end: Offset,
 ) -> Result<Result<Option<BatchPosition>, DamagedBatch>, Error> {
@@ -79,7 +79,7 @@ async fn next_sound(
 impl Segment {
     /// Checks the batches in `extent` that start between `position` and `until`. Returns `None` if the node is
     /// stopping.
-    pub(super) async fn look(
+    pub(super) async fn find_damage(
         &self,
         (position, mut floor): (u64, Offset),
         until: u64,
@@ -93,19 +93,19 @@ impl Segment {
         let mut before: Option<(BatchPosition, Offset)> = None;
         while scan.position() < until {
             let at = scan.position();
-            let place = match next_sound(&mut scan, extent.next).await? {
+            let place = match next_valid(&mut scan, extent.next).await? {
                 Ok(Some(place)) => place,
                 Ok(None) => break,
                 Err(DamagedBatch { problem, end }) => {
                     if let Some((misplaced, lowest)) = before.take()
-                        && let Some(place) = self.sound_below((at, lowest), misplaced.base, extent).await?
+                        && let Some(place) = self.valid_below((at, lowest), misplaced.base, extent).await?
                     {
                         let problem = format!("a batch has base offset {}; expected {lowest}", misplaced.base);
                         found.push(self.damage(misplaced.position..misplaced.end(), lowest..place.base, problem));
                         (scan, floor) = (self.scan_from(at, extent.size, place.base), place.base);
                         continue;
                     }
-                    let next = self.sound_after((at, floor), end, extent).await?;
+                    let next = self.valid_after((at, floor), end, extent).await?;
                     let (end, next_offset) = next.map_or((extent.size, extent.next), |next| (next.position, next.base));
                     found.push(self.damage(at..end, floor..next_offset, problem));
                     scan = self.scan_from(end, extent.size, next_offset);
@@ -124,7 +124,7 @@ impl Segment {
             before = (place.base > floor).then_some((place, floor));
             (floor, epoch) = (place.next, epoch.max(place.epoch));
             if let Some(pace) = pace {
-                pace.took(usize::try_from(place.size).unwrap_or(usize::MAX)).await;
+                pace.throttle(usize::try_from(place.size).unwrap_or(usize::MAX)).await;
                 if pace.is_stopped() {
                     return Ok(None);
                 }
@@ -139,19 +139,19 @@ impl Segment {
 
     /// Returns the valid batch at a position if its offsets are below those of the previous batch. In that case the
     /// previous batch has a wrong base offset, which the CRC does not cover.
-    async fn sound_below(
+    async fn valid_below(
         &self,
         (position, lowest): (u64, Offset),
         below: Offset,
         extent: Extent,
     ) -> Result<Option<BatchPosition>, Error> {
-        let place = next_sound(&mut self.scan_from(position, extent.size, lowest), extent.next).await?;
+        let place = next_valid(&mut self.scan_from(position, extent.size, lowest), extent.next).await?;
         Ok(place.ok().flatten().filter(|place| place.base < below))
     }
 
     /// Returns the first valid batch after a damaged one. Tries the position from the damaged header first, then every
     /// position.
-    async fn sound_after(
+    async fn valid_after(
         &self,
         (position, floor): (u64, Offset),
         claimed_end: Option<u64>,
@@ -159,7 +159,7 @@ impl Segment {
     ) -> Result<Option<BatchPosition>, Error> {
         // If no valid batch starts there, the length is wrong or the next batch is damaged too.
         if let Some(end) = claimed_end
-            && let Ok(next) = next_sound(&mut self.scan_from(end, extent.size, floor), extent.next).await?
+            && let Ok(next) = next_valid(&mut self.scan_from(end, extent.size, floor), extent.next).await?
         {
             return Ok(next);
         }
@@ -173,7 +173,7 @@ impl Segment {
                     .is_ok_and(|batch| batch.base_offset() >= floor && batch.next_offset() <= extent.next);
                 if is_plausible
                     && let Ok(Some(place)) =
-                        next_sound(&mut self.scan_from(at + start as u64, extent.size, floor), extent.next).await?
+                        next_valid(&mut self.scan_from(at + start as u64, extent.size, floor), extent.next).await?
                 {
                     return Ok(Some(place));
                 }

@@ -9,7 +9,7 @@ use millstream_types::Offset;
 
 impl Segment {
     /// Returns the first batch with `offset` or a later one, or `None` after the segment's end.
-    pub async fn place_of(&self, offset: Offset) -> Result<Option<BatchPosition>, Error> {
+    pub async fn position_of(&self, offset: Offset) -> Result<Option<BatchPosition>, Error> {
         let extent = {
             let tail = self.tail.lock();
             if offset >= tail.next || tail.size == 0 {
@@ -85,17 +85,17 @@ impl Segment {
     }
 
     /// Returns the first batch with at least this timestamp and at least the offset `from`.
-    pub async fn place_of_time(&self, timestamp: i64, from: Offset) -> Result<Option<BatchPosition>, Error> {
+    pub async fn position_of_time(&self, timestamp: i64, from: Offset) -> Result<Option<BatchPosition>, Error> {
         let mut entry = self.times.last_where(|entry| entry.timestamp < timestamp).await?;
         if let Some(found) = entry {
-            let place = self.place_of(self.base + i64::from(found.relative)).await?;
+            let place = self.position_of(self.base + i64::from(found.relative)).await?;
             if !place.is_some_and(|place| is_entry_of(&found, &place, self)) {
                 self.rebuild_times().await?;
                 entry = self.times.last_where(|entry| entry.timestamp < timestamp).await?;
             }
         }
         let near = entry.map_or(self.base, |entry| self.base + i64::from(entry.relative)).max(from);
-        let Some(start) = self.place_of(near).await? else { return Ok(None) };
+        let Some(start) = self.position_of(near).await? else { return Ok(None) };
         let mut scan = Scan::new(self.log(), self.path(), start.position, self.extent().size, start.base);
         while let Some(place) = scan.next().await? {
             if place.max_timestamp.0 >= timestamp && place.next > from {

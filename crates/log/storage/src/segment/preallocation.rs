@@ -36,13 +36,13 @@ pub(super) struct Preallocation {
     /// End of the preallocated disk space, if known.
     reserved: u64,
     /// Size of the records when the segment was last idle.
-    rested: u64,
+    size_when_idle: u64,
 }
 
 impl Preallocation {
     /// State of a file that ends with its last record.
     pub const fn none(size: u64) -> Self {
-        Self { end: size, reserved: 0, rested: size }
+        Self { end: size, reserved: 0, size_when_idle: size }
     }
 
     /// State after a kill, which may have left preallocated space after the end.
@@ -52,7 +52,7 @@ impl Preallocation {
 
     /// Returns the number of zeros to write after an append of `bytes` that ends at `size`.
     const fn zeros(self, bytes: u64, size: u64) -> u64 {
-        let is_fast = size.saturating_sub(self.rested) >= FAST_BYTES;
+        let is_fast = size.saturating_sub(self.size_when_idle) >= FAST_BYTES;
         let piece = if bytes < PIECE_BYTES { PIECE_BYTES } else { LARGE_PIECE_BYTES };
         if is_fast && size > self.end { size.next_multiple_of(piece) - size } else { 0 }
     }
@@ -66,61 +66,61 @@ impl Segment {
     /// I/O errors. Nothing was written then.
     pub async fn append(&self, buffers: &mut [Bytes]) -> io::Result<u64> {
         let bytes = buffers.iter().map(Bytes::len).sum::<usize>() as u64;
-        let (position, ahead) = {
+        let (position, preallocation) = {
             let tail = self.tail.lock();
-            (tail.size, tail.ahead)
+            (tail.size, tail.preallocation)
         };
         let size = position + bytes;
-        let zeros = ahead.zeros(bytes, size);
+        let zeros = preallocation.zeros(bytes, size);
         if let Some(last) = buffers.last_mut() {
             *last = Bytes::from_static(&ZEROS[..usize::try_from(zeros).unwrap_or(0)]);
         }
         let written = self.log.append_at(position, buffers).await;
         let mut tail = self.tail.lock();
-        tail.ahead.end = if written.is_ok() { tail.ahead.end.max(size + zeros) } else { position };
+        tail.preallocation.end = if written.is_ok() { tail.preallocation.end.max(size + zeros) } else { position };
         written.map(|()| position)
     }
 
     /// Returns the file length for which disk space should be preallocated now, if any, and marks it as reserved.
-    pub fn space_wanted(&self, config: &TopicConfig) -> Option<u64> {
+    pub fn next_preallocation(&self, config: &TopicConfig) -> Option<u64> {
         let mut tail = self.tail.lock();
-        let (size, ahead) = (tail.size, tail.ahead);
-        let grown = size.saturating_sub(ahead.rested);
+        let (size, preallocation) = (tail.size, tail.preallocation);
+        let grown = size.saturating_sub(preallocation.size_when_idle);
         let bytes_max = u64::try_from(config.segment_bytes).unwrap_or(0);
-        let is_near = size + SPACE_BYTES_MIN / 2 > ahead.reserved && ahead.reserved < bytes_max;
+        let is_near = size + SPACE_BYTES_MIN / 2 > preallocation.reserved && preallocation.reserved < bytes_max;
         if config.preallocate || grown < SPACE_BYTES_MIN || !is_near {
             return None;
         }
-        tail.ahead.reserved = (size + grown.min(SPACE_BYTES_MAX)).min(bytes_max);
-        Some(tail.ahead.reserved)
+        tail.preallocation.reserved = (size + grown.min(SPACE_BYTES_MAX)).min(bytes_max);
+        Some(tail.preallocation.reserved)
     }
 
     /// Returns whether disk space preallocated for a file of `len` bytes is still needed.
-    pub fn wants_space(&self, len: u64) -> bool {
-        self.tail.lock().ahead.reserved >= len
+    pub fn needs_preallocation(&self, len: u64) -> bool {
+        self.tail.lock().preallocation.reserved >= len
     }
 
     /// Returns whether the file has space beyond its records and nothing was appended since the last call.
-    pub fn has_come_to_rest(&self) -> bool {
+    pub fn is_idle_with_spare_space(&self) -> bool {
         let mut tail = self.tail.lock();
-        let (size, before) = (tail.size, tail.ahead);
-        tail.ahead.rested = size;
-        before.end.max(before.reserved) > size && before.rested == size
+        let (size, before) = (tail.size, tail.preallocation);
+        tail.preallocation.size_when_idle = size;
+        before.end.max(before.reserved) > size && before.size_when_idle == size
     }
 
     /// Truncates the file to its records and releases preallocated space. The caller must prevent concurrent appends.
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn rest(&self) -> Result<(), Error> {
-        let (size, ahead) = {
+    pub async fn trim_preallocation(&self) -> Result<(), Error> {
+        let (size, preallocation) = {
             let tail = self.tail.lock();
-            (tail.size, tail.ahead)
+            (tail.size, tail.preallocation)
         };
-        if ahead.end.max(ahead.reserved) > size {
+        if preallocation.end.max(preallocation.reserved) > size {
             self.log.truncate(size).await.map_err(Error::io("truncate the preallocated zeros", &self.path))?;
         }
-        self.tail.lock().ahead = Preallocation::none(size);
+        self.tail.lock().preallocation = Preallocation::none(size);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Recovery of segments after an unclean stop: checks batches, truncates unfinished ones and rebuilds indexes.
 
 use super::preallocation::{LARGE_PIECE_BYTES, Preallocation};
-use super::{Extent, Largest, Segment};
+use super::{Extent, MaxTimestamp, Segment};
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::index::{OffsetEntry, TimeEntry};
@@ -13,7 +13,7 @@ use std::path::Path;
 
 /// Describes which parts of a segment can be trusted after an unclean stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trust {
+pub struct RecoveryScope {
     /// Records below this offset were synced, so damage there was not caused by the stop.
     pub recovery_point: Offset,
     /// Records below this offset were deleted, so they may be missing.
@@ -23,7 +23,7 @@ pub struct Trust {
     /// Set for the last segment of the log.
     pub is_last: bool,
     /// Set after a kill if index files and epochs exist for the records below the recovery point.
-    pub has_resumable: bool,
+    pub is_resumable: bool,
 }
 
 /// Result of the check of a segment's batches.
@@ -71,16 +71,16 @@ impl Segment {
             first_seen.get_or_insert(place);
             last = Some(place);
         }
-        if scan.position() != size || !segment.tail_is_good(&mut scan, first_seen, last).await? {
+        if scan.position() != size || !segment.is_tail_valid(&mut scan, first_seen, last).await? {
             return Ok(None);
         }
         segment.tail.lock().next = last.map_or(base, |place| place.next);
         let first = if start == 0 { first_seen } else { segment.scan(0, size).next().await? };
-        segment.go_on(first).await?;
+        segment.prepare_for_appends(first).await?;
         Ok(Some(segment))
     }
 
-    async fn tail_is_good(
+    async fn is_tail_valid(
         &self,
         scan: &mut Scan<'_>,
         first: Option<BatchPosition>,
@@ -110,32 +110,32 @@ impl Segment {
         runtime: &Runtime,
         folder: &Path,
         (base, jitter_ms): (Offset, i64),
-        (trust, config): (Trust, &TopicConfig),
+        (scope, config): (RecoveryScope, &TopicConfig),
         epochs: &mut Epochs,
     ) -> Result<(Self, Cut), Error> {
         let segment = Self::open(runtime, folder, base, jitter_ms).await?;
-        segment.tail.lock().ahead = Preallocation::after_kill(segment.log.len());
-        let known = if trust.has_resumable { segment.resume(trust.recovery_point).await? } else { None };
+        segment.tail.lock().preallocation = Preallocation::after_kill(segment.log.len());
+        let known = if scope.is_resumable { segment.resume(scope.recovery_point).await? } else { None };
         if let Some(known) = known {
             let mut found = epochs.clone();
-            let checked = segment.check_from(known.size, (trust, config), &mut found).await?;
+            let checked = segment.check_from(known.size, (scope, config), &mut found).await?;
             if checked.meets_recovery_point {
                 *epochs = found;
                 segment.set_unchecked(known);
-                let cut = segment.cut_unfinished(checked, trust).await?;
-                if !trust.is_last {
+                let cut = segment.truncate_torn_tail(checked, scope).await?;
+                if !scope.is_last {
                     segment.complete_files().await?;
                 }
                 return Ok((segment, cut));
             }
-            tracing::warn!(file = %segment.path.display(), recovery_point = trust.recovery_point.0, "no batch ends at the recovery point; the whole segment is checked");
+            tracing::warn!(file = %segment.path.display(), recovery_point = scope.recovery_point.0, "no batch ends at the recovery point; the whole segment is checked");
         }
         segment.reset();
-        let checked = segment.check_from(0, (trust, config), epochs).await?;
-        let cut = segment.cut_unfinished(checked, trust).await?;
+        let checked = segment.check_from(0, (scope, config), epochs).await?;
+        let cut = segment.truncate_torn_tail(checked, scope).await?;
         // Index files without entries do not speed up the next recovery, so they are not written here. They are written
         // before a recovery point is stored, as for any growing segment.
-        if !trust.is_last || segment.offsets.active_len() > 0 {
+        if !scope.is_last || segment.offsets.active_len() > 0 {
             segment.complete_files().await?;
         }
         Ok((segment, cut))
@@ -145,7 +145,7 @@ impl Segment {
     async fn check_from(
         &self,
         mut valid: u64,
-        (trust, config): (Trust, &TopicConfig),
+        (scope, config): (RecoveryScope, &TopicConfig),
         epochs: &mut Epochs,
     ) -> Result<Checked, Error> {
         let interval = u64::try_from(config.index_interval_bytes).unwrap_or(0);
@@ -158,7 +158,7 @@ impl Segment {
                     self.grow([place].into_iter(), interval);
                     epochs.found(place.epoch, place.base);
                     valid = place.end();
-                    meets_recovery_point |= place.next == trust.recovery_point;
+                    meets_recovery_point |= place.next == scope.recovery_point;
                 }
                 Err(Error::Corrupt { problem, .. }) => break Some(problem),
                 Err(error) => return Err(error),
@@ -167,16 +167,16 @@ impl Segment {
         Ok(Checked { valid, problem, meets_recovery_point })
     }
 
-    async fn cut_unfinished(&self, mut checked: Checked, trust: Trust) -> Result<Cut, Error> {
+    async fn truncate_torn_tail(&self, mut checked: Checked, scope: RecoveryScope) -> Result<Cut, Error> {
         let (size, next) = (self.log.len(), self.extent().next);
         if let Some(problem) = &checked.problem {
-            if self.is_ahead(checked.valid, size, trust).await? {
+            if self.is_preallocated_tail(checked.valid, size, scope).await? {
                 // The records are complete. Only the zeros of a fast-growing file follow.
                 checked.problem = None;
-                self.rest().await?;
+                self.trim_preallocation().await?;
             } else {
-                self.judge(checked.valid, size, problem, trust).await?;
-                self.cut_file(checked.valid).await?;
+                self.check_is_torn_write(checked.valid, size, problem, scope).await?;
+                self.truncate_file(checked.valid).await?;
             }
         }
         // Reset the bytes since the last index entry, as every other way of opening a segment does.
@@ -186,8 +186,8 @@ impl Segment {
 
     /// Returns whether only the zeros of a preallocated file follow the records, and no synced record is
     /// missing.
-    async fn is_ahead(&self, valid: u64, size: u64, trust: Trust) -> Result<bool, Error> {
-        if size - valid > LARGE_PIECE_BYTES || !(trust.same_boot || self.has_synced(trust)) {
+    async fn is_preallocated_tail(&self, valid: u64, size: u64, scope: RecoveryScope) -> Result<bool, Error> {
+        if size - valid > LARGE_PIECE_BYTES || !(scope.same_boot || self.has_synced(scope)) {
             return Ok(false);
         }
         let len = usize::try_from(size - valid).unwrap_or(usize::MAX);
@@ -195,8 +195,8 @@ impl Segment {
         Ok(rest.iter().all(|byte| *byte == 0))
     }
 
-    fn has_synced(&self, trust: Trust) -> bool {
-        self.extent().next.max(trust.log_start) >= trust.recovery_point
+    fn has_synced(&self, scope: RecoveryScope) -> bool {
+        self.extent().next.max(scope.log_start) >= scope.recovery_point
     }
 
     /// Restores the state of the segment from the index files, up to the last indexed batch below the recovery point.
@@ -207,13 +207,16 @@ impl Segment {
         entries.truncate(entries.iter().take_while(|entry| is_below(entry)).count());
         let Some(last) = entries.last().copied() else { return Ok(None) };
         times.truncate(times.iter().take_while(|entry| entry.relative <= last.relative).count());
-        let is_sound = self.offsets.is_whole()
+        let is_valid = self.offsets.is_whole()
             && self.times.is_whole()
             && entries.is_sorted_by(|a, b| a.relative < b.relative && a.position < b.position)
             && times.is_sorted_by(|a, b| a.timestamp < b.timestamp && a.relative <= b.relative);
         let (first, indexed) = (self.header_at(0).await?, self.header_at(u64::from(last.position)).await?);
         let (Some(first), Some(indexed)) = (first, indexed) else { return Ok(None) };
-        if !is_sound || self.relative(indexed.last()) != last.relative || !self.is_of(times.last(), &entries).await? {
+        if !is_valid
+            || self.relative(indexed.last()) != last.relative
+            || !self.matches_batch(times.last(), &entries).await?
+        {
             return Ok(None);
         }
         self.offsets.cut(|entry| entry.relative > last.relative);
@@ -222,15 +225,14 @@ impl Segment {
         let mut tail = self.tail.lock();
         (tail.size, tail.next) = (known.size, known.next);
         tail.first_timestamp = Some(first.max_timestamp.0);
-        tail.largest = Some(times.last().map_or(Largest { timestamp: -1, offset: self.base }, |entry| Largest {
-            timestamp: entry.timestamp,
-            offset: self.base + i64::from(entry.relative),
+        tail.largest = Some(times.last().map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| {
+            MaxTimestamp { timestamp: entry.timestamp, offset: self.base + i64::from(entry.relative) }
         }));
         Ok(Some(known))
     }
 
     /// Returns whether the batch of a time index entry has that timestamp.
-    async fn is_of(&self, time: Option<&TimeEntry>, entries: &[OffsetEntry]) -> Result<bool, Error> {
+    async fn matches_batch(&self, time: Option<&TimeEntry>, entries: &[OffsetEntry]) -> Result<bool, Error> {
         let Some(time) = time else { return Ok(true) };
         let near = entries.partition_point(|entry| entry.relative <= time.relative).checked_sub(1);
         let from = near.map_or(0, |at| u64::from(entries[at].position));
@@ -309,7 +311,7 @@ impl Segment {
         let mut tail = self.tail.lock();
         tail.size = 0;
         tail.next = self.base;
-        tail.largest = Some(Largest { timestamp: -1, offset: self.base });
+        tail.largest = Some(MaxTimestamp { timestamp: -1, offset: self.base });
         tail.first_timestamp = None;
         tail.bytes_since_entry = 0;
         tail.recent.clear();
@@ -330,19 +332,25 @@ impl Segment {
 
     /// Returns an error if an unclean stop cannot have caused the damage at `valid`. Truncation would then remove valid
     /// records.
-    async fn judge(&self, valid: u64, size: u64, problem: &str, trust: Trust) -> Result<(), Error> {
-        if !self.has_synced(trust) {
-            let detail = format!("{problem}; records below offset {} had been synced", trust.recovery_point);
+    async fn check_is_torn_write(
+        &self,
+        valid: u64,
+        size: u64,
+        problem: &str,
+        scope: RecoveryScope,
+    ) -> Result<(), Error> {
+        if !self.has_synced(scope) {
+            let detail = format!("{problem}; records below offset {} had been synced", scope.recovery_point);
             return Err(Error::corrupt(&self.path, valid, detail));
         }
-        if trust.same_boot && (!trust.is_last || self.good_batch_follows(valid, size).await?) {
+        if scope.same_boot && (!scope.is_last || self.valid_batch_follows(valid, size).await?) {
             return Err(Error::corrupt(&self.path, valid, format!("{problem}; good records follow")));
         }
         Ok(())
     }
 
     /// Returns whether a valid batch follows the damaged one at `position`, according to the length in its header.
-    async fn good_batch_follows(&self, position: u64, size: u64) -> Result<bool, Error> {
+    async fn valid_batch_follows(&self, position: u64, size: u64) -> Result<bool, Error> {
         let mut scan = Scan::new(&self.log, &self.path, position, size, self.base);
         let broken = scan.next().await;
         if !matches!(broken, Ok(Some(_))) {

@@ -7,7 +7,7 @@ use millstream_types::{Offset, TimestampMs, TopicConfig};
 
 /// Batch that is about to be appended.
 #[derive(Debug, Clone, Copy)]
-pub struct Next {
+pub struct NextBatch {
     /// Bytes that the same append writes to the segment before this batch.
     pub pending: u64,
     /// Largest timestamp of the first batch in that append.
@@ -20,7 +20,7 @@ pub struct Next {
 
 impl Segment {
     /// Returns whether this segment must be closed before `next` is appended.
-    pub fn is_full_for(&self, next: &Next, config: &TopicConfig, now: TimestampMs) -> bool {
+    pub fn is_full_for(&self, next: &NextBatch, config: &TopicConfig, now: TimestampMs) -> bool {
         let tail = self.tail.lock();
         let size = tail.size + next.pending;
         let waited = match tail.first_timestamp.or(next.pending_timestamp) {
@@ -47,7 +47,7 @@ impl Segment {
     }
 
     /// Releases unused preallocated space.
-    pub async fn give_back(&self, config: &TopicConfig) {
+    pub async fn release_preallocation(&self, config: &TopicConfig) {
         if config.preallocate
             && let Err(error) = self.log.reserve(0).await
         {

@@ -15,7 +15,9 @@ impl Segment {
     /// I/O errors.
     pub async fn scrub(&self, pace: &Pace) -> Result<Option<Vec<Damage>>, Error> {
         let extent = self.extent();
-        let Some(found) = self.look((0, self.base), extent.size, extent, Some(pace)).await? else { return Ok(None) };
+        let Some(found) = self.find_damage((0, self.base), extent.size, extent, Some(pace)).await? else {
+            return Ok(None);
+        };
         self.damages.lock().clone_from(&found);
         self.set_unchecked(Extent { size: 0, next: self.base });
         Ok(Some(found))
@@ -27,13 +29,13 @@ impl Segment {
     /// I/O errors.
     pub async fn all_damages(&self) -> Result<Vec<Damage>, Error> {
         let extent = self.extent();
-        Ok(self.look((0, self.base), extent.size, extent, None).await?.unwrap_or_default())
+        Ok(self.find_damage((0, self.base), extent.size, extent, None).await?.unwrap_or_default())
     }
 
     /// Checks the batches that were not checked when the segment was opened. Until then reads check them.
     pub async fn scrub_unchecked(&self, pace: &Pace) -> Result<Option<Vec<Damage>>, Error> {
         let unchecked = self.unchecked();
-        let Some(found) = self.look((0, self.base), unchecked.size, unchecked, Some(pace)).await? else {
+        let Some(found) = self.find_damage((0, self.base), unchecked.size, unchecked, Some(pace)).await? else {
             return Ok(None);
         };
         self.add_damages(found.clone());
@@ -55,7 +57,7 @@ impl Segment {
         let known = self.damage_from(start).map_or(u64::MAX, |known| known.bytes.start);
         let until = known.min(end(RECOVERY_CHUNK_BYTES));
         if start.position < until
-            && let Some(found) = self.look((start.position, start.base), until, unchecked, None).await?
+            && let Some(found) = self.find_damage((start.position, start.base), until, unchecked, None).await?
         {
             self.add_damages(found);
             add_range(&mut self.verified.lock(), start.position..until);
@@ -70,14 +72,14 @@ impl Segment {
     /// I/O errors.
     pub async fn check_near(&self, from: Offset, max_bytes: usize) -> Result<Vec<Damage>, Error> {
         let extent = self.extent();
-        let (start, until) = match self.place_of(from).await {
+        let (start, until) = match self.position_of(from).await {
             Ok(None) => return Ok(Vec::new()),
             Ok(Some(place)) => ((place.position, place.base), place.end().max(place.position + max_bytes as u64)),
             // A header before the batch is damaged.
             Err(Error::Corrupt { .. }) => ((0, self.base), extent.size),
             Err(error) => return Err(error),
         };
-        let found = self.look(start, until.min(extent.size), extent, None).await?.unwrap_or_default();
+        let found = self.find_damage(start, until.min(extent.size), extent, None).await?.unwrap_or_default();
         Ok(self.add_damages(found))
     }
 

@@ -1,7 +1,7 @@
 //! Checks the time index against the batches. A zeroed or truncated index would give wrong offsets for timestamps, and
 //! retention would keep or delete the wrong segments.
 
-use super::{Largest, Segment};
+use super::{MaxTimestamp, Segment};
 use crate::error::Error;
 use crate::index::TimeEntry;
 use crate::scan::{BatchPosition, RECOVERY_CHUNK_BYTES};
@@ -14,7 +14,7 @@ const INTERVAL_BYTES: u64 = 4096;
 impl Segment {
     /// Returns the largest timestamp from the end of the time index. Rebuilds the index if its last entry is not the
     /// largest timestamp.
-    pub(super) async fn indexed_largest(&self) -> Result<Largest, Error> {
+    pub(super) async fn indexed_largest(&self) -> Result<MaxTimestamp, Error> {
         let last = self.times.last().await?;
         match self.ends_with(last).await {
             // The index of a damaged segment cannot be checked.
@@ -34,8 +34,8 @@ impl Segment {
         modified.unwrap_or(self.tail.lock().created)
     }
 
-    fn largest_of(&self, last: Option<TimeEntry>) -> Largest {
-        last.map_or(Largest { timestamp: -1, offset: self.base }, |entry| Largest {
+    fn largest_of(&self, last: Option<TimeEntry>) -> MaxTimestamp {
+        last.map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| MaxTimestamp {
             timestamp: entry.timestamp,
             offset: self.base + i64::from(entry.relative),
         })
@@ -45,7 +45,7 @@ impl Segment {
     async fn ends_with(&self, last: Option<TimeEntry>) -> Result<bool, Error> {
         let mut from = 0;
         if let Some(entry) = last {
-            let Some(place) = self.place_of(self.base + i64::from(entry.relative)).await? else { return Ok(false) };
+            let Some(place) = self.position_of(self.base + i64::from(entry.relative)).await? else { return Ok(false) };
             if !is_entry_of(&entry, &place, self) {
                 return Ok(false);
             }

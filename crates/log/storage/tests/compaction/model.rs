@@ -18,7 +18,7 @@ pub struct Written {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub producer: i64,
-    pub fate: TxnOutcome,
+    pub outcome: TxnOutcome,
     /// Set after the record was seen to be removed. It must not reappear.
     pub is_gone: bool,
 }
@@ -86,29 +86,34 @@ impl Model {
         for (offset, record) in self.records.iter_mut().filter(|(_, record)| record.producer >= 10) {
             let ended = self.markers.range(offset..).any(|(_, marker)| marker.producer == record.producer);
             if !ended {
-                record.fate = TxnOutcome::Open;
+                record.outcome = TxnOutcome::Open;
             }
         }
         self.open.clear();
-        for (offset, record) in self.records.iter().filter(|(_, record)| record.fate == TxnOutcome::Open) {
+        for (offset, record) in self.records.iter().filter(|(_, record)| record.outcome == TxnOutcome::Open) {
             self.open.entry(record.producer).or_insert(*offset);
         }
     }
 
     /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events for the statistics.
-    pub fn check(&mut self, sight: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {
+    pub fn check(&mut self, scan: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {
         let mut did = Vec::new();
-        for (offset, seen) in &sight.records {
+        for (offset, seen) in &scan.records {
             let written = self.records.get(offset).unwrap_or_else(|| panic!("{context}: {offset} was never written"));
             assert!(!written.is_gone, "{context}: {offset} came back");
             let known = ReadRecord { time: written.time, key: written.key.clone(), value: written.value.clone() };
             assert_eq!(*seen, known, "{context}: {offset} changed");
-            let is_given_out = sight.committed.contains(offset);
-            assert_eq!(is_given_out, written.fate == TxnOutcome::Committed, "{context}: {offset} {:?}", written.fate);
+            let is_given_out = scan.committed.contains(offset);
+            assert_eq!(
+                is_given_out,
+                written.outcome == TxnOutcome::Committed,
+                "{context}: {offset} {:?}",
+                written.outcome
+            );
         }
         let mut latest: BTreeMap<&[u8], i64> = BTreeMap::new();
         for (offset, written) in
-            self.records.range(..cleaned_to).filter(|(_, written)| written.fate == TxnOutcome::Committed)
+            self.records.range(..cleaned_to).filter(|(_, written)| written.outcome == TxnOutcome::Committed)
         {
             if let Some(key) = &written.key {
                 latest.insert(key, *offset);
@@ -117,16 +122,17 @@ impl Model {
         let latest: BTreeSet<i64> = latest.into_values().collect();
         let mut gone = Vec::new();
         for (offset, written) in &self.records {
-            let is_there = sight.records.contains_key(offset);
+            let is_there = scan.records.contains_key(offset);
             let is_tombstone = written.value.is_none();
             if *offset >= cleaned_to {
                 // A kill may have occurred after the swap and before the end of the compaction.
-                let must =
-                    written.fate != TxnOutcome::Aborted && !self.has_later(*offset, written) && written.key.is_some();
+                let must = written.outcome != TxnOutcome::Aborted
+                    && !self.has_later(*offset, written)
+                    && written.key.is_some();
                 assert!(is_there || !must || is_tombstone, "{context}: {offset} is missing");
             } else if !latest.contains(offset) {
                 assert!(!is_there, "{context}: {offset} {written:?} is still there below {cleaned_to}");
-                did.push(if written.fate == TxnOutcome::Aborted { "aborted data gone" } else { "overwritten gone" });
+                did.push(if written.outcome == TxnOutcome::Aborted { "aborted data gone" } else { "overwritten gone" });
                 did.extend(written.key.is_none().then_some("record without key gone"));
             } else {
                 // An interrupted compaction may have known a later record of the key.
@@ -141,9 +147,9 @@ impl Model {
         for offset in gone {
             self.records.get_mut(&offset).unwrap().is_gone = true;
         }
-        self.check_markers(sight, context, &mut did);
+        self.check_markers(scan, context, &mut did);
         for (producer, last) in self.last.iter().filter(|(producer, _)| **producer >= 0) {
-            assert!(sight.batch_ends.contains(&(*producer, *last)), "{context}: the last batch of {producer}, {last}");
+            assert!(scan.batch_ends.contains(&(*producer, *last)), "{context}: the last batch of {producer}, {last}");
         }
         did
     }
@@ -151,22 +157,22 @@ impl Model {
     fn has_later(&self, offset: i64, written: &Written) -> bool {
         self.records
             .range(offset + 1..)
-            .any(|(_, later)| later.key == written.key && later.fate == TxnOutcome::Committed)
+            .any(|(_, later)| later.key == written.key && later.outcome == TxnOutcome::Committed)
     }
 
-    fn check_markers(&mut self, sight: &LogScan, context: &str, did: &mut Vec<&'static str>) {
-        for offset in &sight.markers {
+    fn check_markers(&mut self, scan: &LogScan, context: &str, did: &mut Vec<&'static str>) {
+        for offset in &scan.markers {
             assert!(!self.markers[offset].is_gone, "{context}: marker {offset} came back");
         }
         let mut before: BTreeMap<i64, i64> = BTreeMap::new();
         for (offset, marker) in &mut self.markers {
             let since = before.insert(marker.producer, *offset).unwrap_or(0);
-            if sight.markers.contains(offset) {
+            if scan.markers.contains(offset) {
                 continue;
             }
             marker.is_gone = true;
             did.push("marker gone");
-            let mut data = sight.records.range(since..*offset).map(|(at, _)| &self.records[at]);
+            let mut data = scan.records.range(since..*offset).map(|(at, _)| &self.records[at]);
             assert!(
                 !data.any(|record| record.producer == marker.producer),
                 "{context}: marker {offset} is gone and its data is not"

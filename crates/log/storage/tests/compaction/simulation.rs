@@ -127,8 +127,8 @@ impl Simulation {
             let key = (self.below(40) > 0).then(|| self.below(14).to_string().into_bytes());
             let value = (self.below(5) > 0).then(|| vec![b'v'; usize::try_from(self.random.below(60)).unwrap()]);
             builder.push(TimestampMs(time), key.as_deref(), value.as_deref(), [("h", None)]);
-            let fate = if is_transactional { TxnOutcome::Open } else { TxnOutcome::Committed };
-            self.model.records.insert(base + at, Written { time, key, value, producer, fate, is_gone: false });
+            let outcome = if is_transactional { TxnOutcome::Open } else { TxnOutcome::Committed };
+            self.model.records.insert(base + at, Written { time, key, value, producer, outcome, is_gone: false });
         }
         let batch = builder.build(Offset(0), EPOCH).unwrap();
         let appended = self.log.append(&[batch], EPOCH).await.unwrap();
@@ -161,10 +161,10 @@ impl Simulation {
         self.model.end += 1;
         self.model.markers.insert(marker, Marker { producer, is_gone: false });
         let first = self.model.open.remove(&producer).unwrap();
-        let fate = if commits { TxnOutcome::Committed } else { TxnOutcome::Aborted };
+        let outcome = if commits { TxnOutcome::Committed } else { TxnOutcome::Aborted };
         for (_, record) in self.model.records.range_mut(first..marker) {
             if record.producer == producer {
-                record.fate = fate;
+                record.outcome = outcome;
             }
         }
         self.did(if commits { "committed" } else { "aborted" });
@@ -220,26 +220,26 @@ impl Simulation {
 
     /// Checks the whole log, also with a reader that started before a compaction and must complete normally.
     async fn look(&mut self) {
-        let sight = self.sight().await;
+        let scan = self.scan().await;
         let context = format!("seed {} {:?}", self.seed, self.done);
         if std::env::var_os("MODEL_TRACE").is_some() {
             let (model, log) = (&self.model, &self.log);
             println!("{context} cleaned to {} stable {} end {}", self.cleaned_to, model.last_stable(), model.end);
             println!("  log {}..{} {:?}", log.log_start(), log.log_end(), log.segment_bases(Offset(0)));
-            println!("  seen {:?} markers {:?}", sight.records.keys(), sight.markers);
+            println!("  seen {:?} markers {:?}", scan.records.keys(), scan.markers);
             println!("  open {:?} markers {:?}", model.open, model.markers.keys());
             for (offset, record) in &model.records {
                 println!("    {offset} {record:?}");
             }
         }
-        for what in self.model.check(&sight, self.cleaned_to, &context) {
+        for what in self.model.check(&scan, self.cleaned_to, &context) {
             self.did(what);
         }
         assert!(self.log.offset_of_max_timestamp().await.is_ok());
     }
 
-    async fn sight(&self) -> LogScan {
-        let mut sight = LogScan::default();
+    async fn scan(&self) -> LogScan {
+        let mut scan = LogScan::default();
         let (mut from, below) = (self.log.log_start(), Offset(self.model.last_stable()));
         let mut aborted_now: BTreeSet<ProducerId> = BTreeSet::new();
         let mut last_batch = -1;
@@ -263,17 +263,17 @@ impl Simulation {
                 while let Some(txn) = aborted.next_if(|txn| txn.first_offset <= batch.last_offset()) {
                     aborted_now.insert(txn.producer);
                 }
-                self.see(&batch, &mut aborted_now, from >= below, &mut sight);
+                self.check_reads(&batch, &mut aborted_now, from >= below, &mut scan);
             }
             assert!(slice.next_offset > from, "seed {}: no progress at {from}", self.seed);
             from = slice.next_offset;
         }
-        sight
+        scan
     }
 
     /// Filters records like a client: skips those of an aborted transaction from its first offset to its marker.
-    fn see(&self, batch: &Batch, aborted: &mut BTreeSet<ProducerId>, is_unstable: bool, sight: &mut LogScan) {
-        sight.batch_ends.insert((batch.producer_id().0, batch.last_offset().0));
+    fn check_reads(&self, batch: &Batch, aborted: &mut BTreeSet<ProducerId>, is_unstable: bool, scan: &mut LogScan) {
+        scan.batch_ends.insert((batch.producer_id().0, batch.last_offset().0));
         let is_hidden = is_unstable || batch.is_transactional() && aborted.contains(&batch.producer_id());
         let mut marker = None;
         batch
@@ -284,16 +284,16 @@ impl Simulation {
                 }
                 assert_eq!(record.headers.count(), 1);
                 let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
-                sight.records.insert(record.offset.0, ReadRecord { time: record.timestamp.0, key, value });
+                scan.records.insert(record.offset.0, ReadRecord { time: record.timestamp.0, key, value });
                 let is_open =
-                    self.model.records.get(&record.offset.0).is_some_and(|known| known.fate == TxnOutcome::Open);
+                    self.model.records.get(&record.offset.0).is_some_and(|known| known.outcome == TxnOutcome::Open);
                 if !is_hidden || is_unstable && !is_open && !self.is_aborted(record.offset.0) {
-                    sight.committed.insert(record.offset.0);
+                    scan.committed.insert(record.offset.0);
                 }
             })
             .unwrap();
         if let Some((offset, kind)) = marker {
-            sight.markers.insert(offset);
+            scan.markers.insert(offset);
             if kind == 0 {
                 aborted.remove(&batch.producer_id());
             }
@@ -301,7 +301,7 @@ impl Simulation {
     }
 
     fn is_aborted(&self, offset: i64) -> bool {
-        self.model.records.get(&offset).is_some_and(|known| known.fate == TxnOutcome::Aborted)
+        self.model.records.get(&offset).is_some_and(|known| known.outcome == TxnOutcome::Aborted)
     }
 
     async fn stop_in_a_compaction(&mut self) {
@@ -344,7 +344,7 @@ impl Simulation {
         assert!(end >= settled.min(self.model.end) && end <= self.model.end, "seed {}: ends at {end}", self.seed);
         if is_power_cut {
             self.model.cut(end);
-            self.note_aborted_again().await;
+            self.restore_aborted().await;
         } else {
             assert_eq!(end, self.model.end, "seed {}", self.seed);
         }
@@ -355,7 +355,7 @@ impl Simulation {
 
     /// Reads the log again to restore aborted transactions, as the owner of the producer state does after a power
     /// failure without a snapshot.
-    async fn note_aborted_again(&mut self) {
+    async fn restore_aborted(&mut self) {
         assert!(self.log.forget_aborted_from(self.log.log_start()).await.unwrap());
         let mut open: BTreeMap<i64, i64> = BTreeMap::new();
         let mut from = self.log.log_start();

@@ -304,10 +304,10 @@ impl Harness {
         let expected = if is_offline { ErrorKind::Unavailable } else { ErrorKind::Exhausted };
         assert_eq!(error.kind(), expected, "seed {}: {error}", self.seed);
         if is_offline {
-            assert!(self.log.disk_takes_writes().await, "seed {}", self.seed);
+            assert!(self.log.is_disk_writable().await, "seed {}", self.seed);
             self.log.retire().await;
             self.reopen(Recovery::KILLED).await;
-            self.log.write_again().await.unwrap();
+            self.log.rewrite_unsynced().await.unwrap();
             self.flushed = self.end;
             self.did("came back");
         }
@@ -325,7 +325,7 @@ impl Harness {
     async fn restart_clean(&mut self) {
         self.log.close(None).await.unwrap();
         self.reopen(Recovery::CLEAN).await;
-        assert_eq!(self.log.opening().segments_checked, 0, "seed {}: a clean start scans nothing", self.seed);
+        assert_eq!(self.log.recovery_report().segments_checked, 0, "seed {}: a clean start scans nothing", self.seed);
         self.flushed = self.end;
         self.did("clean restart");
     }
@@ -333,7 +333,7 @@ impl Harness {
     /// Kills the process. The page cache survives, so nothing is lost.
     async fn kill(&mut self) {
         self.reopen(Recovery::KILLED).await;
-        assert_eq!(self.log.opening().bytes_cut, 0);
+        assert_eq!(self.log.recovery_report().bytes_cut, 0);
         self.did("kill");
     }
 

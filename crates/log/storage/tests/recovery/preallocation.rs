@@ -17,9 +17,9 @@ async fn an_idle_log_trims_its_preallocation() {
     let log = node.open(Recovery::CLEAN).await;
     fill(&log, FAST, LeaderEpoch(0)).await;
     assert!(node.len(FIRST) > log.size(), "preallocated");
-    log.rest().await.unwrap();
+    log.trim_preallocation().await.unwrap();
     assert!(node.len(FIRST) > log.size(), "it grew since the previous check");
-    log.rest().await.unwrap();
+    log.trim_preallocation().await.unwrap();
     assert_eq!(node.len(FIRST), log.size());
     fill(&log, 1, LeaderEpoch(0)).await;
     assert_eq!((node.len(FIRST), node::served(&log).await.len() as i64), (log.size(), FAST + 1), "and grows slowly");
@@ -62,13 +62,13 @@ async fn after_a_kill_zeros_are_no_damage() {
     node.fill_and_kill(FAST, 10).await;
     let before = node.len(FIRST);
     let log = node.open(Recovery::KILLED).await;
-    assert_eq!((log.log_end(), &log.opening().problem), (Offset((FAST + 10) * RECORDS), &None));
+    assert_eq!((log.log_end(), &log.recovery_report().problem), (Offset((FAST + 10) * RECORDS), &None));
     assert!(node.len(FIRST) == log.size() && log.size() < before);
 }
 
 /// After any kind of stop a fast-growing log has all synced records in order and accepts appends.
 #[tokio::test]
-async fn no_stop_takes_what_was_synced_or_serves_what_was_not_written() {
+async fn no_crash_loses_synced_records_or_serves_zeros() {
     let mut cuts = 0;
     for seed in 0..60 {
         let random = SeededRandom::new(seed);

@@ -31,15 +31,15 @@ async fn lost_records_stop_reads_and_uploads_until_their_loss_is_accepted() {
         harness.segments(1, 10).await;
         let (tier, remote) = (harness.new_tier("restarted"), Offset(0)..Offset(60));
         let expected = format!("orders-0: records {first} to 59 are neither");
-        let upload = tier.tend(&harness.source).await.unwrap_err();
-        let read = tier.check_holds(id(), remote.clone(), Offset(first + 1)).await.unwrap_err();
+        let upload = tier.maintain(&harness.source).await.unwrap_err();
+        let read = tier.check_coverage(id(), remote.clone(), Offset(first + 1)).await.unwrap_err();
         assert!([&upload, &read].iter().all(|error| error.to_string().starts_with(&expected)), "{upload} {read}");
-        tier.check_holds(id(), remote.clone(), Offset(first)).await.unwrap();
+        tier.check_coverage(id(), remote.clone(), Offset(first)).await.unwrap();
 
         let accepted = tier.accept_loss(&harness.source).await.unwrap();
         assert_eq!((accepted.len(), &accepted[0]), (1, &(Offset(first)..Offset(60))));
         assert_eq!(tier.offload(&harness.source).await.unwrap().segments, 1);
-        tier.check_holds(id(), remote, Offset(60)).await.unwrap();
+        tier.check_coverage(id(), remote, Offset(60)).await.unwrap();
         assert_eq!(first_offset(tier.read(id(), Offset(first), 1).await.unwrap()), Some(60));
     }
 }
@@ -50,7 +50,7 @@ async fn a_new_leader_with_an_old_manifest_finds_the_newer_one() {
     let other = harness.new_tier("other");
     other.load(TOPIC, id()).await.unwrap();
     harness.offloaded().await;
-    other.check_holds(id(), Offset(0)..Offset(30), Offset(1)).await.unwrap();
+    other.check_coverage(id(), Offset(0)..Offset(30), Offset(1)).await.unwrap();
     assert_eq!(first_offset(other.read(id(), Offset(0), 1).await.unwrap()), Some(0));
 }
 
@@ -65,7 +65,7 @@ async fn a_local_segment_stays_if_its_copy_has_gone() {
 }
 
 #[tokio::test]
-async fn a_follower_drops_only_what_its_own_store_has() {
+async fn a_follower_drops_only_segments_in_its_own_store() {
     let (leader, follower) = (Harness::new(&[]).await, Harness::new(&[]).await);
     leader.offloaded().await;
     follower.segments(2, 10).await;

@@ -6,11 +6,11 @@ use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
 use std::sync::Arc;
 
 #[tokio::test]
-async fn local_copies_go_after_local_retention_and_reads_go_on() {
+async fn reads_continue_after_local_retention() {
     let harness = Harness::new(&[("local.retention.ms", "1000")]).await;
     harness.segments(3, 10).await;
     let local = harness.local().await;
-    let tended = harness.tier.tend(&harness.source).await.unwrap();
+    let tended = harness.tier.maintain(&harness.source).await.unwrap();
     assert_eq!((tended.offloaded.segments, tended.dropped_local, tended.deleted_remote), (3, 3, 0));
     let log = &harness.source.log;
     assert_eq!((log.log_start(), log.local_start(), log.size()), (Offset(0), Offset(90), 0));
@@ -18,7 +18,7 @@ async fn local_copies_go_after_local_retention_and_reads_go_on() {
 }
 
 #[tokio::test]
-async fn dropping_now_drops_only_what_is_cold() {
+async fn drop_local_removes_only_uploaded_segments() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
@@ -29,10 +29,10 @@ async fn dropping_now_drops_only_what_is_cold() {
 }
 
 #[tokio::test]
-async fn retention_deletes_over_the_whole_and_moves_the_start() {
+async fn retention_covers_the_store_and_moves_the_log_start() {
     let harness = Harness::new(&[("retention.bytes", "6000"), ("local.retention.bytes", "0")]).await;
     harness.segments(4, 10).await;
-    let tended = harness.tier.tend(&harness.source).await.unwrap();
+    let tended = harness.tier.maintain(&harness.source).await.unwrap();
     let one = harness.tier.status_of(id()).unwrap().bytes / 2;
     assert_eq!((tended.deleted_remote, tended.dropped_local), (2, 2), "{one} bytes a segment");
     assert_eq!((harness.source.log.log_start(), harness.tier.log_start(id())), (Offset(60), Some(Offset(60))));
@@ -42,13 +42,13 @@ async fn retention_deletes_over_the_whole_and_moves_the_start() {
 }
 
 #[tokio::test]
-async fn a_reader_with_an_old_manifest_looks_again_when_its_objects_have_gone() {
+async fn a_reader_reloads_a_stale_manifest() {
     let harness = Harness::new(&[("retention.ms", "1000")]).await;
     harness.segments(2, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
     let reader = harness.new_tier("other");
     reader.load(TOPIC, id()).await.unwrap();
-    harness.tier.tend(&harness.source).await.unwrap();
+    harness.tier.maintain(&harness.source).await.unwrap();
     assert!(harness.objects("/segments/").await.is_empty());
     assert_eq!(reader.read(id(), Offset(0), 1).await.unwrap(), None);
 }
@@ -59,7 +59,7 @@ async fn records_deleted_by_request_are_gone_from_the_store_too() {
     harness.segments(3, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
     harness.source.log.delete_before(Offset(45)).await.unwrap();
-    let tended = harness.tier.tend(&harness.source).await.unwrap();
+    let tended = harness.tier.maintain(&harness.source).await.unwrap();
     assert_eq!((tended.deleted_remote, harness.tier.log_start(id())), (1, Some(Offset(45))));
     let records = harness.tier.read(id(), Offset(0), 1).await.unwrap();
     assert_eq!(crate::harness::first_offset(records), Some(45));
@@ -68,7 +68,7 @@ async fn records_deleted_by_request_are_gone_from_the_store_too() {
 }
 
 #[tokio::test]
-async fn everything_of_a_deleted_topic_goes_and_nothing_else() {
+async fn deleting_a_topic_removes_only_its_objects() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
@@ -140,7 +140,7 @@ async fn nothing_is_deleted_before_the_leadership_is_confirmed() {
     let harness = Harness::new(&[("retention.ms", "1000"), ("local.retention.ms", "0")]).await;
     harness.segments(2, 10).await;
     let deposed = Deposed(harness.source.clone());
-    let tended = harness.tier.tend(&deposed).await.unwrap();
+    let tended = harness.tier.maintain(&deposed).await.unwrap();
     assert_eq!((tended.dropped_local, tended.deleted_remote), (0, 0));
     assert_eq!(harness.tier.drop_local(&deposed).await.unwrap(), 0);
     assert_eq!(harness.tier.sweep(&deposed, std::time::Duration::ZERO).await.unwrap(), 0);

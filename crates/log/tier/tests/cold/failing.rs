@@ -24,7 +24,7 @@ async fn persistent_store_failures_are_reported_and_back_off() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.faults.puts("segments/", usize::MAX, Fault::Refuse);
-    let error = harness.tier.tend(&harness.source).await.unwrap_err();
+    let error = harness.tier.maintain(&harness.source).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     let status = harness.tier.status_of(id()).unwrap();
     assert!(status.error.unwrap().contains("503 slow down"));
@@ -44,10 +44,10 @@ async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
     };
     harness.tier = crate::harness::tier(&harness.runtime, &harness.store, &harness.faults, config);
     harness.segments(1, 10).await;
-    harness.faults.set_away(true);
-    harness.tier.tend(&harness.source).await.unwrap_err();
-    harness.faults.set_away(false);
-    assert_eq!(harness.tier.tend(&harness.source).await.unwrap().offloaded.segments, 0);
+    harness.faults.set_unavailable(true);
+    harness.tier.maintain(&harness.source).await.unwrap_err();
+    harness.faults.set_unavailable(false);
+    assert_eq!(harness.tier.maintain(&harness.source).await.unwrap().offloaded.segments, 0);
     assert_eq!(harness.tier.offload(&harness.source).await.unwrap().segments, 1);
     assert_eq!(harness.tier.status_of(id()).unwrap().error, None);
 }
@@ -85,7 +85,7 @@ async fn a_crash_between_upload_and_manifest_leaves_garbage_that_a_sweep_removes
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_is_unavailable_and_comes_back() {
+async fn an_unavailable_store_recovers() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let local = harness.local().await;
@@ -94,18 +94,18 @@ async fn a_store_that_is_away_is_unavailable_and_comes_back() {
     // Until the partition is registered, "not found" would make consumers reset their position.
     assert_eq!(restarted.read(id(), Offset(0), 1).await.unwrap_err().kind(), ErrorKind::Unavailable);
     restarted.register(TOPIC, id());
-    harness.faults.set_away(true);
+    harness.faults.set_unavailable(true);
     assert_eq!(restarted.load(TOPIC, id()).await.unwrap_err().kind(), ErrorKind::Unavailable);
     let error = restarted.read(id(), Offset(0), 100).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("the test's store"), "{error}");
     assert_eq!(restarted.log_start(id()), None);
-    harness.faults.set_away(false);
+    harness.faults.set_unavailable(false);
     assert_eq!(read_all(&restarted, Offset(0), 1 << 20).await, local);
 }
 
 #[tokio::test]
-async fn what_arrives_damaged_once_is_fetched_again() {
+async fn a_damaged_download_is_retried() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let local = harness.local().await;

@@ -26,7 +26,7 @@ pub enum Fault {
 #[derive(Debug, Default)]
 pub struct Faults {
     puts: Mutex<Vec<(String, usize, Fault)>>,
-    away: AtomicBool,
+    unavailable: AtomicBool,
     /// Number of reads in which one bit is flipped.
     damaged_reads: AtomicUsize,
     pub puts_done: AtomicUsize,
@@ -38,16 +38,16 @@ impl Faults {
         self.puts.lock().push((text.to_owned(), times, fault));
     }
 
-    pub fn set_away(&self, away: bool) {
-        self.away.store(away, Ordering::SeqCst);
+    pub fn set_unavailable(&self, unavailable: bool) {
+        self.unavailable.store(unavailable, Ordering::SeqCst);
     }
 
     pub fn damage_reads(&self, times: usize) {
         self.damaged_reads.store(times, Ordering::SeqCst);
     }
 
-    fn check_away(&self) -> Result<()> {
-        if self.away.load(Ordering::SeqCst) { Err(refused("connection refused")) } else { Ok(()) }
+    fn check_available(&self) -> Result<()> {
+        if self.unavailable.load(Ordering::SeqCst) { Err(refused("connection refused")) } else { Ok(()) }
     }
 
     fn of_put(&self, name: &str) -> Option<Fault> {
@@ -77,7 +77,7 @@ impl std::fmt::Display for Faulty {
 #[async_trait]
 impl ObjectStore for Faulty {
     async fn put_opts(&self, location: &Path, payload: PutPayload, opts: PutOptions) -> Result<PutResult> {
-        self.faults.check_away()?;
+        self.faults.check_available()?;
         self.faults.puts_done.fetch_add(1, Ordering::SeqCst);
         match self.faults.of_put(location.as_ref()) {
             None => self.inner.put_opts(location, payload, opts).await,
@@ -94,7 +94,7 @@ impl ObjectStore for Faulty {
     }
 
     async fn put_multipart_opts(&self, location: &Path, opts: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
-        self.faults.check_away()?;
+        self.faults.check_available()?;
         if self.faults.of_put(location.as_ref()).is_some() {
             return Err(refused("503 slow down"));
         }
@@ -102,7 +102,7 @@ impl ObjectStore for Faulty {
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.faults.check_away()?;
+        self.faults.check_available()?;
         let is_head = options.head;
         let found = self.inner.get_opts(location, options).await?;
         let is_damaged = !is_head
@@ -127,14 +127,14 @@ impl ObjectStore for Faulty {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        if let Err(error) = self.faults.check_away() {
+        if let Err(error) = self.faults.check_available() {
             return Box::pin(futures::stream::iter([Err(error)]));
         }
         self.inner.list(prefix)
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.faults.check_away()?;
+        self.faults.check_available()?;
         self.inner.list_with_delimiter(prefix).await
     }
 

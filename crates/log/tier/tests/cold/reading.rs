@@ -39,7 +39,7 @@ async fn a_read_begins_with_the_batch_that_has_the_offset() {
 }
 
 #[tokio::test]
-async fn the_active_segment_and_what_is_cold_already_stay() {
+async fn active_and_uploaded_segments_are_not_uploaded() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 5).await;
     harness.append(5, 0).await;
@@ -52,7 +52,7 @@ async fn the_active_segment_and_what_is_cold_already_stay() {
 }
 
 #[tokio::test]
-async fn one_record_moves_one_chunk_and_a_reader_that_reads_on_gets_more_at_once() {
+async fn only_sequential_reads_prefetch_chunks() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 400).await;
     harness.tier.offload(&harness.source).await.unwrap();
@@ -63,14 +63,14 @@ async fn one_record_moves_one_chunk_and_a_reader_that_reads_on_gets_more_at_once
     let after = reader.stats();
     assert_eq!(after.gets - before.gets, 2, "the chunk index and one chunk");
     let index_bytes = 16 + 32 * (harness.source.log.size() / 1_700 + 1);
-    assert!(after.bytes_got - before.bytes_got < 2_000 + index_bytes, "{after:?}");
+    assert!(after.bytes_fetched - before.bytes_fetched < 2_000 + index_bytes, "{after:?}");
     let all = read_all(&reader, Offset(600), 2_000).await;
     let requests = (reader.stats().gets - after.gets) as usize;
     assert!(requests <= all.len() / 6_000 + 2, "{requests} requests for {} bytes", all.len());
 }
 
 #[tokio::test]
-async fn large_logs_go_up_in_parts() {
+async fn large_logs_use_multipart_uploads() {
     let harness = Harness::in_folder(&[("segment.bytes", "100000000"), ("max.message.bytes", "10000000")]).await;
     let mut batches = Vec::new();
     for _ in 0..6 {
@@ -86,7 +86,7 @@ async fn large_logs_go_up_in_parts() {
 }
 
 #[tokio::test]
-async fn a_time_is_found_in_whatever_segment_it_is() {
+async fn a_timestamp_is_found_in_any_segment() {
     let harness = Harness::new(&[]).await;
     harness.append(20, 0).await;
     harness.source.log.roll().await.unwrap();
@@ -106,7 +106,7 @@ async fn a_time_is_found_in_whatever_segment_it_is() {
 }
 
 #[tokio::test]
-async fn a_topic_comes_back_from_the_bucket_alone() {
+async fn a_topic_is_recovered_from_the_bucket() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.append(10, 5).await;
@@ -144,7 +144,7 @@ async fn a_topic_comes_back_from_the_bucket_alone() {
 }
 
 #[tokio::test]
-async fn what_was_aborted_is_known_again_from_the_bucket_alone() {
+async fn aborted_transactions_are_recovered_from_the_bucket() {
     let harness = Harness::new(&[]).await;
     let aborted = |first: i64, last: i64| {
         let (first_offset, last_offset, last_stable) = (Offset(first), Offset(last), Offset(last + 1));

@@ -25,7 +25,7 @@ async fn of_concurrent_writers_exactly_one_wins_each_number() {
 }
 
 #[tokio::test]
-async fn a_writer_that_was_overtaken_goes_on_from_the_newer_manifest() {
+async fn an_overtaken_writer_continues_from_the_newer_manifest() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let (first, second) = (harness.new_tier("first"), harness.new_tier("second"));

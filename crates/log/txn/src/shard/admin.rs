@@ -26,7 +26,7 @@ impl Shard {
         self.entries
             .iter()
             .map(|(id, entry)| (id.clone(), &entry.transaction))
-            .filter(|(_, transaction)| filter.passes(transaction, now))
+            .filter(|(_, transaction)| filter.matches(transaction, now))
             .collect()
     }
 

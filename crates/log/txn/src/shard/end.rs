@@ -30,7 +30,7 @@ impl Shard {
         };
         let decision = match request.version {
             Version::Classic => entry.check_end(request),
-            Version::Bumping => entry.check_bumping_end(request),
+            Version::EpochBump => entry.check_bumping_end(request),
         };
         let transaction = &entry.transaction;
         match decision {
@@ -39,7 +39,7 @@ impl Shard {
             Ok(Decision::Prepare) => {
                 let is_last = request.version.bumps() && is_exhausted(transaction.epoch);
                 if is_last && request.fresh.is_none() {
-                    return Effects::answer(waiter, Err(Error::IdsUsedUp));
+                    return Effects::answer(waiter, Err(Error::IdsExhausted));
                 }
                 let fresh = request.fresh.filter(|_| is_last);
                 let next = transaction.prepared(request.outcome, request.version, now.wall, fresh);
@@ -64,7 +64,7 @@ impl Entry {
             (TransactionState::PrepareCommit, Outcome::Commit) | (TransactionState::PrepareAbort, Outcome::Abort) => {
                 Err(concurrent(&request.id))
             }
-            _ => Err(self.not_now(request)),
+            _ => Err(self.invalid_transition(request)),
         }
     }
 
@@ -81,8 +81,8 @@ impl Entry {
             && epoch.0 < i16::MAX
             && current == ProducerEpoch::FIRST;
         // No client ever receives the largest epoch. If the state has that epoch and no next producer id, this client was fenced.
-        let is_told = current.0 < i16::MAX || self.transaction.next_producer != ProducerId::NONE;
-        let is_bumped = epoch.0 < i16::MAX && current == epoch.next() && is_told;
+        let has_learned_epoch = current.0 < i16::MAX || self.transaction.next_producer != ProducerId::NONE;
+        let is_bumped = epoch.0 < i16::MAX && current == epoch.next() && has_learned_epoch;
         if self.transaction.producer != producer && !is_rotated {
             return Err(unknown(&request.id, request.identity));
         }
@@ -102,15 +102,15 @@ impl Entry {
             (S::PrepareCommit, Outcome::Commit) | (S::PrepareAbort, Outcome::Abort) => Err(concurrent(&request.id)),
             // A client can abort without knowing whether the transaction had begun.
             (S::CompleteCommit | S::CompleteAbort | S::Empty, Outcome::Abort) if !is_again => Ok(Decision::Prepare),
-            _ => Err(self.not_now(request)),
+            _ => Err(self.invalid_transition(request)),
         }
     }
 
-    fn not_now(&self, request: &EndRequest) -> Error {
-        let asked = match request.outcome {
+    fn invalid_transition(&self, request: &EndRequest) -> Error {
+        let requested = match request.outcome {
             Outcome::Commit => "commit",
             Outcome::Abort => "abort",
         };
-        Error::InvalidTxnState { id: request.id.clone(), state: self.transaction.state, asked }
+        Error::InvalidTxnState { id: request.id.clone(), state: self.transaction.state, requested }
     }
 }

@@ -17,7 +17,7 @@ impl Shard {
         if let Err(error) = self.check_init(request) {
             return Effects::answer(waiter, Err(error));
         }
-        let Some((id, entry)) = self.find(&request.id) else { return self.begin_id(request, waiter, now) };
+        let Some((id, entry)) = self.find(&request.id) else { return self.create_id(request, waiter, now) };
         let next = match entry.after_init(request, now) {
             Ok(next) => next,
             Err(error) => return Effects::answer(waiter, Err(error)),
@@ -42,8 +42,8 @@ impl Shard {
         Ok(())
     }
 
-    fn begin_id(&mut self, request: &InitRequest, waiter: Waiter, now: Now) -> Effects {
-        let Some(producer) = request.fresh else { return Effects::answer(waiter, Err(Error::IdsUsedUp)) };
+    fn create_id(&mut self, request: &InitRequest, waiter: Waiter, now: Now) -> Effects {
+        let Some(producer) = request.fresh else { return Effects::answer(waiter, Err(Error::IdsExhausted)) };
         let id: Arc<str> = request.id.as_str().into();
         let transaction = Transaction::new(producer, request.timeout_ms, now.wall);
         self.entries.insert(id.clone(), Entry { transaction, step: Step::Idle });
@@ -55,7 +55,7 @@ impl Shard {
     /// The producer can continue by initializing again with its old epoch. `waiter` is told to retry.
     pub(super) fn fence(&mut self, id: &Arc<str>, waiter: Option<Waiter>, now: Now) -> Effects {
         let Some(entry) = self.entries.get(id) else { return Effects::default() };
-        let next = entry.transaction.prepared(Outcome::Abort, Version::Bumping, now.wall, None);
+        let next = entry.transaction.prepared(Outcome::Abort, Version::EpochBump, now.wall, None);
         self.write(id, Some(next), waiter.map(|waiter| (waiter, Err(concurrent(id)))))
     }
 }
@@ -67,7 +67,7 @@ impl Entry {
         if self.is_busy() {
             return Err(concurrent(&request.id));
         }
-        if let Some(expected) = request.expected.filter(|expected| !transaction.may_be(*expected)) {
+        if let Some(expected) = request.expected.filter(|expected| !transaction.accepts_identity(*expected)) {
             return Err(Error::ProducerFenced { sent: expected.epoch, current: transaction.epoch });
         }
         match transaction.state {

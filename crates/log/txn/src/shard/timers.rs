@@ -18,10 +18,10 @@ impl Shard {
         let mut effects = Effects::default();
         if self.timeouts_at <= now.elapsed_ms {
             self.timeouts_at = now.elapsed_ms.saturating_add(self.config.timeout_check_interval_ms);
-            for id in self.ids(|entry| matches!(&entry.step, Step::Marking(left) if left.is_empty())) {
+            for id in self.ids(|entry| matches!(&entry.step, Step::WritingMarkers(left) if left.is_empty())) {
                 effects.extend(self.complete(&id, now));
             }
-            for id in self.ids(|entry| entry.is_too_long(now)) {
+            for id in self.ids(|entry| entry.has_timed_out(now)) {
                 effects.extend(self.fence(&id, None, now));
             }
         }
@@ -41,7 +41,7 @@ impl Shard {
 }
 
 impl Entry {
-    fn is_too_long(&self, now: Now) -> bool {
+    fn has_timed_out(&self, now: Now) -> bool {
         let transaction = &self.transaction;
         let deadline = transaction.started_at.0.saturating_add(i64::from(transaction.timeout_ms));
         transaction.state == TransactionState::Ongoing && !self.is_busy() && deadline < now.wall.0

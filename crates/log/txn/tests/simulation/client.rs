@@ -23,7 +23,7 @@ pub struct Client {
     pub id: usize,
     pub identity: Identity,
     pub tag: Tag,
-    pub doing: ClientStep,
+    pub step: ClientStep,
     /// Number of the current request. Responses to earlier requests are ignored.
     pub call: u64,
     /// Set after the request was sent. It is retried from time to time.
@@ -48,7 +48,7 @@ impl Client {
             id,
             identity: Identity::NONE,
             tag: Tag(0),
-            doing: ClientStep::Init(None),
+            step: ClientStep::Init(None),
             call: 0,
             is_sent: false,
             sequences: [0; PARTITIONS],
@@ -59,9 +59,9 @@ impl Client {
 
     /// Chooses the next step, unless the client is waiting for a response.
     pub fn choose(&mut self, rng: &mut Rng, next_call: u64) {
-        if self.doing == ClientStep::Nothing {
+        if self.step == ClientStep::Nothing {
             self.call = next_call;
-            self.doing = match self.left {
+            self.step = match self.left {
                 0 if self.acked > 0 && rng.below(10) < 7 => ClientStep::End(Outcome::Commit),
                 0 => ClientStep::End(Outcome::Abort),
                 _ if rng.below(50) == 0 => ClientStep::Init(Some(self.identity)),
@@ -74,7 +74,7 @@ impl Client {
     /// Current request, for the first attempt and for retries.
     pub fn request(&self) -> Message {
         let Self { number: client, call, tag, identity, .. } = *self;
-        match self.doing {
+        match self.step {
             ClientStep::Nothing => unreachable!("it has chosen"),
             ClientStep::Init(expected) => Message::Init { client, call, expected },
             ClientStep::Produce(partition) => {
@@ -89,7 +89,7 @@ impl Client {
             self.sequences = [0; PARTITIONS];
         }
         (self.identity, self.tag, self.left, self.acked) = (identity, tag, rng.below(RECORDS_MAX) + 1, 0);
-        self.doing = ClientStep::Nothing;
+        self.step = ClientStep::Nothing;
     }
 
     /// Handles the response to the current request.
@@ -101,7 +101,7 @@ impl Client {
         rng: &mut Rng,
     ) -> ObservedOutcome {
         self.is_sent = false;
-        match (self.doing, answer) {
+        match (self.step, answer) {
             (_, Err(Error::ConcurrentTransactions { .. } | Error::CoordinatorNotAvailable { .. })) => {
                 ObservedOutcome::Nothing
             }
@@ -112,7 +112,7 @@ impl Client {
             (ClientStep::Produce(partition), Ok(_)) => {
                 self.sequences[partition] += 1;
                 self.acked += 1;
-                self.doing = ClientStep::Nothing;
+                self.step = ClientStep::Nothing;
                 ObservedOutcome::Acked
             }
             (ClientStep::End(outcome), Ok(identity)) => {
@@ -121,12 +121,12 @@ impl Client {
             }
             // An abortable error: the transaction is lost, but the producer can continue.
             (ClientStep::Produce(_), Err(Error::NotInTransaction { .. } | Error::OutOfOrderSequence { .. })) => {
-                (self.doing, self.call) = (ClientStep::End(Outcome::Abort), next_call);
+                (self.step, self.call) = (ClientStep::End(Outcome::Abort), next_call);
                 ObservedOutcome::Nothing
             }
             // Another client has taken over the id. A new instance takes it back.
             (_, Err(_)) => {
-                (self.doing, self.call) = (ClientStep::Init(None), next_call);
+                (self.step, self.call) = (ClientStep::Init(None), next_call);
                 ObservedOutcome::Fenced
             }
             (ClientStep::Nothing, Ok(_)) => ObservedOutcome::Nothing,

@@ -3,8 +3,8 @@
 use crate::simulation::client::{Client, ClientStep, ObservedOutcome};
 use millstream_txn::{
     AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker, Now, Outcome,
-    Partition, Producers, Sequenced, Shard, StoredRecord, Transaction, TransactionState, Unverified, Verdict, Version,
-    Waiter, Write, WriteError,
+    Partition, Producers, Sequenced, Shard, StoredRecord, Transaction, TransactionState, Verdict, VerificationRequest,
+    Version, Waiter, Write, WriteError,
 };
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -108,7 +108,7 @@ struct Log {
 
 /// Result of a transaction according to the responses that the client got.
 #[derive(Default)]
-struct Promised {
+struct ExpectedOutcome {
     asked_commit: bool,
     answered: Option<Outcome>,
     acked: BTreeSet<u64>,
@@ -125,8 +125,8 @@ pub struct Simulation {
     logs: [Log; PARTITIONS],
     network: Vec<Message>,
     clients: Vec<Client>,
-    askers: BTreeMap<Waiter, Requester>,
-    promised: BTreeMap<Tag, Promised>,
+    requesters: BTreeMap<Waiter, Requester>,
+    expected_outcomes: BTreeMap<Tag, ExpectedOutcome>,
     drawn: u64,
     pub counts: BTreeMap<&'static str, u64>,
 }
@@ -143,8 +143,8 @@ impl Simulation {
             logs: Default::default(),
             network: Vec::new(),
             clients: [0, 0, 1].into_iter().enumerate().map(|(number, id)| Client::new(number, id)).collect(),
-            askers: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            requesters: BTreeMap::new(),
+            expected_outcomes: BTreeMap::new(),
             drawn: 1_000,
             counts: BTreeMap::new(),
         };
@@ -217,7 +217,7 @@ impl Simulation {
         // Some of the pending writes have succeeded, but no response was sent.
         let written = self.rng.index(self.writes.len() + 1);
         self.records.extend(self.writes.drain(..).take(written).map(|write| write.record));
-        self.askers.clear();
+        self.requesters.clear();
         self.coordinator_epoch += 1;
         self.load();
     }
@@ -237,14 +237,14 @@ impl Simulation {
         // The second client of an id acts rarely. Two clients that alternate would only fence each other.
         let client = if self.rng.below(100) == 0 { 1 } else { 2 * self.rng.index(2) };
         let client = &mut self.clients[client];
-        if client.doing != ClientStep::Nothing && client.is_sent && self.rng.below(10) != 0 {
+        if client.step != ClientStep::Nothing && client.is_sent && self.rng.below(10) != 0 {
             return;
         }
         client.is_sent = true;
         client.choose(&mut self.rng, call);
         let request = client.request();
         if let Message::End { tag, outcome: Outcome::Commit, .. } = request {
-            self.promised.entry(tag).or_default().asked_commit = true;
+            self.expected_outcomes.entry(tag).or_default().asked_commit = true;
         }
         self.network.push(request);
     }
@@ -290,7 +290,7 @@ impl Simulation {
                 let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
                 let id = IDS[self.clients[client].id].to_owned();
                 let request = InitRequest { id, timeout_ms: TIMEOUT_MS, expected, fresh };
-                let waiter = self.asker(Requester::Client(client, call));
+                let waiter = self.requester(Requester::Client(client, call));
                 let effects = self.shard.init(&request, waiter, now);
                 self.run(effects);
             }
@@ -304,8 +304,8 @@ impl Simulation {
             Message::End { client, call, identity, outcome, .. } => {
                 let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
                 let id = IDS[self.clients[client].id].to_owned();
-                let request = EndRequest { id, identity, outcome, version: Version::Bumping, fresh };
-                let waiter = self.asker(Requester::Client(client, call));
+                let request = EndRequest { id, identity, outcome, version: Version::EpochBump, fresh };
+                let waiter = self.requester(Requester::Client(client, call));
                 let effects = self.shard.end(&request, waiter, now);
                 self.run(effects);
             }
@@ -318,27 +318,28 @@ impl Simulation {
         }
     }
 
-    fn asker(&mut self, asker: Requester) -> Waiter {
+    fn requester(&mut self, requester: Requester) -> Waiter {
         let waiter = Waiter(self.draw());
-        self.askers.insert(waiter, asker);
+        self.requesters.insert(waiter, requester);
         waiter
     }
 
     fn produce(&mut self, (client, call, tag): (usize, u64, Tag), identity: Identity, sequence: i32, partition: usize) {
         let Identity { producer, epoch } = identity;
         let batch = Sequenced { producer, epoch, first_sequence: sequence, records: 1, is_transactional: true };
-        let asked = Unverified { producer, epoch, first_sequence: sequence, bumps: true };
+        let requested = VerificationRequest { producer, epoch, first_sequence: sequence, bumps: true };
         let now = self.now();
         // A fenced producer is rejected when it appends.
-        let guard = self.logs[partition].producers.verify(&asked, now.wall).unwrap_or_default();
+        let guard = self.logs[partition].producers.verify(&requested, now.wall).unwrap_or_default();
         let append = Message::Append { client, call, tag, batch, partition, guard };
         if guard.is_none() {
             return self.arrive(append);
         }
         let id = IDS[self.clients[client].id].to_owned();
         let partitions = [named(partition)].into_iter().collect();
-        let waiter = self.asker(Requester::Append(append));
-        let effects = self.shard.add(&AddRequest { id, identity, partitions, version: Version::Bumping }, waiter, now);
+        let waiter = self.requester(Requester::Append(append));
+        let effects =
+            self.shard.add(&AddRequest { id, identity, partitions, version: Version::EpochBump }, waiter, now);
         self.run(effects);
     }
 
@@ -380,21 +381,21 @@ impl Simulation {
     fn answer(&mut self, client: usize, call: u64, answer: Result<Identity, Error>) {
         let (tag, next_call) = (Tag(self.draw()), self.draw());
         let client = &mut self.clients[client];
-        if client.call != call || client.doing == ClientStep::Nothing {
+        if client.call != call || client.step == ClientStep::Nothing {
             return;
         }
         let (before, of) = (client.identity, client.tag);
         let learned = client.answered(answer, tag, next_call, &mut self.rng);
         let is_rotated = client.identity.producer != before.producer && before != Identity::NONE;
-        let promised = self.promised.entry(of).or_default();
+        let expected_outcomes = self.expected_outcomes.entry(of).or_default();
         let event = match learned {
             ObservedOutcome::Nothing => None,
             ObservedOutcome::Acked => {
-                promised.acked.insert(call);
+                expected_outcomes.acked.insert(call);
                 None
             }
             ObservedOutcome::Ended(outcome) => {
-                promised.answered = Some(outcome);
+                expected_outcomes.answered = Some(outcome);
                 Some(if outcome == Outcome::Commit { "commit answered" } else { "abort answered" })
             }
             ObservedOutcome::Fenced => Some("fenced"),
@@ -408,7 +409,7 @@ impl Simulation {
     fn run(&mut self, effects: Effects) {
         self.writes.extend(effects.writes);
         for (waiter, answer) in effects.replies {
-            match (self.askers.remove(&waiter), answer) {
+            match (self.requesters.remove(&waiter), answer) {
                 (None, _) => {}
                 (Some(Requester::Client(client, call)), answer) => {
                     self.network.push(Message::Answer { client, call, answer });
@@ -450,13 +451,16 @@ impl Simulation {
                 assert!(present.entry(*tag).or_default().insert(*call), "{tag:?}: call {call} is there twice");
             }
         }
-        for (tag, promised) in &self.promised {
+        for (tag, expected_outcomes) in &self.expected_outcomes {
             let fate = fates.remove(tag).unwrap_or_default();
             assert!(fate.len() <= 1, "{tag:?} was committed here and aborted there");
             let committed = fate.contains(&Outcome::Commit);
-            assert!(!committed || promised.asked_commit, "{tag:?} was committed, and nobody asked for that");
-            assert!(promised.acked.is_subset(&present.remove(tag).unwrap_or_default()), "{tag:?}: records are missing");
-            if let (Some(answered), false) = (promised.answered, promised.acked.is_empty()) {
+            assert!(!committed || expected_outcomes.asked_commit, "{tag:?} was committed, and nobody asked for that");
+            assert!(
+                expected_outcomes.acked.is_subset(&present.remove(tag).unwrap_or_default()),
+                "{tag:?}: records are missing"
+            );
+            if let (Some(answered), false) = (expected_outcomes.answered, expected_outcomes.acked.is_empty()) {
                 assert_eq!(fate, [answered].into_iter().collect(), "{tag:?}");
             }
         }
@@ -484,7 +488,7 @@ fn nearly_used_up() -> StoredRecord {
         partitions: BTreeSet::new(),
         started_at: TimestampMs::NONE,
         updated_at: TimestampMs(0),
-        version: Version::Bumping,
+        version: Version::EpochBump,
     };
     Change::Transaction(IDS[1].to_owned(), Some(transaction)).encode().unwrap()
 }

@@ -37,14 +37,14 @@ fn only_a_complete_log_follows_the_last_in_sync_replica() {
         alter_isr(&mut image, &alone).unwrap();
         report(&mut image, 1, 7, true);
         report(&mut image, 2, ends[0], false);
-        assert_eq!(seen(&image), (-1, vec![], vec![]), "broker 3 may have more");
+        assert_eq!(leadership(&image), (-1, vec![], vec![]), "broker 3 may have more");
         let mut restored = Image::default();
         restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
         assert_eq!(restored, image, "a snapshot keeps the reports");
         report(&mut image, 3, ends[1], false);
-        assert_eq!(seen(&image).0, leader, "{ends:?}");
+        assert_eq!(leadership(&image).0, leader, "{ends:?}");
         report(&mut image, 1, 7, false);
-        assert_eq!(seen(&image).0, leader.max(1), "restored files count if nobody leads");
+        assert_eq!(leadership(&image).0, leader.max(1), "restored files count if nobody leads");
         assert_eq!(state(&image).log_reports, []);
     }
 }
@@ -75,9 +75,9 @@ fn a_log_that_continues_the_last_in_sync_replica_takes_its_place() {
         for order in [[(1, own), (2, other)], [(2, other), (1, own)]] {
             let mut image = stopped_in_turn("1");
             order.into_iter().for_each(|(id, log)| report_intact(&mut image, id, log));
-            assert_eq!(seen(&image), (-1, vec![candidate], vec![]), "{order:?}");
+            assert_eq!(leadership(&image), (-1, vec![candidate], vec![]), "{order:?}");
             [1, 2].into_iter().for_each(|id| unfence(&mut image, id));
-            assert_eq!((seen(&image).0, state(&image).log_reports.len()), (candidate, 0));
+            assert_eq!((leadership(&image).0, state(&image).log_reports.len()), (candidate, 0));
         }
     }
 }
@@ -88,7 +88,7 @@ fn an_absent_eligible_replica_is_awaited_if_committed_records_are_missing() {
         let mut image = stopped_in_turn("2");
         report_intact(&mut image, 1, (&[0], 5, 5));
         report_intact(&mut image, 3, (&[0], 7, committed));
-        assert_eq!(seen(&image), expected);
+        assert_eq!(leadership(&image), expected);
     }
 }
 
@@ -111,8 +111,8 @@ fn reports_do_not_replace_a_last_in_sync_replica_with_a_new_disk() {
     restart(&mut image, 1, |request| request.directory = DirectoryId(Uuid::from_u128(77)));
     (1..=3).for_each(|id| report_intact(&mut image, id, (&[0], i64::from(id), 0)));
     [2, 3].into_iter().for_each(|id| unfence(&mut image, id));
-    assert_eq!(seen(&image), (-1, vec![], vec![]));
+    assert_eq!(leadership(&image), (-1, vec![], vec![]));
     let elected = elect(&image, Elect { partition: first(), unclean: true });
     commit(&mut image, elected);
-    assert_eq!(seen(&image), (3, vec![3], vec![]), "an unclean election takes the longest log");
+    assert_eq!(leadership(&image), (3, vec![3], vec![]), "an unclean election takes the longest log");
 }

@@ -60,7 +60,7 @@ fn an_added_replica_counts_once_it_has_been_in_sync() {
         assert_eq!(min_isr(&image), with_two);
         get_in_sync(&mut image, &[1, 2, 3]);
         get_in_sync(&mut image, &[1]);
-        assert_eq!((min_isr(&image), seen(&image)), (2, (1, vec![1], vec![2, 3])));
+        assert_eq!((min_isr(&image), leadership(&image)), (2, (1, vec![1], vec![2, 3])));
     }
 }
 
@@ -84,5 +84,5 @@ fn a_cluster_that_shrinks_to_two_nodes_needs_one() {
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     stop(&mut image, 2);
     remove(&mut image, 3);
-    assert_eq!((min_isr(&image), seen(&image)), (1, (1, vec![1], vec![])));
+    assert_eq!((min_isr(&image), leadership(&image)), (1, (1, vec![1], vec![])));
 }

@@ -13,7 +13,7 @@ fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
-    assert_eq!((seen(&image), image.home(), image.is_alive(HOME)), ((2, vec![2, 3], vec![]), BrokerId(2), true));
+    assert_eq!((leadership(&image), image.home(), image.is_alive(HOME)), ((2, vec![2, 3], vec![]), BrokerId(2), true));
     let rejoin = |image: &mut Image| alter_isr(image, &request(image, &[2, 3, 1]));
     assert_eq!(rejoin(&mut image), Err(IsrRefused::Ineligible { broker: HOME }));
     report_disk(&mut image, 1, ReplicaHealth::Online);
@@ -25,13 +25,13 @@ fn full_disks_on_all_nodes_keep_the_minimum_in_sync_until_others_have_room() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     (1..=3).for_each(|id| report_disk(&mut image, id, ReplicaHealth::ReadOnly));
-    assert_eq!((seen(&image), image.home()), ((3, vec![2, 3], vec![]), BrokerId(3)));
+    assert_eq!((leadership(&image), image.home()), ((3, vec![2, 3], vec![]), BrokerId(3)));
     report_disk(&mut image, 1, ReplicaHealth::Online);
     let joins = request(&image, &[2, 3, 1]);
     alter_isr(&mut image, &joins).unwrap();
-    assert_eq!((seen(&image), image.home()), ((1, vec![2, 3, 1], vec![]), HOME));
+    assert_eq!((leadership(&image), image.home()), ((1, vec![2, 3, 1], vec![]), HOME));
     report_disk(&mut image, 2, ReplicaHealth::Online);
-    assert_eq!(seen(&image), (1, vec![2, 1], vec![]));
+    assert_eq!(leadership(&image), (1, vec![2, 1], vec![]));
 }
 
 #[test]
@@ -54,8 +54,8 @@ fn a_failed_replica_stays_eligible_only_if_no_other_is() {
     [3, 2].into_iter().for_each(|id| stop(&mut image, id));
     unfence(&mut image, 2);
     report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
-    assert_eq!(seen(&image), (1, vec![1], vec![2]));
+    assert_eq!(leadership(&image), (1, vec![1], vec![2]));
     report_disk(&mut image, 1, ReplicaHealth::Failed);
     report_disk(&mut image, 2, ReplicaHealth::Failed);
-    assert_eq!(seen(&image), (2, vec![2], vec![]));
+    assert_eq!(leadership(&image), (2, vec![2], vec![]));
 }

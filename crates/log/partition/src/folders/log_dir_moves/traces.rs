@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 /// A copy that does not have the partition's folder name yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Copy {
+pub(super) struct FutureLog {
     pub(super) replica: TopicPartition,
     /// Index of the data folder that holds the copy.
     pub(super) folder: usize,
     pub(super) path: PathBuf,
     /// Set if the copy is complete.
-    pub(super) is_whole: bool,
+    pub(super) is_complete: bool,
 }
 
 /// Old folder of a replica that moved away.
@@ -26,28 +26,28 @@ pub(super) struct OldFolder {
 
 #[derive(Debug, Default)]
 pub(super) struct Traces {
-    pub(super) copies: Vec<Copy>,
-    pub(super) left: Vec<OldFolder>,
+    pub(super) copies: Vec<FutureLog>,
+    pub(super) old_folders: Vec<OldFolder>,
 }
 
 impl Traces {
     /// Adds a copy. It replaces an entry with the same path.
-    pub(super) fn add_copy(&mut self, copy: Copy) {
+    pub(super) fn add_copy(&mut self, copy: FutureLog) {
         self.copies.retain(|known| known.path != copy.path);
         self.copies.push(copy);
     }
 
     /// Adds an old folder. It replaces an entry with the same path.
-    pub(super) fn add_left(&mut self, left: OldFolder) {
-        self.left.retain(|known| known.path != left.path);
-        self.left.push(left);
+    pub(super) fn add_old_folder(&mut self, left: OldFolder) {
+        self.old_folders.retain(|known| known.path != left.path);
+        self.old_folders.push(left);
     }
 
     /// Follows the moves of a replica that was last known in `at` and was not found there.
     pub(super) fn follow(&self, replica: TopicPartition, at: DirectoryId) -> DirectoryId {
-        let next = |at: DirectoryId| self.left.iter().find(|left| left.replica == replica && left.from == at);
+        let next = |at: DirectoryId| self.old_folders.iter().find(|left| left.replica == replica && left.from == at);
         // Limits the number of steps, because the moves may form a cycle.
-        let steps = self.left.iter().scan(at, |at, _| {
+        let steps = self.old_folders.iter().scan(at, |at, _| {
             *at = next(*at)?.to;
             Some(*at)
         });
@@ -59,30 +59,30 @@ impl Traces {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyDecision {
     /// The copy is the replica.
-    Counts,
+    Promote,
     /// The decision has to wait until the folder of the replica is available.
-    Waits,
+    Wait,
     /// The replica is still in its old folder, so the move starts again.
-    BegunAnew,
+    Restart,
     /// The copy is not needed.
-    Goes,
+    Discard,
 }
 
 /// Decides about a copy. `seen` is the folder in which the replica was found. `place` is its recorded location;
 /// a replica without a recorded location is in the first folder.
-pub(super) fn fate(
-    copy: &Copy,
+pub(super) fn decide(
+    copy: &FutureLog,
     seen: Option<usize>,
     place: Option<ReplicaLocation>,
     is_online: impl Fn(usize) -> bool,
 ) -> CopyDecision {
     match (seen, place.unwrap_or(ReplicaLocation::In(0))) {
-        (Some(folder), _) if folder == copy.folder => CopyDecision::Goes,
-        (Some(_), _) => CopyDecision::BegunAnew,
-        (None, ReplicaLocation::In(folder)) if folder == copy.folder && copy.is_whole => CopyDecision::Counts,
-        (None, ReplicaLocation::In(folder)) if folder != copy.folder && !is_online(folder) => CopyDecision::Waits,
-        (None, ReplicaLocation::Gone(_)) => CopyDecision::Waits,
-        (None, ReplicaLocation::In(_) | ReplicaLocation::Twice(..)) => CopyDecision::Goes,
+        (Some(folder), _) if folder == copy.folder => CopyDecision::Discard,
+        (Some(_), _) => CopyDecision::Restart,
+        (None, ReplicaLocation::In(folder)) if folder == copy.folder && copy.is_complete => CopyDecision::Promote,
+        (None, ReplicaLocation::In(folder)) if folder != copy.folder && !is_online(folder) => CopyDecision::Wait,
+        (None, ReplicaLocation::MissingFolder(_)) => CopyDecision::Wait,
+        (None, ReplicaLocation::In(_) | ReplicaLocation::Duplicated(..)) => CopyDecision::Discard,
     }
 }
 
@@ -99,32 +99,32 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_followed_from_folder_to_folder_and_not_in_circles() {
+    fn following_moves_ends_despite_cycles() {
         let left = |from, to| OldFolder { replica: REPLICA, from: id(from), to: id(to), path: PathBuf::new() };
         let mut traces = Traces { copies: Vec::new(), left: vec![left(2, 3), left(1, 2), left(7, 8)] };
         assert_eq!(traces.follow(REPLICA, id(1)), id(3));
         assert_eq!(traces.follow(REPLICA, id(3)), id(3));
-        traces.left.push(left(3, 1));
+        traces.old_folders.push(left(3, 1));
         assert!([1, 2, 3].map(id).contains(&traces.follow(REPLICA, id(1))));
     }
 
     #[test]
-    fn a_copy_counts_only_where_the_replica_went_there() {
-        let copy = |is_whole| Copy { replica: REPLICA, folder: 1, path: PathBuf::new(), is_whole };
-        let whole = |seen, place| fate(&copy(true), seen, place, |folder| folder != 2);
-        assert_eq!(whole(None, Some(ReplicaLocation::In(1))), CopyDecision::Counts);
-        assert_eq!(fate(&copy(false), None, Some(ReplicaLocation::In(1)), |_| true), CopyDecision::Goes);
-        assert_eq!(whole(Some(0), Some(ReplicaLocation::In(0))), CopyDecision::BegunAnew);
-        assert_eq!(whole(Some(1), Some(ReplicaLocation::In(1))), CopyDecision::Goes, "it has got its place");
+    fn a_copy_is_promoted_only_at_the_recorded_location() {
+        let copy = |is_complete| FutureLog { replica: REPLICA, folder: 1, path: PathBuf::new(), is_complete };
+        let whole = |seen, place| decide(&copy(true), seen, place, |folder| folder != 2);
+        assert_eq!(whole(None, Some(ReplicaLocation::In(1))), CopyDecision::Promote);
+        assert_eq!(decide(&copy(false), None, Some(ReplicaLocation::In(1)), |_| true), CopyDecision::Discard);
+        assert_eq!(whole(Some(0), Some(ReplicaLocation::In(0))), CopyDecision::Restart);
+        assert_eq!(whole(Some(1), Some(ReplicaLocation::In(1))), CopyDecision::Discard, "it has got its place");
         assert_eq!(
             whole(None, Some(ReplicaLocation::In(2))),
-            CopyDecision::Waits,
+            CopyDecision::Wait,
             "the replica may be there, or have left"
         );
-        assert_eq!(whole(None, Some(ReplicaLocation::Gone(id(9)))), CopyDecision::Waits);
-        assert_eq!(whole(None, Some(ReplicaLocation::In(0))), CopyDecision::Goes);
-        assert_eq!(whole(None, None), CopyDecision::Goes);
-        let in_first = Copy { folder: 0, ..copy(true) };
-        assert_eq!(fate(&in_first, None, None, |_| true), CopyDecision::Counts);
+        assert_eq!(whole(None, Some(ReplicaLocation::MissingFolder(id(9)))), CopyDecision::Wait);
+        assert_eq!(whole(None, Some(ReplicaLocation::In(0))), CopyDecision::Discard);
+        assert_eq!(whole(None, None), CopyDecision::Discard);
+        let in_first = FutureLog { folder: 0, ..copy(true) };
+        assert_eq!(decide(&in_first, None, None, |_| true), CopyDecision::Promote);
     }
 }

@@ -12,10 +12,10 @@ use std::path::PathBuf;
 
 /// State of the log's producers at the log end offset.
 #[derive(Debug, Clone)]
-pub struct KnownProducers {
+pub struct EncodedProducerState {
     /// Snapshot in Kafka's format.
     pub snapshot: Bytes,
-    /// Complete state: see [`crate::Log::keep_producers`].
+    /// Complete state: see [`crate::Log::store_producer_state`].
     pub kept: Bytes,
 }
 
@@ -26,15 +26,15 @@ impl LogCopy {
     ///
     /// # Errors
     /// I/O errors of either disk. The log then stays in use.
-    pub async fn finish(mut self, producers: KnownProducers) -> Result<PathBuf, Error> {
+    pub async fn finish(mut self, producers: EncodedProducerState) -> Result<PathBuf, Error> {
         let log = self.log.clone();
         let shared = &log.0;
         let _writer = shared.writer.lock().await;
-        let _sweeper = shared.sweeper.lock().await;
+        let _removal_guard = shared.removal_lock.lock().await;
         let _flusher = shared.flusher.lock().await;
         let _checkpointer = shared.checkpointer.lock().await;
         shared.writable()?;
-        self.look(None).await?;
+        self.run_pass(None).await?;
         self.complete(producers).await?;
         let (disk, id) = (&shared.runtime.disk, &shared.id);
         let left = id.dir.join(names::deleted_folder_name(&id.topic, id.partition.partition, self.unique));
@@ -58,7 +58,7 @@ impl LogCopy {
 
     /// Writes the files that a regular close leaves next to the segments. The checkpoint comes last because it marks a
     /// complete copy.
-    async fn complete(&self, producers: KnownProducers) -> Result<(), Error> {
+    async fn complete(&self, producers: EncodedProducerState) -> Result<(), Error> {
         let shared = &self.log.0;
         let (active, epochs, end, checkpoint): (_, Epochs, Offset, Checkpoint) = {
             let state = shared.state.lock();

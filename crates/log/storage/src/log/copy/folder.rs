@@ -18,7 +18,7 @@ pub fn copy_folder(dir: &Path, (topic, partition): (&str, PartitionIndex), uniqu
 ///
 /// # Errors
 /// I/O errors.
-pub async fn is_whole_copy(disk: &dyn Disk, folder: &Path) -> Result<bool, Error> {
+pub async fn is_complete_copy(disk: &dyn Disk, folder: &Path) -> Result<bool, Error> {
     let checkpoint = Checkpoint::path(folder);
     disk.exists(&checkpoint).await.map_err(Error::io("look for", &checkpoint))
 }
@@ -42,7 +42,7 @@ pub async fn discard_copy(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
 ///
 /// # Errors
 /// I/O errors.
-pub async fn place_copy(
+pub async fn promote_copy(
     disk: &dyn Disk,
     dir: &Path,
     (topic, partition): (&str, PartitionIndex),
