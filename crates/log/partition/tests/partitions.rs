@@ -1,6 +1,8 @@
 //! Partitions on a disk: appends, reads, idempotence, restarts, full disks, deletion and waiting.
 
+mod cold_reads;
 mod group_commit;
+mod restarts;
 
 use crate::node;
 use crate::node::{
@@ -102,82 +104,6 @@ async fn several_batches_of_one_producer_in_one_append_follow_each_other() {
     let gap = vec![sequenced(9, 0, 2, &["c"]), sequenced(9, 0, 4, &["e"])];
     assert!(node.t0().append(gap, options).await.is_err());
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]), "an append must be atomic");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_clean_shutdown_skips_recovery_and_keeps_producer_state() {
-    let disk = disk();
-    let node = Node::start(&disk, image(&[])).await;
-    node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
-    node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
-    node.stop().await;
-    assert!(file(&disk, "data/.kafka_cleanshutdown").is_some());
-    let node = Node::start(&disk, image(&[])).await;
-    assert!(file(&disk, "data/.kafka_cleanshutdown").is_none());
-    assert_eq!(node.t0().log().recovery_report().segments_checked, 0);
-    assert!(node.append(sequenced(9, 0, 0, &["a"])).await.unwrap().duplicate, "not only the last batch is known");
-    assert!(node.append(sequenced(9, 0, 1, &["b"])).await.unwrap().duplicate);
-    node.append(sequenced(9, 0, 2, &["c"])).await.unwrap();
-    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b", "c"]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_kill_keeps_records_and_producer_state() {
-    let disk = disk();
-    let node = Node::start(&disk, image(&[("segment.bytes", "300")])).await;
-    for sequence in 0..20 {
-        node.append(sequenced(9, 0, sequence, &["a"])).await.unwrap();
-    }
-    assert!(node.t0().log().segment_count() > 3);
-    node.kill().await;
-    let node = Node::start(&disk, image(&[("segment.bytes", "300")])).await;
-    assert_eq!(values(&node.t0(), 0).await.len(), 20);
-    assert!(node.append(sequenced(9, 0, 19, &["a"])).await.unwrap().duplicate);
-    assert_eq!(node.append(sequenced(9, 0, 20, &["b"])).await.unwrap().base_offset, Offset(20));
-}
-
-#[tokio::test(start_paused = true)]
-async fn producer_state_survives_record_deletion_and_a_kill() {
-    // Deletes one record, then the whole segment.
-    for deleted in [Offset(1), Offset(2)] {
-        let disk = disk();
-        let node = Node::start(&disk, image(&[])).await;
-        node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
-        node.append(sequenced(8, 0, 0, &["b"])).await.unwrap();
-        node.t0().delete_records(deleted).await.unwrap();
-        node.kill().await;
-        let node = Node::start(&disk, image(&[])).await;
-        assert_eq!(node.t0().log().log_start(), deleted);
-        assert!(
-            node.append(sequenced(9, 0, 0, &["a"])).await.unwrap().duplicate,
-            "it did not hear that it was written"
-        );
-        assert_eq!(node.t0().log().log_end(), Offset(2));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn flushed_records_survive_a_power_cut_exactly_once() {
-    let overrides = [("flush.messages", "1")];
-    for seed in 0..20_u64 {
-        let disk = disk();
-        let node = Node::start(&disk, image(&overrides)).await;
-        for sequence in 0..5 {
-            node.append(sequenced(9, 0, sequence, &["a"])).await.unwrap();
-        }
-        let mut draw = seed;
-        disk.crash(|bound| {
-            draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (draw >> 33) % (bound + 1)
-        });
-        node.kill().await;
-        let node =
-            Node::over(Runtime::simulated(8, disk.clone()), std::path::Path::new("data"), image(&overrides), None)
-                .await;
-        assert!(node.append(sequenced(9, 0, 4, &["a"])).await.unwrap().duplicate, "seed {seed}");
-        node.append(sequenced(9, 0, 5, &["b"])).await.unwrap();
-        assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "a", "a", "a", "a", "b"]), "seed {seed}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -441,84 +367,6 @@ async fn checkpoints_are_kafkas() {
         let content = node::content(&runtime, &format!("data/{name}-offset-checkpoint")).await;
         assert_eq!(content, format!("0\n1\nt 0 {offset}\n"), "{name}");
     }
-}
-
-struct MemoryColdReader(Vec<Bytes>);
-
-#[async_trait]
-impl ColdReader for MemoryColdReader {
-    async fn read(&self, _: TopicPartition, from: Offset, _: usize) -> Result<Option<Bytes>, ColdError> {
-        let Some(bytes) = self.0.get(usize::try_from(from.0).unwrap()) else { return Ok(None) };
-        if bytes.is_empty() {
-            return Err(ColdError { kind: ErrorKind::Unavailable, message: "the store is away".to_owned() });
-        }
-        Ok(Some(bytes.clone()))
-    }
-
-    async fn check_coverage(&self, _: TopicPartition, _: std::ops::Range<Offset>, _: Offset) -> Result<(), ColdError> {
-        Ok(())
-    }
-
-    async fn aborted(&self, _: TopicPartition, _: std::ops::Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError> {
-        Ok(Vec::new())
-    }
-
-    async fn offset_for_time(&self, _: TopicPartition, _: TimestampMs) -> Result<Option<OffsetAt>, ColdError> {
-        Ok(Some(OffsetAt { offset: Offset(0), timestamp: TimestampMs(1_000), leader_epoch: LeaderEpoch(0) }))
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn offloaded_records_come_from_the_cold_reader() {
-    let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
-    let disk = disk();
-    let shelf =
-        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
-    let runtime = Runtime::simulated(7, disk);
-    let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
-    for value in ["a", "b", "c"] {
-        node.append(batch(&[value])).await.unwrap();
-    }
-    node.t0().set_tiered_to(Offset(2));
-    assert_eq!(node.t0().delete_local_before(Offset(2)).await.unwrap(), 2);
-    let bounds = node.t0().bounds();
-    assert_eq!((bounds.log_start, bounds.local_start), (Offset(0), Offset(2)));
-    let (cold, _) = node.t0().read_batches(ReadRequest::new(Offset(0), 1_000)).await.unwrap();
-    assert_eq!(cold[0].base_offset(), Offset(0));
-    let away = node.t0().read(ReadRequest::new(Offset(1), 1_000)).await.unwrap_err();
-    assert_eq!(away.kind(), ErrorKind::Unavailable);
-    assert_eq!(values(&node.t0(), 2).await, [(2, "c".to_owned())]);
-    let found = node.t0().offset_for_time(TimeQuery::At(TimestampMs(0)), LeaderEpoch::NONE).await.unwrap();
-    assert_eq!(found.map(|at| at.offset), Some(Offset(0)));
-    let tiered = node.t0().offset_for_time(TimeQuery::LatestTiered, LeaderEpoch::NONE).await.unwrap();
-    assert_eq!(tiered.map(|at| at.offset), Some(Offset(1)));
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_cold_reader_replaces_damaged_local_records() {
-    let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
-    let disk = disk();
-    let shelf =
-        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
-    let runtime = Runtime::simulated(7, disk.clone());
-    let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
-    for value in ["a", "b", "c"] {
-        node.append(batch(&[value])).await.unwrap();
-    }
-    assert_eq!(node.partitions.scrub_now().await, 0);
-    for segment in 0..2 {
-        let file = format!("data/t-0/{segment:020}.log");
-        assert!(disk.flip(std::path::Path::new(&file), 65, 1), "{file}");
-    }
-    assert_eq!(node.partitions.scrub_now().await, 2);
-    let refused = node.t0().read(ReadRequest::new(Offset(0), 1_000)).await.unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::Corrupt, "{refused}");
-    node.t0().set_tiered_to(Offset(1));
-    let (cold, _) = node.t0().read_batches(ReadRequest::new(Offset(0), 1_000)).await.unwrap();
-    assert_eq!(cold[0].base_offset(), Offset(0));
-    let refused = node.t0().read(ReadRequest::new(Offset(1), 1_000)).await.unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::Corrupt, "the store has no such record: {refused}");
-    assert_eq!(values(&node.t0(), 2).await, [(2, "c".to_owned())]);
 }
 
 /// Thirty-two tasks append on real threads and a real disk, to segments so small that every few appends start a new

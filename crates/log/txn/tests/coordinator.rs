@@ -143,7 +143,7 @@ fn fenced(sent: i16, current: i16) -> Reply {
     Err(Error::ProducerFenced { sent: ProducerEpoch(sent), current: ProducerEpoch(current) })
 }
 
-fn not_now(state: TransactionState, requested: &'static str) -> Reply {
+fn invalid_state(state: TransactionState, requested: &'static str) -> Reply {
     Err(Error::InvalidTxnState { id: ID.to_owned(), state, requested })
 }
 
@@ -178,7 +178,7 @@ fn a_classic_client_keeps_its_epoch() {
     harness.mark();
     assert_eq!(commit(&mut harness), Ok(me(4)), "the same request again");
     let abort = harness.end_as(me(4), Outcome::Abort, Version::Classic);
-    assert_eq!(abort, not_now(TransactionState::CompleteCommit, "abort"));
+    assert_eq!(abort, invalid_state(TransactionState::CompleteCommit, "abort"));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn every_end_gets_kafkas_answer() {
     use TransactionState as S;
     // The state has epoch 5. The epoch was 4 before the last decision to end the transaction.
     let table: [(S, i16, Outcome, Reply); 20] = [
-        (S::Empty, 5, Commit, not_now(S::Empty, "commit")),
+        (S::Empty, 5, Commit, invalid_state(S::Empty, "commit")),
         (S::Empty, 5, Abort, Ok(me(6))),
         (S::Empty, 4, Abort, fenced(4, 5)),
         (S::Ongoing, 5, Commit, Ok(me(6))),
@@ -202,11 +202,11 @@ fn every_end_gets_kafkas_answer() {
         (S::PrepareAbort, 4, Commit, concurrent()),
         (S::PrepareAbort, 3, Abort, concurrent()),
         (S::CompleteCommit, 4, Commit, Ok(me(5))),
-        (S::CompleteCommit, 4, Abort, not_now(S::CompleteCommit, "abort")),
-        (S::CompleteCommit, 5, Commit, not_now(S::CompleteCommit, "commit")),
+        (S::CompleteCommit, 4, Abort, invalid_state(S::CompleteCommit, "abort")),
+        (S::CompleteCommit, 5, Commit, invalid_state(S::CompleteCommit, "commit")),
         (S::CompleteCommit, 5, Abort, Ok(me(6))),
         (S::CompleteAbort, 4, Abort, Ok(me(5))),
-        (S::CompleteAbort, 4, Commit, not_now(S::CompleteAbort, "commit")),
+        (S::CompleteAbort, 4, Commit, invalid_state(S::CompleteAbort, "commit")),
         (S::CompleteAbort, 3, Abort, fenced(3, 5)),
     ];
     for (state, epoch, outcome, expected) in table {

@@ -107,15 +107,19 @@ async fn a_move_under_writes_keeps_records_and_state() {
     let again = append(sequenced(5, 0, 0, &["s0"])).await.unwrap();
     assert!(again.duplicate && again.base_offset == first.base_offset, "the producer state moved with the replica");
     assert_eq!((names(&disk, "data").await, names(&disk, "disk3").await), (vec![], vec!["t0-0".to_owned()]));
-    let record = disk.read(Path::new("data/millstream.folders")).await.unwrap();
-    let meta = disk.read(Path::new("disk3/meta.properties")).await.unwrap();
-    let id = FolderIdentity::parse(&meta).unwrap().directory;
-    let told = format!("replica {} 0 {id}", topic(0));
-    assert!(String::from_utf8_lossy(&record).contains(&told), "{record:?} has no {told}");
+    assert_recorded_in_disk3(&disk).await;
     node.stop().await;
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
     assert_eq!((node.folder_of(0).as_str(), node.read(0).await), ("disk3", written));
     node.stop().await;
+}
+
+async fn assert_recorded_in_disk3(disk: &SimDisk) {
+    let record = disk.read(Path::new("data/millstream.folders")).await.unwrap();
+    let meta = disk.read(Path::new("disk3/meta.properties")).await.unwrap();
+    let id = FolderIdentity::parse(&meta).unwrap().directory;
+    let line = format!("replica {} 0 {id}", topic(0));
+    assert!(String::from_utf8_lossy(&record).contains(&line), "{record:?} has no {line}");
 }
 
 #[tokio::test(start_paused = true)]

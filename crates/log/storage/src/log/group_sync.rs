@@ -121,16 +121,7 @@ impl<'a> LockedLog<'a> {
         } else {
             log.writable()?
         }
-        let moves = {
-            let state = log.state.lock();
-            state.recovery_point != state.stored.recovery_point
-        };
-        match operation {
-            SyncOperation::Close(_) => log.active()?.complete_files().await?,
-            // After a crash, the indexes must cover the records below the recovery point.
-            SyncOperation::Checkpoint(_) if moves => log.active()?.extend_indexes().await?,
-            SyncOperation::Checkpoint(_) | SyncOperation::Flush => {}
-        }
+        Self::write_indexes(log, &operation).await?;
         let state = log.state.lock();
         let mut locked = Self {
             log,
@@ -167,6 +158,20 @@ impl<'a> LockedLog<'a> {
         }
         drop(state);
         Ok(locked)
+    }
+
+    async fn write_indexes(log: &Shared, operation: &SyncOperation) -> Result<(), Error> {
+        let moves = {
+            let state = log.state.lock();
+            state.recovery_point != state.stored.recovery_point
+        };
+        match operation {
+            SyncOperation::Close(_) => log.active()?.complete_files().await?,
+            // After a crash, the indexes must cover the records below the recovery point.
+            SyncOperation::Checkpoint(_) if moves => log.active()?.extend_indexes().await?,
+            SyncOperation::Checkpoint(_) | SyncOperation::Flush => {}
+        }
+        Ok(())
     }
 
     async fn write(&mut self) -> Result<(), Error> {

@@ -61,23 +61,12 @@ impl Log {
         recovery: Recovery,
     ) -> Result<Self, Error> {
         let folder = id.folder();
-        let mut listing = Listing::of(&*runtime.disk, &folder).await?;
-        if swap::recover(&*runtime.disk, &folder, listing.names()).await? {
-            listing = Listing::of(&*runtime.disk, &folder).await?;
-        }
+        let mut listing = list_after_swap(&runtime, &folder).await?;
         let bases = listing.segments();
-        let epochs = match listing.has(epochs::NAME) {
-            true => Epochs::read(&*runtime.disk, &folder).await?,
-            false => None,
-        };
+        let epochs = stored_epochs(&runtime, &folder, &listing).await?;
         let mut stored = stored_or_derived(&runtime, (&folder, &listing), (&config, epochs.as_ref())).await?;
-        let claim = match listing.has(partition_metadata::NAME) {
-            false => MetadataState::New,
-            // The file is synced before the first checkpoint is written.
-            true if !recovery.same_boot && stored.is_none() => MetadataState::MaybeTorn,
-            true => MetadataState::Complete,
-        };
-        partition_metadata::check_or_write(&*runtime.disk, &folder, id.partition.topic, claim).await?;
+        let state = metadata_state(&listing, recovery, stored.as_ref());
+        partition_metadata::check_or_write(&*runtime.disk, &folder, id.partition.topic, state).await?;
         let has_remote = config.remote_storage_enable;
         let expected = ExpectedFiles { is_compacted: config.compact, has_remote };
         let missing = stored.as_mut().map_or_else(Vec::new, |stored| missing::find(&listing, &bases, stored, expected));
@@ -217,6 +206,28 @@ impl Log {
             Some(last) if self.log_end() < last.end => self.0.continue_at(last.end).await,
             _ => Ok(()),
         }
+    }
+}
+
+/// Lists the files of a log, after it has completed or undone an interrupted swap of compacted segments.
+async fn list_after_swap(runtime: &Runtime, folder: &Path) -> Result<Listing, Error> {
+    let listing = Listing::of(&*runtime.disk, folder).await?;
+    if swap::recover(&*runtime.disk, folder, listing.names()).await? {
+        return Listing::of(&*runtime.disk, folder).await;
+    }
+    Ok(listing)
+}
+
+async fn stored_epochs(runtime: &Runtime, folder: &Path, listing: &Listing) -> Result<Option<Epochs>, Error> {
+    if listing.has(epochs::NAME) { Epochs::read(&*runtime.disk, folder).await } else { Ok(None) }
+}
+
+fn metadata_state(listing: &Listing, recovery: Recovery, stored: Option<&Checkpoint>) -> MetadataState {
+    match listing.has(partition_metadata::NAME) {
+        false => MetadataState::New,
+        // The file is synced before the first checkpoint is written.
+        true if !recovery.same_boot && stored.is_none() => MetadataState::MaybeTorn,
+        true => MetadataState::Complete,
     }
 }
 

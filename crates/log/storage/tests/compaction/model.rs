@@ -98,19 +98,7 @@ impl Model {
     /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events for the statistics.
     pub fn check(&mut self, scan: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {
         let mut did = Vec::new();
-        for (offset, seen) in &scan.records {
-            let written = self.records.get(offset).unwrap_or_else(|| panic!("{context}: {offset} was never written"));
-            assert!(!written.is_gone, "{context}: {offset} came back");
-            let known = ReadRecord { time: written.time, key: written.key.clone(), value: written.value.clone() };
-            assert_eq!(*seen, known, "{context}: {offset} changed");
-            let is_given_out = scan.committed.contains(offset);
-            assert_eq!(
-                is_given_out,
-                written.outcome == TxnOutcome::Committed,
-                "{context}: {offset} {:?}",
-                written.outcome
-            );
-        }
+        self.check_records(scan, context);
         let mut latest: BTreeMap<&[u8], i64> = BTreeMap::new();
         for (offset, written) in
             self.records.range(..cleaned_to).filter(|(_, written)| written.outcome == TxnOutcome::Committed)
@@ -152,6 +140,23 @@ impl Model {
             assert!(scan.batch_ends.contains(&(*producer, *last)), "{context}: the last batch of {producer}, {last}");
         }
         did
+    }
+
+    /// Checks that each record in the log is as it was written.
+    fn check_records(&self, scan: &LogScan, context: &str) {
+        for (offset, seen) in &scan.records {
+            let written = self.records.get(offset).unwrap_or_else(|| panic!("{context}: {offset} was never written"));
+            assert!(!written.is_gone, "{context}: {offset} came back");
+            let known = ReadRecord { time: written.time, key: written.key.clone(), value: written.value.clone() };
+            assert_eq!(*seen, known, "{context}: {offset} changed");
+            let is_given_out = scan.committed.contains(offset);
+            assert_eq!(
+                is_given_out,
+                written.outcome == TxnOutcome::Committed,
+                "{context}: {offset} {:?}",
+                written.outcome
+            );
+        }
     }
 
     fn has_later(&self, offset: i64, written: &Written) -> bool {

@@ -143,13 +143,18 @@ async fn a_topic_is_recovered_from_the_bucket() {
     assert_eq!(again.tier.manifest(id()).unwrap().epoch_at(Offset(0)), Some(LeaderEpoch(0)));
 }
 
+fn aborted(first: i64, last: i64) -> AbortedTxn {
+    AbortedTxn {
+        producer: ProducerId(4),
+        first_offset: Offset(first),
+        last_offset: Offset(last),
+        last_stable: Offset(last + 1),
+    }
+}
+
 #[tokio::test]
 async fn aborted_transactions_are_recovered_from_the_bucket() {
     let harness = Harness::new(&[]).await;
-    let aborted = |first: i64, last: i64| {
-        let (first_offset, last_offset, last_stable) = (Offset(first), Offset(last), Offset(last + 1));
-        AbortedTxn { producer: ProducerId(4), first_offset, last_offset, last_stable }
-    };
     // One transaction spans two segments, one lies within the third; the last segment has none.
     let noted = [vec![], vec![aborted(20, 45)], vec![aborted(66, 70), aborted(75, 80)], vec![]];
     for noted in &noted {

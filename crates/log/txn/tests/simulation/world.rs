@@ -286,14 +286,7 @@ impl Simulation {
     fn arrive(&mut self, message: Message) {
         let now = self.now();
         match message {
-            Message::Init { client, call, expected } => {
-                let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
-                let id = IDS[self.clients[client].id].to_owned();
-                let request = InitRequest { id, timeout_ms: TIMEOUT_MS, expected, fresh };
-                let waiter = self.requester(Requester::Client(client, call));
-                let effects = self.shard.init(&request, waiter, now);
-                self.run(effects);
-            }
+            Message::Init { client, call, expected } => self.init((client, call), expected),
             Message::Produce { client, call, tag, identity, sequence, partition } => {
                 self.produce((client, call, tag), identity, sequence, partition);
             }
@@ -301,14 +294,7 @@ impl Simulation {
                 let answer = self.append((tag, call), &batch, partition, guard);
                 self.network.push(Message::Answer { client, call, answer });
             }
-            Message::End { client, call, identity, outcome, .. } => {
-                let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
-                let id = IDS[self.clients[client].id].to_owned();
-                let request = EndRequest { id, identity, outcome, version: Version::EpochBump, fresh };
-                let waiter = self.requester(Requester::Client(client, call));
-                let effects = self.shard.end(&request, waiter, now);
-                self.run(effects);
-            }
+            Message::End { client, call, identity, outcome, .. } => self.end((client, call), identity, outcome),
             Message::Mark { id, marker, version, partition } => self.mark(id, marker, version, partition),
             Message::Marked { id, marker, partition } => {
                 let effects = self.shard.marked(&id, &marker, &partition, now);
@@ -316,6 +302,26 @@ impl Simulation {
             }
             Message::Answer { client, call, answer } => self.answer(client, call, answer),
         }
+    }
+
+    fn init(&mut self, (client, call): (usize, u64), expected: Option<Identity>) {
+        let now = self.now();
+        let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
+        let id = IDS[self.clients[client].id].to_owned();
+        let request = InitRequest { id, timeout_ms: TIMEOUT_MS, expected, fresh };
+        let waiter = self.requester(Requester::Client(client, call));
+        let effects = self.shard.init(&request, waiter, now);
+        self.run(effects);
+    }
+
+    fn end(&mut self, (client, call): (usize, u64), identity: Identity, outcome: Outcome) {
+        let now = self.now();
+        let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
+        let id = IDS[self.clients[client].id].to_owned();
+        let request = EndRequest { id, identity, outcome, version: Version::EpochBump, fresh };
+        let waiter = self.requester(Requester::Client(client, call));
+        let effects = self.shard.end(&request, waiter, now);
+        self.run(effects);
     }
 
     fn requester(&mut self, requester: Requester) -> Waiter {
