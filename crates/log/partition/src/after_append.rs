@@ -51,7 +51,7 @@ impl Written<'_> {
                 partition.publish_high_watermark(&replica);
             }
         }
-        partition.observers.apply_batch(true);
+        partition.observers.note(true);
         Ok(())
     }
 }

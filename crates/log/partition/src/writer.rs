@@ -174,7 +174,7 @@ impl Turn {
     pub(crate) fn drain(mut self) {
         let Some(partition) = self.0.take() else { return };
         if let Some(entries) = take(&partition) {
-            begin(&partition.clone(), "append", drain(partition, entries));
+            run_eagerly(&partition.clone(), "append", drain(partition, entries));
         }
     }
 }
@@ -365,7 +365,7 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
         match check(duplicates, &batch)? {
             Verdict::Duplicate(duplicate) => entry.duplicate = entry.duplicate.or(Some(duplicate)),
             Verdict::Accept => {
-                note(duplicates, &batch, Offset::ZERO, batch.max_timestamp());
+                apply_batch(duplicates, &batch, Offset::ZERO, batch.max_timestamp());
                 entry.batches.push(batch);
             }
         }

@@ -61,7 +61,7 @@ impl Handle {
 
     /// Returns the topics for which this node's replicas stay eligible as leaders if it registers after a power failure.
     pub async fn synced_topics(&self) -> BTreeSet<TopicId> {
-        self.shared().hard.get().await.synced_topics
+        self.shared().hard_state.get().await.synced_topics
     }
 
     /// Replaces [`Handle::synced_topics`].
@@ -70,7 +70,11 @@ impl Handle {
     /// The state file can't be written.
     pub async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), Error> {
         let shared = self.shared();
-        shared.hard.update(|stored| stored.synced_topics = topics).await.while_at("write", &shared.config.data_dir)
+        shared
+            .hard_state
+            .update(|stored| stored.synced_topics = topics)
+            .await
+            .disk_context("write", &shared.config.data_dir)
     }
 
     /// Returns the voters according to the log. The Raft library's metrics may not show them yet.

@@ -112,7 +112,7 @@ impl Cleaners {
     pub(crate) async fn pause(&self, clock: &dyn Clock, partition: TopicPartition) -> CompactionPause<'_> {
         self.paused.lock().insert(partition);
         let kept = CompactionPause { cleaners: self, partition };
-        while self.has(partition) {
+        while self.is_compacting(partition) {
             clock.sleep(POLL_INTERVAL).await;
         }
         kept

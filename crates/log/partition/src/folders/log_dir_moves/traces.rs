@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn following_moves_ends_despite_cycles() {
         let left = |from, to| OldFolder { replica: REPLICA, from: id(from), to: id(to), path: PathBuf::new() };
-        let mut traces = Traces { copies: Vec::new(), left: vec![left(2, 3), left(1, 2), left(7, 8)] };
+        let mut traces = Traces { copies: Vec::new(), old_folders: vec![left(2, 3), left(1, 2), left(7, 8)] };
         assert_eq!(traces.follow(REPLICA, id(1)), id(3));
         assert_eq!(traces.follow(REPLICA, id(3)), id(3));
         traces.old_folders.push(left(3, 1));
