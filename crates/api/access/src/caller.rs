@@ -118,13 +118,13 @@ impl Caller {
     /// Returns whether the caller may see a deployment with its errors and logs, which can quote the records of
     /// earlier generations too.
     #[must_use]
-    pub fn sees(&self, deployment: &Deployment) -> bool {
+    pub fn may_see(&self, deployment: &Deployment) -> bool {
         let mut specs = deployment.history.iter().map(|(_, spec)| spec).chain([&deployment.spec]);
         specs.all(|spec| self.footprint(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
     }
 
     /// Checks the rights to change or delete a stored deployment. The caller must also be allowed to read the inputs of
-    /// earlier generations, because new generations push those out of the history that [`Self::sees`] checks.
+    /// earlier generations, because new generations push those out of the history that [`Self::may_see`] checks.
     ///
     /// # Errors
     /// `Unauthorized`. It names a topic only if the caller may see the deployment.
@@ -133,7 +133,7 @@ impl Caller {
         for topic in stored.history.iter().flat_map(|(_, spec)| self.footprint(&stored.key, spec).reads) {
             checked = checked.and_then(|()| self.require(Right::Read(&topic)));
         }
-        if checked.is_ok() || self.sees(stored) {
+        if checked.is_ok() || self.may_see(stored) {
             return checked;
         }
         let (user, kind, name) = (self.name(), stored.key.kind.as_str(), &stored.key.name);
@@ -159,7 +159,7 @@ impl Caller {
     }
 
     /// Writes a change to the audit log.
-    pub fn changed(&self, operation: &str, resource: &str) {
+    pub fn audit_change(&self, operation: &str, resource: &str) {
         self.audit(Outcome::Changed, operation, resource);
     }
 
@@ -175,7 +175,7 @@ impl Caller {
     ///
     /// # Errors
     /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has expired.
-    pub fn require_current(&self) -> Result<(), Error> {
+    pub fn require_valid_credentials(&self) -> Result<(), Error> {
         let is_current = match &self.identity.proof {
             Proof::None | Proof::Certificate => return self.require_login(),
             Proof::Password { stored_salt } => {

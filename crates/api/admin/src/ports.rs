@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
 use millstream_connect::ConnectorTypes;
 use millstream_operations::{
-    Buses, Cluster, Components, Condition, Format, Groups, Measures, QueryAnswer, Records, Schemas, Tiering,
+    Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -24,7 +24,7 @@ pub struct Node {
     /// Metrics exported at `/metrics`.
     pub metrics: Metrics,
     /// Gauges that are computed only when metrics are read.
-    pub measures: Arc<dyn Measures>,
+    pub gauges: Arc<dyn ComputedGauges>,
     /// Topics and brokers.
     pub cluster: Arc<dyn Cluster>,
     /// Rates of the last hour.
@@ -71,7 +71,7 @@ pub trait Sql: Send + Sync + 'static {
         sql: &str,
         parameters: Vec<serde_json::Value>,
         format: Format,
-    ) -> Result<QueryAnswer, Error>;
+    ) -> Result<QueryResult, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
     /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the rights.

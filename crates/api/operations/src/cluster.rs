@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 /// Gauges that are too expensive to update continuously, such as counts and lags.
 #[async_trait]
-pub trait Measures: Send + Sync + 'static {
+pub trait ComputedGauges: Send + Sync + 'static {
     /// Updates the gauges.
     async fn refresh(&self);
 }

@@ -15,15 +15,15 @@ mod schemas;
 mod tier;
 
 pub use cluster::{
-    AlterTopic, BrokerRow, Cluster, Measures, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
+    AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
     UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use position::TopicPosition;
-pub use query::{Condition, Format, LeftOut, Matches, QueryAnswer};
+pub use query::{Condition, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
-    Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records, RequestContent, exact,
+    Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records, RequestContent, bytes_to_json,
     parse_time,
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};

@@ -24,18 +24,18 @@ pub enum Format {
 }
 
 /// Result of a query.
-pub struct QueryAnswer {
+pub struct QueryResult {
     pub content_type: &'static str,
     /// Encoded rows.
     pub body: BoxStream<'static, Result<Bytes, Error>>,
     /// Records skipped so far; complete once `body` has ended.
-    pub left_out: Box<dyn Fn() -> Vec<LeftOut> + Send>,
+    pub skipped: Box<dyn Fn() -> Vec<SkippedRecords> + Send>,
 }
 
 /// Number of records that a query skipped because they do not match the schema of their topic. The table
 /// `"topic$quarantine"` contains them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct SkippedRecords {
     pub topic: String,
     pub records: u64,
 }
@@ -53,5 +53,5 @@ pub struct Matches {
     /// Indexes of the matching records, in order.
     pub rows: Vec<u32>,
     /// Number of records that do not fit the topic's schema; no condition is true for them.
-    pub unfit: usize,
+    pub quarantined: usize,
 }

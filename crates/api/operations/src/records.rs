@@ -11,7 +11,7 @@ mod time;
 
 pub use self::append::{Appended, Produce};
 pub use self::codec::{Decode, Decoder};
-pub use self::content::{Headers, RequestContent, exact};
+pub use self::content::{Headers, RequestContent, bytes_to_json};
 pub use self::reader::Reader;
 pub use self::resume::ReadPosition;
 pub use self::time::parse as parse_time;
@@ -103,11 +103,11 @@ impl Records {
         let read_bytes = (READ_BYTES_ALL / partitions.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES);
         let source = Source { topics: self.topics.clone(), name: name.to_owned(), selection, read_bytes };
         let mut ranges = query.ranges(&source, &partitions, now).await?;
-        let mut unfit = None;
+        let mut quarantined = None;
         if let Some(count) = query.last {
             let (starts, counted) = tail::starts(&source, &ranges, count).await?;
             ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
-            unfit = counted;
+            quarantined = counted;
         }
         let starts = ranges.iter().map(|(partition, start, _)| (*partition, *start));
         Ok(Reader {
@@ -118,8 +118,8 @@ impl Records {
             remaining: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
             discovery: query.partition.is_none().then(|| self.runtime.clock.clone()),
-            unfit: unfit.unwrap_or_default(),
-            counts_unfit: unfit.is_none(),
+            quarantined: quarantined.unwrap_or_default(),
+            counts_quarantined: quarantined.is_none(),
         })
     }
 

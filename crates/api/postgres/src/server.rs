@@ -75,7 +75,7 @@ impl Server {
                 return Ok(());
             }
             let ended = |_| Error::new(code::INVALID_AUTHORIZATION, "the users of the node have changed; log in again");
-            client.connection.caller().require_current().map_err(ended)?;
+            client.connection.caller().require_valid_credentials().map_err(ended)?;
             let timeout = session.statement_timeout();
             let handled = tokio::select! {
                 biased;

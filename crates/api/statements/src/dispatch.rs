@@ -90,7 +90,7 @@ impl Statements {
                     let (tag, (name, _)) =
                         (stream_tag("DROP", drops_view(&request.sql)?), drop_stream_name(&request.sql)?);
                     let message = self.streams.drop(client, &request.sql).await?;
-                    client.caller.changed(&tag, &format!("stream:{name}"));
+                    client.caller.audit_change(&tag, &format!("stream:{name}"));
                     Ok(done(&tag, message))
                 }
                 Command::Cancel(id) => {
@@ -105,7 +105,7 @@ impl Statements {
         let spec = client.session.create_stream_spec(sql).await?;
         let created = self.streams.create(client, sql, spec).await?;
         if !created.existed {
-            client.caller.changed(&stream_tag("CREATE", created.is_view), &format!("stream:{}", created.name));
+            client.caller.audit_change(&stream_tag("CREATE", created.is_view), &format!("stream:{}", created.name));
         }
         Ok(created)
     }

@@ -65,7 +65,7 @@ impl Access for CallerAccess {
         let sees = |kind| {
             self.host
                 .deployment(&DeploymentKey { kind, name: name.to_owned() })
-                .is_some_and(|stored| caller.sees(&stored))
+                .is_some_and(|stored| caller.may_see(&stored))
         };
         let is_visible = match table {
             SystemTable::Topics | SystemTable::Views => caller.may(Right::Describe(name)),

@@ -66,7 +66,7 @@ impl Queries {
         })?;
         if running_query.row.user_name != caller.name() {
             caller.require(Right::Admin)?;
-            caller.changed("CANCEL QUERY", &format!("user:{}", running_query.row.user_name));
+            caller.audit_change("CANCEL QUERY", &format!("user:{}", running_query.row.user_name));
         }
         self.running.lock().remove(&id);
         running_query.cancelled.notify_one();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use millstream_access::{Caller, Right};
-use millstream_operations::{Condition, Format, LeftOut, Matches, QueryAnswer};
+use millstream_operations::{Condition, Format, Matches, QueryResult, SkippedRecords};
 use millstream_record::Columns;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
 use millstream_task::Error as TaskError;
@@ -47,12 +47,12 @@ type Body = BoxStream<'static, Result<Bytes, TaskError>>;
 type LeftOutCount = Box<dyn Fn() -> Vec<millstream_sql::LeftOut> + Send>;
 
 /// Sums the skipped records of several statements by topic.
-fn total(counts: &[LeftOutCount]) -> Vec<LeftOut> {
+fn total(counts: &[LeftOutCount]) -> Vec<SkippedRecords> {
     let mut topics: BTreeMap<String, u64> = BTreeMap::new();
     for one in counts.iter().flat_map(|count| count()) {
         *topics.entry(one.topic).or_default() += one.records;
     }
-    topics.into_iter().map(|(topic, records)| LeftOut { topic, records }).collect()
+    topics.into_iter().map(|(topic, records)| SkippedRecords { topic, records }).collect()
 }
 
 impl Statements {
@@ -63,7 +63,7 @@ impl Statements {
         sql: &str,
         values: Vec<Value>,
         format: Format,
-    ) -> Result<QueryAnswer, TaskError> {
+    ) -> Result<QueryResult, TaskError> {
         let statements = split_statements(sql)?;
         if statements.is_empty() {
             return Err(TaskError::new(
@@ -103,7 +103,7 @@ impl Statements {
         }
         let rows = encode(self.run(&client, request(last), true).await?, format, &mut counts);
         let body = futures::stream::iter(bodies.into_iter().map(Ok)).chain(rows).boxed();
-        Ok(QueryAnswer { content_type, body, left_out: Box::new(move || total(&counts)) })
+        Ok(QueryResult { content_type, body, skipped: Box::new(move || total(&counts)) })
     }
 
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
@@ -123,7 +123,7 @@ impl Statements {
         let (caller, topic) = (caller.clone(), follower.topic().to_owned());
         // The response is endless, so it must stop when the caller loses the permission.
         let checked = follower.lines().map(move |lines| {
-            caller.require_current()?;
+            caller.require_valid_credentials()?;
             caller.require(Right::Read(&topic))?;
             Ok(lines?)
         });
@@ -145,6 +145,6 @@ struct CompiledCondition(millstream_sql::Condition);
 impl Condition for CompiledCondition {
     async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, TaskError> {
         let matches = self.0.matches(partition, records).await?;
-        Ok(Matches { rows: matches.rows, unfit: matches.unfit })
+        Ok(Matches { rows: matches.rows, quarantined: matches.unfit })
     }
 }

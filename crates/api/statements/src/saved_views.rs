@@ -78,7 +78,7 @@ impl Statements {
             }
         }
         self.views.put(view).await?;
-        client.caller.changed(TAG, &format!("view:{name}"));
+        client.caller.audit_change(TAG, &format!("view:{name}"));
         Ok(done(TAG, format!("view {name} created")))
     }
 
@@ -89,7 +89,7 @@ impl Statements {
         if self.views.query(name).is_some() {
             let delete = Delete { kind: SAVED_VIEW.to_owned(), name: name.to_owned() };
             self.views.0.ask(delete).await.map_err(|error| quorum_error(&error))?;
-            client.caller.changed(TAG, &format!("view:{name}"));
+            client.caller.audit_change(TAG, &format!("view:{name}"));
         } else if self.streams.topics.topic(name).is_some() {
             let reason =
                 format!("{name:?} is not a plain view; use DROP MATERIALIZED VIEW, or millstream topic delete");

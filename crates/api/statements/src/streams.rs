@@ -58,7 +58,7 @@ pub(crate) fn stream_key(name: &str) -> DeploymentKey {
 
 /// Names a deployment in a message, unless the caller may not see it.
 pub(crate) fn describe_for(caller: &Caller, noun: &str, deployment: &Deployment) -> String {
-    if caller.sees(deployment) {
+    if caller.may_see(deployment) {
         format!("{noun} {:?}", deployment.key.name)
     } else {
         format!("{noun} of another user")

@@ -83,7 +83,7 @@ impl Statements {
             return Err(Error::AlreadyExists { reason });
         }
         let topic = self.streams.topics.create(&table.name, table.partitions, &table.configs).await?;
-        client.caller.changed(CREATE_TABLE, &format!("topic:{}", table.name));
+        client.caller.audit_change(CREATE_TABLE, &format!("topic:{}", table.name));
         if let Some(text) = schema.filter(|_| registered.is_none()) {
             let schema = Schema { schema_type: StoredType::Json, text, references: Vec::new() };
             schemas.register(Register { subject, schema, checked_against: Some(None) }).await.map_err(schemas_error)?;

@@ -2,13 +2,13 @@
 
 pub mod bearer_tokens;
 pub mod cluster;
+pub mod cluster_view;
 pub mod controller;
 pub mod deployments;
+pub mod gauges;
 pub mod groups;
-pub mod known_cluster;
 #[cfg(feature = "sql")]
 pub mod log_tables;
-pub mod measures;
 pub mod nodes;
 pub mod producer;
 pub mod readiness;

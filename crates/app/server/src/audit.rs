@@ -15,9 +15,9 @@ use tokio::sync::Notify;
 
 /// Pause between two writes. Events of that time share a batch.
 const LINGER: Duration = Duration::from_millis(100);
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for the last events when the node stops.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Audit {
     runtime: Runtime,
@@ -39,7 +39,7 @@ impl Audit {
 
     /// Writes the remaining events.
     pub async fn close(&self) {
-        if tokio::time::timeout(CLOSE_LIMIT, self.flush()).await != Ok(Ok(())) {
+        if tokio::time::timeout(CLOSE_TIMEOUT, self.flush()).await != Ok(Ok(())) {
             tracing::warn!("the node stops before its last audit events are written");
         }
     }
@@ -54,7 +54,7 @@ impl Audit {
                 if failures > 1 && failures.is_power_of_two() {
                     tracing::warn!(reason, failures, "could not write the audit log; the events wait in memory");
                 }
-                self.runtime.clock.sleep(RETRY).await;
+                self.runtime.clock.sleep(RETRY_INTERVAL).await;
             }
             self.runtime.clock.sleep(LINGER).await;
         }

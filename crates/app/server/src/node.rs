@@ -4,7 +4,7 @@ mod address_quota;
 pub(crate) mod advertised;
 mod copied_folders;
 mod core;
-mod following;
+mod dynamic_options;
 pub(crate) mod http;
 mod http_listeners;
 #[cfg(feature = "sql")]
@@ -12,7 +12,7 @@ mod postgres;
 mod workers;
 
 use self::core::Core;
-use self::following::{DynamicListener, Following};
+use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;
 use self::http_listeners::HttpListeners;
 use self::workers::Parts;
@@ -29,9 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest time for a connection to finish its current request when the node stops.
-const CONNECTIONS_LIMIT: Duration = Duration::from_secs(5);
+const CONNECTIONS_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time for the node's own tasks to end.
-const TASKS_LIMIT: Duration = Duration::from_secs(10);
+const TASKS_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses that a node listens on.
 #[derive(Debug, Clone)]
@@ -65,7 +65,7 @@ impl Node {
         let runtime = Runtime::real();
         let started = Self::start_on(runtime.clone(), settings, environment).await;
         if started.is_err() {
-            runtime.tasks.stop_and_wait(TASKS_LIMIT).await;
+            runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         }
         started
     }
@@ -73,38 +73,33 @@ impl Node {
     async fn start_on(runtime: Runtime, mut settings: Settings, environment: Environment) -> Result<Self, Error> {
         // Ports are bound first, so that a port in use is reported before any file changes.
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let places = ConnectionQuota::new(settings.connection_limits(files)?);
-        let (listeners, doors) = bind(&runtime, &settings, &places).await?;
+        let quota = ConnectionQuota::new(settings.connection_limits(files)?);
+        let (listeners, dynamic) = bind(&runtime, &settings, &quota).await?;
         let http = HttpListeners::bind(&runtime, &settings).await?;
         let http_address = http.address;
         #[cfg(feature = "sql")]
         let postgres = postgres::Listener::bind(&runtime, &settings, files).await?;
         let metrics = Metrics::new();
-        let addresses: Vec<(String, SocketAddr)> =
-            listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect();
+        let addresses = addresses(&listeners);
         let (http, routers) = http::serve(&runtime, http, files);
         let links = Links::open(&runtime, &settings).await?;
         settings.set_node_id(links.node);
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
-        let broker = core.broker(&runtime, &metrics, &settings, &doors)?;
-        let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
-        config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
-        links.services.serve_kafka(ExternalConnections::new(config, &runtime, &metrics, broker.clone()));
-        let following = Following {
+        let broker = core.broker(&runtime, &metrics, &settings, &dynamic)?;
+        serve_kafka_to_nodes(&runtime, &metrics, &settings, &links, broker.clone())?;
+        let reconfigurer = Reconfigurer {
             runtime: runtime.clone(),
             settings: settings.clone(),
             quorum: core.quorum.clone(),
             partitions: core.partitions.clone(),
-            places,
-            doors,
+            quota,
+            dynamic_listeners: dynamic,
             files,
         };
-        following.begin().await;
-        let serving = listeners
-            .into_iter()
-            .map(|listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone()))
-            .collect();
-        let finder = HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() };
+        reconfigurer.start().await;
+        let serve = |listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone());
+        let serving = listeners.into_iter().map(serve).collect();
+        let finder = home_finder(&runtime, &core, &links);
         #[cfg(feature = "sql")]
         let sessions = postgres::Sessions::new(&core, &settings, finder.clone())?;
         let parts = Parts {
@@ -125,7 +120,7 @@ impl Node {
         let postgres = sessions.serve(postgres, &links);
         #[cfg(not(feature = "sql"))]
         let postgres = None;
-        core.announce().await?;
+        core.unfence().await?;
         millstream_telemetry::loggers::node_started();
         let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound, postgres };
         Ok(Self { runtime, core, home, serving, http, bound })
@@ -147,12 +142,12 @@ impl Node {
     /// # Errors
     /// The first error. The next start then runs the necessary recovery.
     pub async fn stop(self) -> Result<(), Error> {
-        self.core.resign().await;
+        self.core.controlled_shutdown().await;
         // The connections to the other nodes end before the quorum stops.
         self.core.quorum.transfer_leadership().await;
         // Responses with the rows of a query would otherwise use up the time that connections have to finish.
         self.home.cancel_queries();
-        let kafka = self.serving.iter().map(|serving| serving.stop_and_wait(CONNECTIONS_LIMIT));
+        let kafka = self.serving.iter().map(|serving| serving.stop_and_wait(CONNECTIONS_STOP_TIMEOUT));
         futures::future::join(futures::future::join_all(kafka), self.http.stop_and_wait()).await;
         if !self.home.stop().await {
             tracing::warn!("some tasks did not finish their batch in time; they repeat it at the next start");
@@ -160,23 +155,45 @@ impl Node {
         self.core.flush_audit().await;
         self.runtime.tasks.stop();
         let closed = self.core.close().await;
-        self.runtime.tasks.stop_and_wait(TASKS_LIMIT).await;
+        self.runtime.tasks.stop_and_wait(TASKS_STOP_TIMEOUT).await;
         closed
     }
+}
+
+fn addresses(listeners: &[Listener]) -> Vec<(String, SocketAddr)> {
+    listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect()
+}
+
+/// Serves the Kafka connections that other nodes open through the cluster's listener.
+fn serve_kafka_to_nodes(
+    runtime: &Runtime,
+    metrics: &Metrics,
+    settings: &Settings,
+    links: &Links,
+    broker: Arc<dyn millstream_net::Handler>,
+) -> Result<(), Error> {
+    let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
+    config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
+    links.services.serve_kafka(ExternalConnections::new(config, runtime, metrics, broker));
+    Ok(())
+}
+
+fn home_finder(runtime: &Runtime, core: &Core, links: &Links) -> HomeFinder {
+    HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() }
 }
 
 async fn bind(
     runtime: &Runtime,
     settings: &Settings,
-    places: &Arc<ConnectionQuota>,
+    quota: &Arc<ConnectionQuota>,
 ) -> Result<(Vec<Listener>, Vec<DynamicListener>), Error> {
-    let (mut listeners, mut doors) = (Vec::new(), Vec::new());
+    let (mut listeners, mut dynamic_listeners) = (Vec::new(), Vec::new());
     // The listeners share this memory as well as the connection limits.
     let budget = Budget::new(settings.request_memory()?);
     for listener in &settings.listeners {
         let mut config = ListenerConfig::new(&listener.name, listener.address.to_string());
         let ListenerLimits { max, rate } = listener.connections;
-        config.quota = places.of_listener(max, rate);
+        config.quota = quota.of_listener(max, rate);
         config.budget = budget.clone();
         config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
         config.idle =
@@ -188,8 +205,8 @@ async fn bind(
             let interval = settings.tls_reload_interval;
             config.tls = Some(Tls::open(runtime, &listener.name, files.clone(), interval).await?);
         }
-        doors.push(DynamicListener { places: config.quota.clone(), tls: config.tls.clone() });
+        dynamic_listeners.push(DynamicListener { quota: config.quota.clone(), tls: config.tls.clone() });
         listeners.push(Listener::bind(config).await?);
     }
-    Ok((listeners, doors))
+    Ok((listeners, dynamic_listeners))
 }

@@ -97,7 +97,7 @@ pub async fn enforce(
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let response = next.run(Request::from_parts(parts, body)).await;
     if is_audited && !method.is_safe() && response.status().is_success() {
-        caller.changed(method.as_str(), uri.path());
+        caller.audit_change(method.as_str(), uri.path());
     }
     response
 }

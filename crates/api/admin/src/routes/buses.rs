@@ -75,7 +75,7 @@ async fn create(
         NewTopic { name: node.buses.topic(&create.name), partitions: create.partitions, configs: BTreeMap::new() };
     caller.require(Right::Create(&topic.name))?;
     node.cluster.create_topic(topic).await?;
-    caller.changed("create", &format!("bus:{}", create.name));
+    caller.audit_change("create", &format!("bus:{}", create.name));
     Ok((StatusCode::CREATED, Json(find_row(&node, &create.name)?)))
 }
 
@@ -96,7 +96,7 @@ async fn delete(
     caller.require(Right::Delete(&node.buses.topic(&name)))?;
     find_row(&node, &name)?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
-    caller.changed("delete", &format!("bus:{name}"));
+    caller.audit_change("delete", &format!("bus:{name}"));
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -191,7 +191,7 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 
 /// List entries of the deployments of one kind that the caller may see.
 fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
-    let visible = node.host.deployments().into_iter().filter(|one| one.key.kind == kind && caller.sees(one));
+    let visible = node.host.deployments().into_iter().filter(|one| one.key.kind == kind && caller.may_see(one));
     visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|status| row(&status)).collect()
 }
 
@@ -213,7 +213,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
             key.kind.as_str()
         ))
     };
-    let stored = node.host.deployment(key).filter(|stored| caller.sees(stored));
+    let stored = node.host.deployment(key).filter(|stored| caller.may_see(stored));
     let (status, stored) = node.host.deployment_status(key).zip(stored).ok_or_else(missing)?;
     let mut described = row(&status);
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
@@ -239,7 +239,7 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
 
 /// Looks for a cycle through this deployment, among those that the caller may see.
 fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
-    let visible = node.host.deployments().into_iter().filter(|one| caller.sees(one));
+    let visible = node.host.deployments().into_iter().filter(|one| caller.may_see(one));
     let all: Vec<Step> =
         visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|one| Step::from(&one)).collect();
     cycles::warning(&Step::from(status), &all)
@@ -248,7 +248,7 @@ fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Opt
 /// Returns the recent log lines and errors of a deployment.
 fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
     let missing = || not_found(format!("{} {:?} does not exist", key.kind.as_str(), key.name));
-    node.host.deployment(key).filter(|stored| caller.sees(stored)).ok_or_else(missing)?;
+    node.host.deployment(key).filter(|stored| caller.may_see(stored)).ok_or_else(missing)?;
     let guest = node
         .components
         .as_ref()
@@ -314,5 +314,5 @@ pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiR
 }
 
 fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {
-    caller.changed(action, &format!("{}:{}", key.kind.as_str(), key.name));
+    caller.audit_change(action, &format!("{}:{}", key.kind.as_str(), key.name));
 }

@@ -64,7 +64,7 @@ async fn upload(
     let component = axum::body::to_bytes(request.into_body(), limit).await.map_err(too_large)?;
     let bytes = component.len();
     let hash = components.put(component).await?;
-    caller.changed("upload", &format!("component:{hash}"));
+    caller.audit_change("upload", &format!("component:{hash}"));
     Ok((StatusCode::CREATED, Json(json!({"hash": hash, "bytes": bytes}))))
 }
 

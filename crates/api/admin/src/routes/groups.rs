@@ -103,7 +103,7 @@ async fn reset(
     }
     let outcome = request.apply(&*node.topics, &group, &names, now).await?;
     if outcome.applied {
-        caller.changed(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
+        caller.audit_change(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
     }
     Ok(Json(outcome))
 }

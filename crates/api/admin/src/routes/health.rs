@@ -57,6 +57,6 @@ async fn readiness(State(node): State<Arc<Node>>, caller: Option<Extension<Calle
 
 /// Returns all metrics in Prometheus text format.
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
-    node.measures.refresh().await;
+    node.gauges.refresh().await;
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], node.metrics.export()).into_response()
 }

@@ -26,7 +26,7 @@ async fn prevent_lockout(access: &Access, caller: &Caller) -> ApiResult<()> {
     access.require_authorizer()?;
     if !access.is_enforced() && !access.is_configured(caller.name()) {
         access.ask(SetRole { user: caller.name().to_owned(), role: Some(Role::Admin) }).await?;
-        caller.changed("set role admin", &format!("user:{}", caller.name()));
+        caller.audit_change("set role admin", &format!("user:{}", caller.name()));
     }
     Ok(())
 }

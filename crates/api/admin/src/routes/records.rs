@@ -91,7 +91,11 @@ async fn consume(
     let reader = records.read(&name, &query, condition).await?;
     // A reader that follows a topic gets no more records after its session or its right has ended.
     let check = move || {
-        if query.follow { caller.require_current().and_then(|()| caller.require(Right::Read(&name))) } else { Ok(()) }
+        if query.follow {
+            caller.require_valid_credentials().and_then(|()| caller.require(Right::Read(&name)))
+        } else {
+            Ok(())
+        }
     };
     Ok(lines(reader, check))
 }

@@ -61,7 +61,7 @@ async fn test(
         .host
         .deployments()
         .into_iter()
-        .filter(|one| one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.sees(one));
+        .filter(|one| one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.may_see(one));
     let rules: Vec<(String, Value)> = match &test.spec {
         Some(spec) => vec![("draft".to_owned(), spec.clone())],
         None => stored.map(|one| (one.key.name, one.spec)).collect(),

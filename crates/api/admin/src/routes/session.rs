@@ -121,7 +121,7 @@ pub async fn create(node: &Node, caller: &Caller, prefix: &str, lifetime: Durati
         .access
         .issue_token(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true })
         .await?;
-    caller.changed("login", &format!("user:{}", caller.name()));
+    caller.audit_change("login", &format!("user:{}", caller.name()));
     Ok(secret)
 }
 

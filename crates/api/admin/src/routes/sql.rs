@@ -21,7 +21,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use millstream_access::Caller;
-use millstream_operations::{Format, LeftOut, QueryAnswer};
+use millstream_operations::{Format, QueryResult, SkippedRecords};
 use millstream_runtime::Clock;
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -126,19 +126,19 @@ async fn follow(
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-async fn respond(clock: &dyn Clock, result: QueryAnswer, format: Format) -> ApiResult<Response> {
-    let QueryAnswer { content_type, body, left_out } = result;
+async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiResult<Response> {
+    let QueryResult { content_type, body, skipped } = result;
     let mut rows = body.fuse();
     // Wait for the first rows: an error before them can still set the HTTP status.
     let first = rows.next().await.transpose()?;
     let (buffered, is_complete) = buffer_first_chunks(clock, first, &mut rows).await;
     let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-    if is_complete && let Some(counts) = quarantined(&left_out()) {
+    if is_complete && let Some(counts) = quarantined(&skipped()) {
         headers.insert(QUARANTINED, counts);
     }
     headers.insert(header::TRAILER, HeaderValue::from_static("millstream-quarantined, millstream-error"));
     let rows = stream::iter(buffered).chain(rows).boxed();
-    let body = axum::body::Body::new(StreamBody::new(frames(rows, format, left_out)));
+    let body = axum::body::Body::new(StreamBody::new(frames(rows, format, skipped)));
     Ok((headers, body).into_response())
 }
 
@@ -173,41 +173,41 @@ async fn buffer_first_chunks(
 fn frames(
     rows: Rows,
     format: Format,
-    left_out: Box<dyn Fn() -> Vec<LeftOut> + Send>,
+    skipped: Box<dyn Fn() -> Vec<SkippedRecords> + Send>,
 ) -> impl Stream<Item = Result<Frame<Bytes>, Error>> + Send {
     enum Next {
         Rows(Rows),
         Trailers(Option<ErrorKind>),
         End,
     }
-    stream::unfold((Next::Rows(rows), left_out), move |(next, left_out)| async move {
+    stream::unfold((Next::Rows(rows), skipped), move |(next, skipped)| async move {
         match next {
             Next::Rows(mut rows) => match rows.next().await {
-                Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), (Next::Rows(rows), left_out))),
+                Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), (Next::Rows(rows), skipped))),
                 Some(Err(error)) => {
                     tracing::warn!(%error, "a query failed while it returned rows");
                     let kind = error.kind;
                     let last = error_line(format, error);
                     let next = if last.is_ok() { Next::Trailers(Some(kind)) } else { Next::End };
-                    Some((last.map(Frame::data), (next, left_out)))
+                    Some((last.map(Frame::data), (next, skipped)))
                 }
-                None => Some((Ok(Frame::trailers(trailers(None, &left_out()))), (Next::End, left_out))),
+                None => Some((Ok(Frame::trailers(trailers(None, &skipped()))), (Next::End, skipped))),
             },
-            Next::Trailers(error) => Some((Ok(Frame::trailers(trailers(error, &left_out()))), (Next::End, left_out))),
+            Next::Trailers(error) => Some((Ok(Frame::trailers(trailers(error, &skipped()))), (Next::End, skipped))),
             Next::End => None,
         }
     })
 }
 
-fn trailers(error: Option<ErrorKind>, left_out: &[LeftOut]) -> HeaderMap {
+fn trailers(error: Option<ErrorKind>, skipped: &[SkippedRecords]) -> HeaderMap {
     let kind = error.and_then(|kind| json!(kind).as_str().and_then(|word| HeaderValue::from_str(word).ok()));
-    let fields = [(QUARANTINED, quarantined(left_out)), (ERROR_KIND, kind)];
+    let fields = [(QUARANTINED, quarantined(skipped)), (ERROR_KIND, kind)];
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 /// Value of [`QUARANTINED`], or `None` if no record was skipped.
-fn quarantined(left_out: &[LeftOut]) -> Option<HeaderValue> {
-    let counts: Vec<String> = left_out.iter().map(|one| format!("{}={}", one.topic, one.records)).collect();
+fn quarantined(skipped: &[SkippedRecords]) -> Option<HeaderValue> {
+    let counts: Vec<String> = skipped.iter().map(|one| format!("{}={}", one.topic, one.records)).collect();
     HeaderValue::from_str(&counts.join(", ")).ok().filter(|value| !value.is_empty())
 }
 
@@ -254,18 +254,18 @@ mod tests {
 
     /// Builds a query result in which each chunk adds one skipped record. As with a real query, its stream must not be
     /// polled after its end.
-    fn result(chunks: Vec<Result<Bytes, Error>>) -> QueryAnswer {
+    fn result(chunks: Vec<Result<Bytes, Error>>) -> QueryResult {
         let count = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let counted = count.clone();
         let body = stream::unfold(chunks.into_iter(), move |mut chunks| {
             counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             async move { chunks.next().map(|chunk| (chunk, chunks)) }
         });
-        let left_out = move || {
+        let skipped = move || {
             let records = count.load(std::sync::atomic::Ordering::Relaxed) - 1;
-            Vec::from_iter((records > 0).then(|| LeftOut { topic: "orders".into(), records }))
+            Vec::from_iter((records > 0).then(|| SkippedRecords { topic: "orders".into(), records }))
         };
-        QueryAnswer { content_type: "text/plain", body: body.boxed(), left_out: Box::new(left_out) }
+        QueryResult { content_type: "text/plain", body: body.boxed(), skipped: Box::new(skipped) }
     }
 
     fn respond_to(chunks: Vec<Result<Bytes, Error>>, format: Format) -> (HeaderMap, String, HeaderMap) {

@@ -82,7 +82,7 @@ async fn create(
     check_not_internal(&topic.name)?;
     check_cold_storage(&caller, topic.configs.contains_key(REMOTE_STORAGE_OPTION))?;
     let created = node.cluster.create_topic(topic).await?;
-    caller.changed("create", &format!("topic:{}", created.row.name));
+    caller.audit_change("create", &format!("topic:{}", created.row.name));
     Ok((StatusCode::CREATED, Json(created)))
 }
 
@@ -123,7 +123,7 @@ async fn alter(
     let action =
         format!("alter {}", json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions}));
     let altered = node.cluster.alter_topic(&name, change).await?;
-    caller.changed(&action, &format!("topic:{name}"));
+    caller.audit_change(&action, &format!("topic:{name}"));
     Ok(Json(hide_configs(&caller, altered)))
 }
 

@@ -89,7 +89,7 @@ impl RequestContent {
 
 /// Encodes bytes as a string if they are UTF-8, otherwise as `{"base64": "..."}`.
 #[must_use]
-pub fn exact(bytes: &[u8]) -> Box<RawValue> {
+pub fn bytes_to_json(bytes: &[u8]) -> Box<RawValue> {
     // Strings and objects of strings always have a JSON form.
     to_raw_value(&ResponseContent::Exact(Some(bytes))).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }

@@ -31,7 +31,7 @@ pub struct Cursor {
 
 impl Cursor {
     pub fn new(partition: TopicPartition, next: Offset, end: Offset) -> Self {
-        let chunk = Chunk { records: Arc::default(), selected: Vec::new(), next, unfit: 0 };
+        let chunk = Chunk { records: Arc::default(), selected: Vec::new(), next, quarantined: 0 };
         Self { partition, next, end, chunk, returned: 0 }
     }
 
@@ -56,9 +56,9 @@ pub struct Reader {
     /// Clock for the discovery of new partitions; `None` if only some partitions are read.
     pub(super) discovery: Option<Arc<dyn Clock>>,
     /// Number of records that do not match the schema and were not reported yet.
-    pub(super) unfit: usize,
+    pub(super) quarantined: usize,
     /// Set if the reader counts records that do not match the schema. For a tail read, `tail::starts` has already counted them.
-    pub(super) counts_unfit: bool,
+    pub(super) counts_quarantined: bool,
 }
 
 #[derive(Serialize)]
@@ -90,7 +90,7 @@ impl Reader {
             if !is_done {
                 continue;
             }
-            if self.unfit > 0 {
+            if self.quarantined > 0 {
                 return Ok(Some(self.quarantine_notice()));
             }
             if self.remaining == 0 || !self.follow {
@@ -107,7 +107,7 @@ impl Reader {
                 cursor.chunk = self.source.read(cursor.partition, cursor.next, cursor.end).await?;
                 cursor.next = cursor.chunk.next;
                 cursor.returned = 0;
-                self.unfit += if self.counts_unfit { cursor.chunk.unfit } else { 0 };
+                self.quarantined += if self.counts_quarantined { cursor.chunk.quarantined } else { 0 };
             }
         }
         Ok(())
@@ -131,7 +131,7 @@ impl Reader {
     }
 
     fn quarantine_notice(&mut self) -> Bytes {
-        let (count, name) = (std::mem::take(&mut self.unfit), &self.source.name);
+        let (count, name) = (std::mem::take(&mut self.quarantined), &self.source.name);
         let records = if count == 1 { "1 record does".to_owned() } else { format!("{count} records do") };
         let message = format!(
             "{records} not fit the schema of {name:?}, so the condition skips them: see \"{name}$quarantine\" with \

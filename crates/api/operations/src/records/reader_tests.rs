@@ -31,8 +31,8 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         remaining: u64::MAX,
         follow: false,
         discovery: None,
-        unfit: 0,
-        counts_unfit: true,
+        quarantined: 0,
+        counts_quarantined: true,
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Chunk {
     /// Offset of the next read.
     pub next: Offset,
     /// Number of records that do not match the topic's schema, so that no condition is true for them.
-    pub unfit: usize,
+    pub quarantined: usize,
 }
 
 impl Source {
@@ -48,7 +48,7 @@ impl Source {
     /// # Errors
     /// Errors of the log and of the condition. An error for a damaged batch contains its offset.
     pub async fn read(&self, partition: TopicPartition, from: Offset, end: Offset) -> Result<Chunk, Error> {
-        let empty = |next| Chunk { records: Arc::default(), selected: Vec::new(), next, unfit: 0 };
+        let empty = |next| Chunk { records: Arc::default(), selected: Vec::new(), next, quarantined: 0 };
         let fetched = match self.topics.read(partition, from, self.read_bytes).await {
             Ok(fetched) => fetched,
             Err(error) if error.kind == ErrorKind::Invalid => {
@@ -79,8 +79,8 @@ impl Source {
             // An empty read below `end` means that the log was truncated.
             return Ok(empty(end));
         }
-        let (records, selected, unfit) = self.select(partition, records, end).await?;
-        Ok(Chunk { records, selected, next: next.min(end), unfit })
+        let (records, selected, quarantined) = self.select(partition, records, end).await?;
+        Ok(Chunk { records, selected, next: next.min(end), quarantined })
     }
 
     /// Returns the records, the indexes of the selected ones, and the number of records that do not match the schema.
@@ -108,7 +108,7 @@ impl Source {
         selected.iter().for_each(|index| narrowed.push_from(&records, *index as usize));
         let narrowed = Arc::new(narrowed);
         let matches = condition.matches(partition.partition.0, narrowed.clone()).await?;
-        Ok((narrowed, matches.rows, matches.unfit))
+        Ok((narrowed, matches.rows, matches.quarantined))
     }
 
     fn damaged(&self, partition: TopicPartition, at: Offset, error: &millstream_record::Error) -> Error {

@@ -46,11 +46,11 @@ pub async fn starts(
         first: *end,
     };
     let mut partitions: Vec<BackwardCursor> = ranges.iter().map(new_cursor).collect();
-    let mut unfit = 0;
+    let mut quarantined = 0;
     for _ in 0..count {
         for one in &mut partitions {
             while one.found.is_empty() && one.unread_end > one.start {
-                unfit += one.step_back(source).await?;
+                quarantined += one.step_back(source).await?;
             }
         }
         let newest =
@@ -60,23 +60,23 @@ pub async fn starts(
             one.first = offset;
         }
     }
-    Ok((partitions.iter().map(|one| one.first).collect(), Some(unfit)))
+    Ok((partitions.iter().map(|one| one.first).collect(), Some(quarantined)))
 }
 
 impl BackwardCursor {
     async fn step_back(&mut self, source: &Source) -> Result<usize, Error> {
         let from = self.start.max(Offset(self.unread_end.0.saturating_sub(self.step)));
-        let (mut next, mut unfit) = (from, 0);
+        let (mut next, mut quarantined) = (from, 0);
         while next < self.unread_end {
             let chunk = source.read(self.partition, next, self.unread_end).await?;
             let records = &chunk.records;
             let indexes = chunk.selected.iter().map(|index| *index as usize);
             self.found.extend(indexes.map(|index| (records.timestamps[index], Offset(records.offsets[index]))));
-            unfit += chunk.unfit;
+            quarantined += chunk.quarantined;
             next = chunk.next;
         }
         self.unread_end = from;
         self.step = self.step.saturating_mul(2);
-        Ok(unfit)
+        Ok(quarantined)
     }
 }

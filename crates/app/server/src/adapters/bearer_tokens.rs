@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-const LOAD_LIMIT: Duration = Duration::from_secs(5);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a refresh, so that made-up key ids cannot flood the provider.
-const PAUSE: Duration = Duration::from_secs(5);
+const REFRESH_PAUSE: Duration = Duration::from_secs(5);
 const KEYS_BYTES_MAX: usize = 1 << 20;
 
 type LoadError = Box<dyn std::error::Error + Send + Sync>;
@@ -53,9 +53,9 @@ impl BearerTokens {
             }
             while let Err(error) = self.load().await {
                 tracing::warn!(?error, "could not load sasl.oauthbearer.jwks.endpoint.url; the known keys stay valid");
-                clock.sleep(PAUSE).await;
+                clock.sleep(REFRESH_PAUSE).await;
             }
-            clock.sleep(PAUSE).await;
+            clock.sleep(REFRESH_PAUSE).await;
         }
     }
 
@@ -73,7 +73,7 @@ impl BearerTokens {
 
     async fn download(&self) -> Result<Vec<u8>, LoadError> {
         let url = self.settings.keys.clone();
-        let client = Client::builder().timeout(LOAD_LIMIT).redirect(redirect::Policy::none());
+        let client = Client::builder().timeout(LOAD_TIMEOUT).redirect(redirect::Policy::none());
         // Plain HTTP must not leave this machine.
         let client = if url.scheme() == "http" { client.no_proxy() } else { client };
         let mut response = client.build()?.get(url).send().await?.error_for_status()?;

@@ -22,11 +22,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Longest wait for changed topic options to take effect.
-const IN_FORCE_LIMIT: Duration = Duration::from_secs(5);
+const CONFIG_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest number of partitions whose problems are listed.
 const PROBLEMS_MAX: usize = 20;
 /// Poll interval while waiting for changed topic options to take effect.
-const IN_FORCE_STEP: Duration = Duration::from_millis(2);
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The cluster, from the metadata that this node has applied.
 pub struct QuorumCluster {
@@ -36,18 +36,18 @@ pub struct QuorumCluster {
     /// Credentials for the connections between nodes.
     peers: Identity,
     /// Set if other machines can reach the HTTP listener.
-    is_http_open: bool,
+    is_http_public: bool,
     startup: Startup,
 }
 
-fn offline(state: &millstream_metadata::Partition) -> Option<String> {
+fn offline_problem(state: &millstream_metadata::Partition) -> Option<String> {
     state
         .offline
         .first()
         .map(|node| format!("the replica on node {node} takes no writes; see `millstream cluster status`"))
 }
 
-fn refused(error: &QuorumError) -> Error {
+fn quorum_error(error: &QuorumError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
@@ -55,7 +55,7 @@ impl QuorumCluster {
     /// `host` runs the deployments of this node, and `peers` has the credentials for the other nodes.
     pub fn new(log: LogTopics, host: Host, settings: &Settings, peers: Identity) -> Result<Self, SettingsError> {
         let (startup, default_partitions) = (Startup::new(host, &log), settings.broker_number("num.partitions")?);
-        Ok(Self { log, default_partitions, peers, is_http_open: !settings.http.ip().is_loopback(), startup })
+        Ok(Self { log, default_partitions, peers, is_http_public: !settings.http.ip().is_loopback(), startup })
     }
 
     fn row(&self, topic: &Topic) -> TopicRow {
@@ -77,7 +77,9 @@ impl QuorumCluster {
             bytes,
             cleanup_policy: policy.iter().filter(|(set, _)| *set).map(|(_, word)| *word).collect::<Vec<_>>().join(","),
             cold: topic.config.remote_storage_enable,
-            problem: topic.partitions().find_map(|(index, _)| self.log.elsewhere(TopicPartition::new(topic.id, index))),
+            problem: topic
+                .partitions()
+                .find_map(|(index, _)| self.log.describe_remote_partition(TopicPartition::new(topic.id, index))),
         }
     }
 
@@ -96,7 +98,12 @@ impl QuorumCluster {
                 log_start: bounds.map(|bounds| bounds.log_start.0),
                 high_watermark: bounds.map(|bounds| bounds.high_watermark.0),
                 bytes: handle.map(|handle| handle.size()),
-                problem: self.log.partitions.problem(id).or_else(|| self.log.elsewhere(id)).or_else(|| offline(state)),
+                problem: self
+                    .log
+                    .partitions
+                    .problem(id)
+                    .or_else(|| self.log.describe_remote_partition(id))
+                    .or_else(|| offline_problem(state)),
             }
         };
         TopicDetail {
@@ -110,15 +117,15 @@ impl QuorumCluster {
 impl QuorumCluster {
     /// Waits until the partitions on this node use the topic's new options, so that the client's next request sees
     /// them. A timeout is not an error, because the change is already committed.
-    async fn in_force(&self, name: &str) {
+    async fn wait_for_config(&self, name: &str) {
         let clock = &self.log.runtime.clock;
-        let deadline = clock.elapsed() + IN_FORCE_LIMIT;
-        while clock.elapsed() < deadline && !self.goes_by_its_options(name) {
-            clock.sleep(IN_FORCE_STEP).await;
+        let deadline = clock.elapsed() + CONFIG_APPLY_TIMEOUT;
+        while clock.elapsed() < deadline && !self.is_config_applied(name) {
+            clock.sleep(CONFIG_POLL_INTERVAL).await;
         }
     }
 
-    fn goes_by_its_options(&self, name: &str) -> bool {
+    fn is_config_applied(&self, name: &str) -> bool {
         let image = self.log.quorum.image();
         let Some(topic) = image.topic_named(name) else { return true };
         let here = topic.partitions().map(|(index, _)| TopicPartition::new(topic.id, index));
@@ -175,30 +182,30 @@ impl Cluster for QuorumCluster {
     }
 
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error> {
-        let named = TopicRef::Name(name.to_owned());
+        let topic_ref = TopicRef::Name(name.to_owned());
         if !change.configs.is_empty() {
             let changes: Vec<Alter> = alterations(change.configs);
-            let resource = Resource::Topic(named.clone());
+            let resource = Resource::Topic(topic_ref.clone());
             let alter = IncrementalAlter { resource, changes, validate_only: false };
-            self.log.quorum.ask(alter).await.map_err(|error| refused(&error))?;
+            self.log.quorum.ask(alter).await.map_err(|error| quorum_error(&error))?;
         }
         if let Some(count) = change.partitions {
             let grow = Grow {
-                topic: named,
+                topic: topic_ref,
                 count,
                 assignments: None,
                 draw: self.log.runtime.random.next_u64(),
                 validate_only: false,
             };
-            self.log.quorum.ask(grow).await.map_err(|error| refused(&error))?;
+            self.log.quorum.ask(grow).await.map_err(|error| quorum_error(&error))?;
         }
-        self.in_force(name).await;
+        self.wait_for_config(name).await;
         self.topic(name).await
     }
 
     async fn delete_topic(&self, name: &str) -> Result<(), Error> {
-        let named = TopicRef::Name(name.to_owned());
-        self.log.quorum.ask(Delete { topic: named }).await.map_err(|error| refused(&error))?;
+        let topic_ref = TopicRef::Name(name.to_owned());
+        self.log.quorum.ask(Delete { topic: topic_ref }).await.map_err(|error| quorum_error(&error))?;
         Ok(())
     }
 
@@ -228,11 +235,11 @@ impl Cluster for QuorumCluster {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        self.log.quorum.ask(Unregister { broker }).await.map_err(|error| refused(&error))
+        self.log.quorum.ask(Unregister { broker }).await.map_err(|error| quorum_error(&error))
     }
 
     fn join_token(&self) -> Result<String, Error> {
-        if self.is_http_open {
+        if self.is_http_public {
             let message = "other machines can reach the HTTP listener of this node, so it does not pass on secrets; run `millstream cluster join-token --data-dir FOLDER` on the node's machine";
             return Err(Error::new(ErrorKind::Unauthorized, message));
         }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use uuid::Builder;
 
 /// Kafka's segment size for internal topics. Small segments keep compaction cheap.
-const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "104857600");
+const INTERNAL_SEGMENT_BYTES: (&str, &str) = ("segment.bytes", "104857600");
 
 /// Implements the coordinator's port to the controller with the metadata quorum.
 pub struct QuorumController {
@@ -43,16 +43,19 @@ pub fn new_topic_id(runtime: &Runtime) -> TopicId {
 /// itself.
 fn internal_options(topic: &str) -> &'static [(&'static str, &'static str)] {
     match topic {
-        SHARE_STATE_TOPIC => {
-            &[("cleanup.policy", "delete"), ("compression.type", "producer"), SMALL_SEGMENTS, ("retention.ms", "-1")]
-        }
+        SHARE_STATE_TOPIC => &[
+            ("cleanup.policy", "delete"),
+            ("compression.type", "producer"),
+            INTERNAL_SEGMENT_BYTES,
+            ("retention.ms", "-1"),
+        ],
         TRANSACTIONS_TOPIC => &[
             ("cleanup.policy", "compact"),
             ("compression.type", "uncompressed"),
-            SMALL_SEGMENTS,
+            INTERNAL_SEGMENT_BYTES,
             ("unclean.leader.election.enable", "false"),
         ],
-        _ => &[("cleanup.policy", "compact"), ("compression.type", "producer"), SMALL_SEGMENTS],
+        _ => &[("cleanup.policy", "compact"), ("compression.type", "producer"), INTERNAL_SEGMENT_BYTES],
     }
 }
 
@@ -65,7 +68,7 @@ pub fn options_of_lost_topic(topic: &str) -> &'static [(&'static str, &'static s
     }
 }
 
-fn refused(what: &'static str, error: &QuorumError) -> ControllerError {
+fn controller_error(what: &'static str, error: &QuorumError) -> ControllerError {
     ControllerError { what, why: error.to_string(), kind: error.kind() }
 }
 
@@ -97,43 +100,43 @@ impl Controller for QuorumController {
         };
         // Concurrent calls are possible: the second call waits until the first has created the topic.
         let created = self.quorum.ask(Ensure(create)).await;
-        created.map(|created| created.partitions).map_err(|error| refused("create an internal topic", &error))
+        created.map(|created| created.partitions).map_err(|error| controller_error("create an internal topic", &error))
     }
 
     async fn allocate_producer_ids(&self) -> Result<Range<i64>, ControllerError> {
         let (broker, epoch) = (self.quorum.node_id(), self.quorum.broker_epoch().unwrap_or(BrokerEpoch::NONE));
         let block = self.quorum.ask(AllocateBlock { broker, epoch }).await;
-        block.map_err(|error| refused("allocate producer ids", &error))
+        block.map_err(|error| controller_error("allocate producer ids", &error))
     }
 }
 
 /// Tells the coordinator which partitions of its topics this node leads and which topics were deleted, until the node
 /// stops.
-pub async fn follow(quorum: Quorum, partitions: Partitions, coordinator: Coordinator) {
+pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinator: Coordinator) {
     let (mut images, mut changes) = (quorum.watch(), partitions.changes());
     let (mut led, mut led_txn, mut led_shares) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut names: BTreeMap<TopicId, Arc<str>> = BTreeMap::new();
     loop {
         let image = images.borrow_and_update().clone();
         changes.borrow_and_update();
-        let offsets = Elections {
+        let offsets = LeadershipCallbacks {
             elected: &|index, log| coordinator.elected(index, log),
             resigned: &|index| coordinator.resigned(index),
         };
-        offsets.bring_up_to_date(led_of(&partitions, OFFSETS_TOPIC), &mut led);
-        let transactions = Elections {
+        offsets.notify_changes(led_partitions(&partitions, OFFSETS_TOPIC), &mut led);
+        let transactions = LeadershipCallbacks {
             elected: &|index, log| coordinator.txn_elected(index, log),
             resigned: &|index| coordinator.txn_resigned(index),
         };
-        transactions.bring_up_to_date(led_of(&partitions, TRANSACTIONS_TOPIC), &mut led_txn);
-        let shares = Elections {
+        transactions.notify_changes(led_partitions(&partitions, TRANSACTIONS_TOPIC), &mut led_txn);
+        let shares = LeadershipCallbacks {
             elected: &|index, log| coordinator.share_elected(index, log),
             resigned: &|index| coordinator.share_resigned(index),
         };
-        shares.bring_up_to_date(led_of(&partitions, SHARE_STATE_TOPIC), &mut led_shares);
+        shares.notify_changes(led_partitions(&partitions, SHARE_STATE_TOPIC), &mut led_shares);
         let current: BTreeMap<TopicId, Arc<str>> = image.topics().map(|topic| (topic.id, topic.name.clone())).collect();
-        let gone = names.iter().filter(|(id, name)| !current.contains_key(id) && name.as_ref() != OFFSETS_TOPIC);
-        let deleted: Arc<BTreeSet<Arc<str>>> = Arc::new(gone.map(|(_, name)| name.clone()).collect());
+        let removed = names.iter().filter(|(id, name)| !current.contains_key(id) && name.as_ref() != OFFSETS_TOPIC);
+        let deleted: Arc<BTreeSet<Arc<str>>> = Arc::new(removed.map(|(_, name)| name.clone()).collect());
         names = current;
         // A new topic with the same name must not inherit the committed offsets of the deleted one.
         if !deleted.is_empty()
@@ -157,31 +160,31 @@ pub async fn follow(quorum: Quorum, partitions: Partitions, coordinator: Coordin
 type LedPartition = (PartitionHandle, LeaderEpoch);
 
 /// Callbacks for gained and lost leadership.
-struct Elections<'a> {
+struct LeadershipCallbacks<'a> {
     elected: &'a (dyn Fn(PartitionIndex, Arc<dyn CoordinatorLog>) + Sync),
     resigned: &'a (dyn Fn(PartitionIndex) + Sync),
 }
 
-impl Elections<'_> {
-    fn bring_up_to_date(&self, now: Vec<LedPartition>, led: &mut BTreeMap<PartitionIndex, LedPartition>) {
+impl LeadershipCallbacks<'_> {
+    fn notify_changes(&self, now: Vec<LedPartition>, led: &mut BTreeMap<PartitionIndex, LedPartition>) {
         let now: BTreeMap<PartitionIndex, LedPartition> =
             now.into_iter().map(|led| (led.0.id().partition, led)).collect();
         // A partition that was closed and opened again counts as a different one.
-        let is_among =
+        let contains =
             |of: &BTreeMap<PartitionIndex, LedPartition>, index: &PartitionIndex, (one, epoch): &LedPartition| {
                 of.get(index).is_some_and(|(other, before)| other.is_same(one) && before == epoch)
             };
         led.iter()
-            .filter(|(index, before)| !is_among(&now, index, before))
+            .filter(|(index, before)| !contains(&now, index, before))
             .for_each(|(index, _)| (self.resigned)(*index));
-        for (index, (handle, _)) in now.iter().filter(|(index, one)| !is_among(led, index, one)) {
+        for (index, (handle, _)) in now.iter().filter(|(index, one)| !contains(led, index, one)) {
             (self.elected)(*index, Arc::new(handle.clone()));
         }
         *led = now;
     }
 }
 
-fn led_of(partitions: &Partitions, topic: &str) -> Vec<LedPartition> {
+fn led_partitions(partitions: &Partitions, topic: &str) -> Vec<LedPartition> {
     let led = |handle: PartitionHandle| {
         let bounds = handle.bounds();
         bounds.is_leader.then_some((handle, bounds.leader_epoch))

@@ -18,11 +18,11 @@ pub struct QuorumDeployments {
 impl QuorumDeployments {
     /// Follows the metadata of `quorum` until `tasks` are stopped.
     pub fn follow(quorum: Quorum, tasks: &Tasks) -> Self {
-        let current = watch::Sender::new(read(&quorum.image()));
+        let current = watch::Sender::new(stored_deployments(&quorum.image()));
         let (sender, mut images) = (current.clone(), quorum.watch());
         tasks.spawn_until_stopped("deployments follow the image", async move {
             while images.changed().await.is_ok() {
-                let now = read(&images.borrow_and_update());
+                let now = stored_deployments(&images.borrow_and_update());
                 sender.send_if_modified(|known| {
                     let changed = *known != now;
                     *known = now;
@@ -34,7 +34,7 @@ impl QuorumDeployments {
     }
 }
 
-fn read(image: &Image) -> Vec<Deployment> {
+fn stored_deployments(image: &Image) -> Vec<Deployment> {
     let mut found: Vec<Deployment> = image
         .deployments()
         .iter()
@@ -51,7 +51,7 @@ fn read(image: &Image) -> Vec<Deployment> {
     found
 }
 
-fn refused(error: &QuorumError) -> Error {
+fn quorum_error(error: &QuorumError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
@@ -70,15 +70,15 @@ impl DeploymentStore for QuorumDeployments {
             generation: deployment.generation,
             value,
         };
-        self.quorum.ask(Put(record)).await.map_err(|error| refused(&error))?;
-        self.current.send_replace(read(&self.quorum.image()));
+        self.quorum.ask(Put(record)).await.map_err(|error| quorum_error(&error))?;
+        self.current.send_replace(stored_deployments(&self.quorum.image()));
         Ok(())
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
         let delete = Delete { kind: key.kind.as_str().to_owned(), name: key.name.clone() };
-        self.quorum.ask(delete).await.map_err(|error| refused(&error))?;
-        self.current.send_replace(read(&self.quorum.image()));
+        self.quorum.ask(delete).await.map_err(|error| quorum_error(&error))?;
+        self.current.send_replace(stored_deployments(&self.quorum.image()));
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Consumer groups for the HTTP API.
 
-use super::topics::{LogTopics, refused};
+use super::topics::{LogTopics, coordinator_error};
 use async_trait::async_trait;
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::group::subscription::read_assignment;
@@ -33,7 +33,7 @@ impl CoordinatorGroups {
     pub async fn offsets(&self, group: &str) -> Result<Vec<GroupOffset>, Error> {
         let log = &self.0;
         let image = log.quorum.image();
-        let fetched = log.coordinator.fetch_as_admin(group, None).await.map_err(|error| refused(&error))?;
+        let fetched = log.coordinator.fetch_as_admin(group, None).await.map_err(|error| coordinator_error(&error))?;
         let mut rows = Vec::new();
         for topic in fetched {
             let id = image.topic_named(&topic.topic).map(|known| known.id);
@@ -58,7 +58,7 @@ impl CoordinatorGroups {
     pub async fn detail(&self, group: &str) -> Result<GroupDetail, Error> {
         let described = match self.0.coordinator.describe(group) {
             Err(CoordinatorError::Group(GroupError::OtherProtocol { .. })) => return self.consumer_detail(group).await,
-            described => described.map_err(|error| refused(&error))?,
+            described => described.map_err(|error| coordinator_error(&error))?,
         };
         let mut offsets = self.offsets(group).await?;
         for one in &described.members {
@@ -91,9 +91,10 @@ impl CoordinatorGroups {
     async fn consumer_detail(&self, group: &str) -> Result<GroupDetail, Error> {
         let (group_type, described) = match self.0.coordinator.describe_share(group) {
             Ok(described) => (GroupType::Share, described),
-            Err(_) => {
-                (GroupType::Consumer, self.0.coordinator.describe_consumer(group).map_err(|error| refused(&error))?)
-            }
+            Err(_) => (
+                GroupType::Consumer,
+                self.0.coordinator.describe_consumer(group).map_err(|error| coordinator_error(&error))?,
+            ),
         };
         let (mut offsets, image) = (self.offsets(group).await?, self.0.quorum.image());
         for one in &described.members {
@@ -131,7 +132,7 @@ impl Groups for CoordinatorGroups {
             Ok(listed) => listed,
             // No group exists before the offsets topic does.
             Err(CoordinatorError::NoOffsetsTopic { .. }) => return Ok(Vec::new()),
-            Err(error) => return Err(refused(&error)),
+            Err(error) => return Err(coordinator_error(&error)),
         };
         let mut rows = Vec::new();
         for one in listed {
@@ -166,7 +167,7 @@ impl Groups for CoordinatorGroups {
             match outcome {
                 // No group exists before the offsets topic does.
                 Err(CoordinatorError::NoOffsetsTopic { .. }) => return Err(no_group(group)),
-                outcome => outcome.map_err(|error| refused(&error))?,
+                outcome => outcome.map_err(|error| coordinator_error(&error))?,
             }
         }
         Ok(())

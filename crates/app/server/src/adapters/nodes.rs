@@ -11,7 +11,7 @@ use millstream_types::{BrokerId, TopicPartition};
 use std::sync::Arc;
 
 /// Number of elections that wait for the controller together.
-const ELECTIONS_AT_ONCE: usize = 64;
+const CONCURRENT_ELECTIONS_MAX: usize = 64;
 const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
 
 /// Describes every registered node.
@@ -59,11 +59,11 @@ pub async fn accept_loss(quorum: &Quorum) -> Result<Vec<UncleanElection>, Quorum
         }
         Ok(UncleanElection { topic, partition: partition.partition.0, leader: leader.map(|id| id.0) })
     };
-    futures::stream::iter(offline).map(elect).buffered(ELECTIONS_AT_ONCE).try_collect().await
+    futures::stream::iter(offline).map(elect).buffered(CONCURRENT_ELECTIONS_MAX).try_collect().await
 }
 
 /// Describes the partitions that have no leader because their last in-sync replica has lost records.
-pub fn without_candidate(image: &Image) -> Option<String> {
+pub fn describe_leaderless(image: &Image) -> Option<String> {
     let count = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.isr.is_empty()).count();
     (count > 0).then(|| format!(
         "{count} partitions are offline now, because their last in-sync replica has lost records or its disk: start all nodes, then accept a possible loss with `millstream cluster accept-loss`"
@@ -86,13 +86,13 @@ fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
         topics: image.topics().count(),
         partitions: partitions().filter(|one| one.leader == id).count(),
         replicas: replicas().count(),
-        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count() + unassigned(image, id),
-        at_risk: if broker.fenced { awaited(image, broker) } else { at_risk(image, quorum, id) },
+        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count() + pending_replicas(image, id),
+        at_risk: if broker.fenced { fenced_risk(image, broker) } else { at_risk(image, quorum, id) },
     }
 }
 
 /// Counts the replicas that the controller is about to add to a new node, if every node gets a replica of each partition.
-fn unassigned(image: &Image, node: BrokerId) -> usize {
+fn pending_replicas(image: &Image, node: BrokerId) -> usize {
     if automatic_factor(image) < image.brokers().count() {
         return 0;
     }
@@ -101,7 +101,7 @@ fn unassigned(image: &Image, node: BrokerId) -> usize {
 }
 
 /// Describes the partitions that have no leader until this fenced node returns, or else the node that has replaced it.
-fn awaited(image: &Image, broker: &Broker) -> String {
+fn fenced_risk(image: &Image, broker: &Broker) -> String {
     let (node, address) = (broker.id, cluster_address(image, broker.id));
     let has_replaced =
         |other: &&Arc<Broker>| !other.fenced && address.is_some() && cluster_address(image, other.id) == address;
@@ -123,7 +123,7 @@ fn awaited(image: &Image, broker: &Broker) -> String {
 
 /// Describes what the cluster would lose without this node.
 fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
-    if let Some(offline) = without_candidate(image).filter(|_| node == image.home()) {
+    if let Some(offline) = describe_leaderless(image).filter(|_| node == image.home()) {
         return offline;
     }
     let offline = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.offline.contains(&node)).count();

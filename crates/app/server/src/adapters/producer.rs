@@ -1,6 +1,6 @@
 //! A transactional producer inside the node. It follows the same rules as a client's producer, without the network.
 
-use super::topics::{LogTopics, failed, refused};
+use super::topics::{LogTopics, coordinator_error, partition_error};
 use async_trait::async_trait;
 use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
@@ -18,23 +18,24 @@ use std::time::Duration;
 pub struct LogProducer {
     log: LogTopics,
     id: String,
-    current: Mutex<Current>,
+    current: Mutex<ProducerState>,
 }
 
-struct Current {
+struct ProducerState {
     identity: Identity,
-    lanes: BTreeMap<TopicPartition, Lane>,
+    sequences: BTreeMap<TopicPartition, Sequence>,
 }
 
 /// Next sequence number of a partition. The lock is held during an append, so that batches arrive in sequence order.
-type Lane = Arc<tokio::sync::Mutex<i32>>;
+type Sequence = Arc<tokio::sync::Mutex<i32>>;
 
 impl LogProducer {
     /// Fences the previous owner of the id and aborts its open transaction.
     pub async fn take_over(log: LogTopics, id: String, timeout: Duration) -> Result<Self, Error> {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        let identity = log.coordinator.init_as_admin(&id, timeout_ms).await.map_err(|error| refused(&error))?;
-        Ok(Self { log, id, current: Mutex::new(Current { identity, lanes: BTreeMap::new() }) })
+        let identity =
+            log.coordinator.init_as_admin(&id, timeout_ms).await.map_err(|error| coordinator_error(&error))?;
+        Ok(Self { log, id, current: Mutex::new(ProducerState { identity, sequences: BTreeMap::new() }) })
     }
 
     fn transactional_producer(&self) -> TransactionalProducer {
@@ -45,8 +46,8 @@ impl LogProducer {
         }
     }
 
-    fn lane(&self, partition: TopicPartition) -> Lane {
-        self.current.lock().lanes.entry(partition).or_default().clone()
+    fn sequence_of(&self, partition: TopicPartition) -> Sequence {
+        self.current.lock().sequences.entry(partition).or_default().clone()
     }
 }
 
@@ -54,8 +55,8 @@ impl LogProducer {
 impl Producer for LogProducer {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let handle = self.log.partition(partition).await?;
-        let lane = self.lane(partition);
-        let mut sequence = lane.lock().await;
+        let next = self.sequence_of(partition);
+        let mut sequence = next.lock().await;
         let transactional_producer = self.transactional_producer();
         let Identity { producer, epoch } = transactional_producer.identity;
         // Batches of tasks must pass the same checks as those of a producer.
@@ -63,26 +64,26 @@ impl Producer for LogProducer {
         let mut builder = BatchBuilder::new(Codec::None).producer(producer, epoch, *sequence).transactional();
         builder.push_columns(records, 0..records.len());
         let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE).map_err(invalid)?;
-        let spans = batch.last_offset_delta().saturating_add(1);
+        let count = batch.last_offset_delta().saturating_add(1);
         let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(invalid)?;
         let guard = handle.verify(&VerificationRequest { producer, epoch, first_sequence: *sequence, bumps: true });
-        let guard = guard.map_err(|error| refused(&error.into()))?;
+        let guard = guard.map_err(|error| coordinator_error(&error.into()))?;
         if guard.is_some() {
             let joined = Partition { topic: handle.topic().to_owned(), index: partition.partition.0 };
             let joined = self.log.coordinator.join_as_admin(&transactional_producer, &BTreeSet::from([joined])).await;
-            joined.map_err(|error| refused(&error))?;
+            joined.map_err(|error| coordinator_error(&error))?;
         }
         let options = AppendOptions { guard, version: Version::EpochBump, ..AppendOptions::new(Origin::Internal) };
-        let appended = handle.append(batches, options).await.map_err(|error| failed(&error))?;
-        *sequence = next_sequence(last_sequence(*sequence, spans));
+        let appended = handle.append(batches, options).await.map_err(|error| partition_error(&error))?;
+        *sequence = next_sequence(last_sequence(*sequence, count));
         Ok(appended.base_offset)
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let request = CommitRequest::without_member(group, self.log.by_topic(offsets)?);
         let committed = self.log.coordinator.commit_transaction_as_admin(&self.transactional_producer(), request).await;
-        let identity = committed.map_err(|error| refused(&error))?;
-        *self.current.lock() = Current { identity, lanes: BTreeMap::new() };
+        let identity = committed.map_err(|error| coordinator_error(&error))?;
+        *self.current.lock() = ProducerState { identity, sequences: BTreeMap::new() };
         Ok(())
     }
 }

@@ -9,20 +9,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Longest time for which deployments that do not start keep the node from being ready.
-const DEPLOYMENTS_LIMIT: Duration = Duration::from_secs(60);
+const DEPLOYMENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Progress of a node's start.
 pub struct Startup {
     host: Host,
     /// Time of the start on the monotonic clock.
-    began: Duration,
+    started_at: Duration,
     is_complete: AtomicBool,
 }
 
 impl Startup {
     /// Begins to observe the start of a node with these deployments.
     pub fn new(host: Host, log: &LogTopics) -> Self {
-        Self { host, began: log.runtime.clock.elapsed(), is_complete: AtomicBool::new(false) }
+        Self { host, started_at: log.runtime.clock.elapsed(), is_complete: AtomicBool::new(false) }
     }
 
     /// Returns success if the start is complete, otherwise what it waits for.
@@ -39,7 +39,7 @@ impl Startup {
 
     fn check_deployments(&self, log: &LogTopics) -> Result<(), String> {
         let is_home = log.quorum.image().home() == log.quorum.node_id();
-        if !is_home || log.runtime.clock.elapsed().saturating_sub(self.began) >= DEPLOYMENTS_LIMIT {
+        if !is_home || log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT {
             return Ok(());
         }
         match self.host.status().into_iter().find(|status| status.state == State::Starting) {

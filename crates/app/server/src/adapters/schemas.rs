@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use millstream_metadata::schemas::{
-    DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as Placed, SetCompatibility,
+    DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as RegisteredVersion, SetCompatibility,
 };
 use millstream_metadata::{Command, Image, SchemaType as StoredType};
 use millstream_operations::{Schemas, SchemasError};
@@ -72,7 +72,7 @@ impl Schemas for QuorumSchemas {
         self.0.image()
     }
 
-    async fn register(&self, request: Register) -> Result<Placed, SchemasError> {
+    async fn register(&self, request: Register) -> Result<RegisteredVersion, SchemasError> {
         self.ask(request).await
     }
 

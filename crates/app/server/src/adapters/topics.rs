@@ -25,9 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for a new partition to open.
-const OPEN_LIMIT: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a new leader to learn its high watermark from its followers.
-const HIGH_WATERMARK_LIMIT: Duration = Duration::from_secs(2);
+const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Upper bound for the bytes of a batch with one record, apart from its key, value and headers.
 const BATCH_OVERHEAD_BYTES: usize = 128;
@@ -47,7 +47,7 @@ pub struct LogTopics {
 }
 
 /// Converts an error of a partition to one of a task.
-pub fn failed(error: &PartitionError) -> Error {
+pub fn partition_error(error: &PartitionError) -> Error {
     match error.damaged_offsets() {
         Some(offsets) => Error::damaged(offsets, error.to_string()),
         None => Error::new(error.kind(), error.to_string()),
@@ -55,7 +55,7 @@ pub fn failed(error: &PartitionError) -> Error {
 }
 
 /// Converts an error of a coordinator to one of a task.
-pub fn refused(error: &CoordinatorError) -> Error {
+pub fn coordinator_error(error: &CoordinatorError) -> Error {
     let kind = match error {
         // A client would retry after this error.
         CoordinatorError::Transaction(millstream_txn::Error::ConcurrentTransactions { .. }) => ErrorKind::Unavailable,
@@ -81,28 +81,28 @@ fn refusal(records: &Columns, at: usize, rules: &ValidationRules) -> Option<Stri
         records.headers.get(at).map(|(name, value)| HEADER_OVERHEAD_BYTES + name.len() + len(value)).sum();
     let bytes = BATCH_OVERHEAD_BYTES + len(key) + len(records.values.get(at)) + headers;
     let time = records.timestamps[at];
-    let is_timely = time < 0 || rules.timestamps.as_ref().is_none_or(|valid| valid.contains(&time));
+    let has_valid_timestamp = time < 0 || rules.timestamps.as_ref().is_none_or(|valid| valid.contains(&time));
     // Compression can make a record somewhat larger.
-    if bytes <= rules.batch_bytes_max / 2 && is_timely && (key.is_some() || !rules.keys_required) {
+    if bytes <= rules.batch_bytes_max / 2 && has_valid_timestamp && (key.is_some() || !rules.keys_required) {
         return None;
     }
-    let mut alone = Columns::default();
-    alone.push_from(records, at);
-    let checked = encode(&alone, Codec::None).and_then(|batch| millstream_record::check(batch.into_bytes(), rules));
+    let mut single = Columns::default();
+    single.push_from(records, at);
+    let checked = encode(&single, Codec::None).and_then(|batch| millstream_record::check(batch.into_bytes(), rules));
     checked.err().map(|error| error.to_string())
 }
 
 impl LogTopics {
     /// Returns the partition if its topic exists. Waits for a new partition to open, and for a new leader to take its role.
     pub async fn partition(&self, partition: TopicPartition) -> Result<PartitionHandle, Error> {
-        let handle = self.opened(partition).await?;
+        let handle = self.wait_until_open(partition).await?;
         if !handle.bounds().is_leader {
-            self.until_role_applied(&handle).await;
+            self.wait_for_leader_role(&handle).await;
         }
         Ok(handle)
     }
 
-    async fn opened(&self, partition: TopicPartition) -> Result<PartitionHandle, Error> {
+    async fn wait_until_open(&self, partition: TopicPartition) -> Result<PartitionHandle, Error> {
         if let Ok(handle) = self.partitions.get(partition) {
             return Ok(handle);
         }
@@ -112,14 +112,15 @@ impl LogTopics {
                 format!("partition {partition} does not exist: its topic was deleted"),
             ));
         }
-        let opened = self.partitions.ready(partition, OPEN_LIMIT).await;
+        let opened = self.partitions.ready(partition, OPEN_TIMEOUT).await;
         opened.map_err(|error| {
-            self.elsewhere(partition).map_or_else(|| failed(&error), |why| Error::new(error.kind(), why))
+            self.describe_remote_partition(partition)
+                .map_or_else(|| partition_error(&error), |why| Error::new(error.kind(), why))
         })
     }
 
     /// Explains where a partition is, if this node has no replica of it.
-    pub fn elsewhere(&self, id: TopicPartition) -> Option<String> {
+    pub fn describe_remote_partition(&self, id: TopicPartition) -> Option<String> {
         let (image, own) = (self.quorum.image(), self.quorum.node_id());
         let state = image.partition(id).filter(|state| !state.replicas.contains(&own))?;
         let name = format!("{}-{}", image.topic(id.topic)?.name, id.partition);
@@ -134,7 +135,7 @@ impl LogTopics {
     }
 
     /// Waits while only the image names this node as the leader. A request can reach a new home node before its replicas lead.
-    async fn until_role_applied(&self, handle: &PartitionHandle) {
+    async fn wait_for_leader_role(&self, handle: &PartitionHandle) {
         let mut changes = self.partitions.changes();
         let is_elected =
             || self.quorum.image().partition(handle.id()).is_some_and(|now| now.leader == self.quorum.node_id());
@@ -142,7 +143,7 @@ impl LogTopics {
         tokio::select! {
             biased;
             () = applied => {}
-            () = self.runtime.clock.sleep(HIGH_WATERMARK_LIMIT) => {}
+            () = self.runtime.clock.sleep(HIGH_WATERMARK_TIMEOUT) => {}
         }
     }
 
@@ -155,9 +156,9 @@ impl LogTopics {
                 async { while handle.check_high_watermark().is_err() && high_watermark.changed().await.is_ok() {} };
             tokio::select! {
                 () = known => {}
-                () = self.runtime.clock.sleep(HIGH_WATERMARK_LIMIT) => {}
+                () = self.runtime.clock.sleep(HIGH_WATERMARK_TIMEOUT) => {}
             }
-            handle.check_high_watermark().map_err(|error| failed(&error))?;
+            handle.check_high_watermark().map_err(|error| partition_error(&error))?;
         }
         Ok(handle.bounds())
     }
@@ -257,7 +258,8 @@ impl Topics for LogTopics {
 
     async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, Error> {
         let handle = self.partition(partition).await?;
-        let (batches, bounds) = handle.read_committed(from, max_bytes).await.map_err(|error| failed(&error))?;
+        let (batches, bounds) =
+            handle.read_committed(from, max_bytes).await.map_err(|error| partition_error(&error))?;
         Ok(Fetched {
             batches: batches.into_iter().map(millstream_record::Batch::into_bytes).collect(),
             bounds: Bounds {
@@ -269,18 +271,18 @@ impl Topics for LogTopics {
     }
 
     async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), Error> {
-        self.partition(partition).await?.readable(from).await.map_err(|error| failed(&error))
+        self.partition(partition).await?.readable(from).await.map_err(|error| partition_error(&error))
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
         let handle = self.partition(partition).await?;
         // Batches of tasks must pass the same checks as those of a producer, such as the size limit and the required
         // keys of compacted topics.
-        let refused = |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
-        let batch = encode(records, Codec::None).map_err(refused)?;
-        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(refused)?;
+        let invalid = |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
+        let batch = encode(records, Codec::None).map_err(invalid)?;
+        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(invalid)?;
         let appended = handle.append(batches, AppendOptions::new(Origin::Internal)).await;
-        appended.map(|appended| appended.base_offset).map_err(|error| failed(&error))
+        appended.map(|appended| appended.base_offset).map_err(|error| partition_error(&error))
     }
 
     async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
@@ -300,12 +302,12 @@ impl Topics for LogTopics {
 
     async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {
         let found = self.partition(partition).await?.offset_for_time(TimeQuery::At(time), LeaderEpoch::NONE).await;
-        found.map(|found| found.map(|at| at.offset)).map_err(|error| failed(&error))
+        found.map(|found| found.map(|at| at.offset)).map_err(|error| partition_error(&error))
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let topics = self.by_topic(offsets)?;
-        self.coordinator.commit_as_admin(group, topics).await.map_err(|error| refused(&error))
+        self.coordinator.commit_as_admin(group, topics).await.map_err(|error| coordinator_error(&error))
     }
 
     /// The id is the same on every node, so that the node that takes over a task ends its open transaction.
@@ -315,12 +317,12 @@ impl Topics for LogTopics {
     }
 
     async fn abort(&self, id: &str) -> Result<(), Error> {
-        self.coordinator.abort_as_admin(id).await.map_err(|error| refused(&error))
+        self.coordinator.abort_as_admin(id).await.map_err(|error| coordinator_error(&error))
     }
 
     async fn committed(&self, group: &str, partitions: &[TopicPartition]) -> Result<Vec<Option<Offset>>, Error> {
         let image = self.quorum.image();
-        let fetched = self.coordinator.fetch_as_admin(group, None).await.map_err(|error| refused(&error))?;
+        let fetched = self.coordinator.fetch_as_admin(group, None).await.map_err(|error| coordinator_error(&error))?;
         let find = |partition: &TopicPartition| {
             let name = image.topic(partition.topic).map(|topic| topic.name.clone())?;
             let of_topic = fetched.iter().find(|topic| topic.topic == *name)?;
@@ -335,7 +337,7 @@ impl Topics for LogTopics {
             // Without the offsets topic there are no committed offsets to delete.
             Err(CoordinatorError::NoOffsetsTopic { .. }) | Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(refused(&error)),
+            Err(error) => Err(coordinator_error(&error)),
         }
     }
 }

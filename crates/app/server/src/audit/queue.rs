@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 const EVENTS_MAX: usize = 10_000;
 const REFUSALS_PER_SECOND_MAX: usize = 100;
 /// Limit of the refusals of one user, so that a client in a retry loop does not hide the refusals of others.
-const REFUSALS_OF_USER_MAX: usize = 20;
+const REFUSALS_PER_USER_MAX: usize = 20;
 /// Size limit of each text in an event. Together with the limit of events per batch, it keeps a batch below 1 MiB even if every byte is escaped.
 const TEXT_BYTES_MAX: usize = 1_024;
 const BATCH_EVENTS_MAX: usize = 50;
@@ -35,7 +35,7 @@ impl Queue {
         let AuditEvent { caller, outcome, action, resource } = event;
         let has_room = match outcome {
             Outcome::Changed => self.lines.len() < EVENTS_MAX,
-            Outcome::Denied | Outcome::LoginFailed => self.admits_refusal(cut(&caller.user), now_ms),
+            Outcome::Denied | Outcome::LoginFailed => self.admits_refusal(truncate(&caller.user), now_ms),
         };
         if !has_room {
             self.dropped += 1;
@@ -43,8 +43,8 @@ impl Queue {
         }
         let line = json!({
             "time": time(now_ms), "node": self.node, "outcome": outcome,
-            "user": cut(&caller.user), "host": caller.host.to_canonical(), "protocol": caller.protocol,
-            "action": cut(action), "resource": cut(resource),
+            "user": truncate(&caller.user), "host": caller.host.to_canonical(), "protocol": caller.protocol,
+            "action": truncate(action), "resource": truncate(resource),
         });
         self.lines.push_back(line.to_string());
     }
@@ -70,13 +70,13 @@ impl Queue {
         }
         let admits = self.lines.len() < EVENTS_MAX / 2
             && self.refused.len() < REFUSALS_PER_SECOND_MAX
-            && self.refused.iter().filter(|other| *other == user).count() < REFUSALS_OF_USER_MAX;
+            && self.refused.iter().filter(|other| *other == user).count() < REFUSALS_PER_USER_MAX;
         self.refused.extend(admits.then(|| user.to_owned()));
         admits
     }
 }
 
-fn cut(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_refusals_is_counted_and_hides_no_other_user() {
+    fn flood_of_refusals_hides_no_other_user() {
         let mut queue = Queue::new(1);
         (0..1_000).for_each(|at| push(&mut queue, "loud", Outcome::Denied, at));
         push(&mut queue, "quiet", Outcome::Denied, 999);

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Number of the call between nodes that appends events. The quorum's calls have lower numbers.
 pub const APPEND_CALL: u16 = 400;
-const CALL_LIMIT: Duration = Duration::from_secs(35);
+const CALL_TIMEOUT: Duration = Duration::from_secs(35);
 const PARTITION: PartitionIndex = PartitionIndex(0);
 
 pub struct AuditTopic {
@@ -36,7 +36,7 @@ impl AuditTopic {
             return self.append(&lines).await;
         }
         let address = cluster_address(&image, leader).ok_or("the topic has no leader")?;
-        self.client.call(&address, APPEND_CALL, lines, CALL_LIMIT).await.map(drop).map_err(|error| error.to_string())
+        self.client.call(&address, APPEND_CALL, lines, CALL_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Appends one record per line on this node.

@@ -4,7 +4,7 @@ use super::credentials::Credentials;
 use super::forming::{self, FirstNode};
 use super::joining;
 use super::services::NodeServices;
-use crate::node::advertised::machine;
+use crate::node::advertised::reachable_host;
 use crate::settings::ClusterSettings;
 use crate::{Error, Settings};
 use millstream_metadata::{CLUSTER_LISTENER, Listener as Advertised};
@@ -155,7 +155,7 @@ async fn advertised(runtime: &Runtime, settings: &ClusterSettings, bound: Socket
     });
     let (host, port) = match told {
         Some(told) => told,
-        None if bound.ip().is_unspecified() => (machine(runtime).await, bound.port()),
+        None if bound.ip().is_unspecified() => (reachable_host(runtime).await, bound.port()),
         None => (bound.ip().to_string(), bound.port()),
     };
     Advertised { name: CLUSTER_LISTENER.to_owned(), host, port }

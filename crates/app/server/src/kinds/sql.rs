@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::Caller;
 use millstream_admin::Sql;
-use millstream_operations::{Condition, Format, QueryAnswer};
+use millstream_operations::{Condition, Format, QueryResult};
 use millstream_sql::Limits;
 use millstream_statements::{Ports, Statements};
 use millstream_task::Error as TaskError;
@@ -36,7 +36,7 @@ impl Sql for HttpSql {
         sql: &str,
         values: Vec<Value>,
         format: Format,
-    ) -> Result<QueryAnswer, TaskError> {
+    ) -> Result<QueryResult, TaskError> {
         self.0.query(caller, sql, values, format).await
     }
 

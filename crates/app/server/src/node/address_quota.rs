@@ -66,7 +66,7 @@ mod tests {
     use millstream_runtime::Runtime;
 
     #[tokio::test]
-    async fn by_default_a_remote_address_gets_half_and_localhost_all() {
+    async fn default_limit_is_half_except_for_localhost() {
         let quota = AddressQuota::new("option", AddressLimit::new(None, 4), Runtime::real().clock);
         let open = |address: &str| Vec::from_iter((0..4).filter_map(|_| quota.take(address.parse().unwrap())));
         let held = ["10.0.0.1", "::ffff:10.0.0.1", "10.0.0.2", "127.0.0.1", "::1"].map(open);

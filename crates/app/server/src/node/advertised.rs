@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 /// Longest time for the lookup of the machine's host name.
-const LOOKUP_LIMIT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses for documentation (RFC 5737 and RFC 3849). The route to them leads to other machines.
-const REMOTE: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
+const ROUTE_PROBES: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
 
 /// Returns the advertised listeners for these names and bound addresses.
 pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<Advertised> {
@@ -18,9 +18,9 @@ pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(Str
     for (name, bound) in addresses {
         let listener = settings.listeners.iter().find(|one| one.name == *name);
         let (host, port) = match listener.and_then(|one| one.advertised.clone()) {
-            Some(told) => told,
+            Some(configured) => configured,
             None if bound.ip().is_unspecified() => {
-                let host = machine(runtime).await;
+                let host = reachable_host(runtime).await;
                 tracing::warn!(listener = %name, address = %bound, host, port = bound.port(), "clients are told to connect to this host, because the listener is on all addresses; if they can't reach it, set advertised.listeners");
                 (host, bound.port())
             }
@@ -42,13 +42,13 @@ pub(crate) fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns a name or address under which other machines reach this one.
-pub(crate) async fn machine(runtime: &Runtime) -> String {
+pub(crate) async fn reachable_host(runtime: &Runtime) -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let found = tokio::select! {
         found = tokio::net::lookup_host((name.as_str(), 0)) => found.map(Iterator::collect).unwrap_or_default(),
-        () = runtime.clock.sleep(LOOKUP_LIMIT) => Vec::new(),
+        () = runtime.clock.sleep(LOOKUP_TIMEOUT) => Vec::new(),
     };
-    choose(name, &found.iter().map(SocketAddr::ip).collect::<Vec<_>>(), primary_address())
+    choose_host(name, &found.iter().map(SocketAddr::ip).collect::<Vec<_>>(), primary_address())
 }
 
 /// Returns the address from which this machine reaches others. Nothing is sent: connecting a UDP socket only selects the
@@ -59,12 +59,12 @@ fn primary_address() -> Option<IpAddr> {
         socket.connect(to).ok()?;
         socket.local_addr().ok().map(|address| address.ip())
     };
-    REMOTE.into_iter().filter_map(local).find(is_remote)
+    ROUTE_PROBES.into_iter().filter_map(local).find(is_remote)
 }
 
 /// Chooses the host name if it is fully qualified and leads to this machine's network. Other machines often can't resolve
 /// a short name, so the address is the safer choice then.
-fn choose(name: String, resolved: &[IpAddr], primary: Option<IpAddr>) -> String {
+fn choose_host(name: String, resolved: &[IpAddr], primary: Option<IpAddr>) -> String {
     let resolved = resolved.iter().copied().find(is_remote);
     if name.contains('.') && resolved.is_some() {
         return name;
@@ -81,10 +81,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_machines_get_a_host_that_they_can_reach() {
+    fn advertised_host_is_reachable() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let (loopback, own, primary) = (ip("127.0.1.1"), ip("10.0.0.7"), Some(ip("10.0.0.8")));
-        let host = |name: &str, resolved: &[IpAddr], primary| choose(name.to_owned(), resolved, primary);
+        let host = |name: &str, resolved: &[IpAddr], primary| choose_host(name.to_owned(), resolved, primary);
         assert_eq!(host("kafka1.example.com", &[loopback, own], primary), "kafka1.example.com");
         assert_eq!(host("kafka1.example.com", &[loopback], primary), "10.0.0.8");
         assert_eq!(host("kafka1", &[own], primary), "10.0.0.8");

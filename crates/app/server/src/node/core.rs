@@ -1,13 +1,13 @@
 //! The broker without its listeners: quorum, partitions, coordinator and tiered storage, with the Kafka APIs on top.
 
 use crate::adapters::bearer_tokens::BearerTokens;
-use crate::adapters::controller::{QuorumController, follow};
-use crate::adapters::known_cluster::KnownCluster;
+use crate::adapters::cluster_view::ClusterView;
+use crate::adapters::controller::{QuorumController, track_leadership};
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{Links, cluster_ports};
-use crate::node::following::DynamicListener;
+use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::tier::Cold;
@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for the controller when the node stops.
-const RESIGN_LIMIT: Duration = Duration::from_secs(2);
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker without its listeners. Clones share it.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Core {
             tracing::warn!(folder = %settings.data_dir.display(), "the disk is full: the node starts with reserved space; delete topics or lower their retention");
         }
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
-        let quorum = enter(runtime, settings, listeners, links).await?;
+        let quorum = start_quorum(runtime, settings, listeners, links).await?;
         let cold = Cold::open(runtime, metrics, settings)?;
         cold.load(&quorum.image()).await;
         let layout = Layout {
@@ -97,21 +97,14 @@ impl Core {
         reserve_space(runtime, settings).await;
         cold.restore_lost(&quorum.image(), &partitions).await?;
         cold.follow(&quorum, &partitions);
-        let controller = QuorumController {
-            quorum: quorum.clone(),
-            runtime: runtime.clone(),
-            offsets_partitions: settings.broker_number("offsets.topic.num.partitions")?,
-            transactions_partitions: settings.broker_number("transaction.state.log.num.partitions")?,
-            share_states_partitions: settings.broker_number("share.coordinator.state.topic.num.partitions")?,
-        };
         let ports = CoordinatorPorts {
-            controller: Arc::new(controller),
+            controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
-            cluster: Arc::new(KnownCluster::new(&quorum)),
+            cluster: Arc::new(ClusterView::new(&quorum)),
         };
         let coordinator = CoordinatorService::start(runtime.clone(), coordinator_config(settings)?, ports, metrics);
-        let following = follow(quorum.clone(), partitions.clone(), coordinator.clone());
-        runtime.tasks.spawn_until_stopped("coordinator follows the partitions", following);
+        let leadership = track_leadership(quorum.clone(), partitions.clone(), coordinator.clone());
+        runtime.tasks.spawn_until_stopped("coordinator follows the partitions", leadership);
         runtime.tasks.spawn_until_stopped("disk faults", watch_disks(quorum.clone(), partitions.clone()));
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(quorum.clone()))));
@@ -151,14 +144,15 @@ impl Core {
         runtime: &Runtime,
         metrics: &Metrics,
         settings: &Settings,
-        doors: &[DynamicListener],
+        dynamic_listeners: &[DynamicListener],
     ) -> Result<Arc<dyn Handler>, Error> {
         let rules = settings.listeners.iter().filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
         let sasl = millstream_broker::Sasl { listeners: rules.collect(), users: settings.users.0.clone() };
-        let (node, values, told) = (settings.node_id, settings.broker.clone(), settings.node_options.clone());
+        let (node, values, node_options) = (settings.node_id, settings.broker.clone(), settings.node_options.clone());
         let names = settings.listeners.iter().map(|one| one.name.to_lowercase());
-        let tls = names.zip(doors).filter_map(|(name, door)| Some((name, door.tls.clone()?))).collect();
-        let config = millstream_broker::Config { node, values, node_options: told, sasl, tls };
+        let tls =
+            names.zip(dynamic_listeners).filter_map(|(name, listener)| Some((name, listener.tls.clone()?))).collect();
+        let config = millstream_broker::Config { node, values, node_options, sasl, tls };
         let deps = millstream_broker::Deps {
             authorizer: self.authorizer.clone(),
             tokens: self.tokens.clone(),
@@ -187,21 +181,21 @@ impl Core {
     }
 
     /// Tells the controller that this broker is ready to lead partitions.
-    pub async fn announce(&self) -> Result<(), Error> {
+    pub async fn unfence(&self) -> Result<(), Error> {
         self.quorum.unfence_after_start().await?;
-        if let Some(offline) = crate::adapters::nodes::without_candidate(&self.quorum.image()) {
+        if let Some(offline) = crate::adapters::nodes::describe_leaderless(&self.quorum.image()) {
             tracing::error!("{offline}");
         }
         Ok(())
     }
 
     /// Lets another node take over before this one stops, so that clients notice nothing but a new leader.
-    pub async fn resign(&self) {
+    pub async fn controlled_shutdown(&self) {
         let (image, own) = (self.quorum.image(), self.quorum.node_id());
         if !image.brokers().any(|broker| broker.id != own && !broker.fenced) {
             return;
         }
-        match tokio::time::timeout(RESIGN_LIMIT, self.quorum.heartbeat(true)).await {
+        match tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, self.quorum.heartbeat(true)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the node stops without giving up its partitions first"),
             Err(_) => {
@@ -220,7 +214,7 @@ impl Core {
 
 /// Starts the metadata quorum and registers this broker. A node that joined waits here until the cluster's controller
 /// answers.
-async fn enter(
+async fn start_quorum(
     runtime: &Runtime,
     settings: &Settings,
     mut listeners: Vec<Advertised>,
@@ -243,12 +237,22 @@ async fn enter(
     copied_folders::check(&runtime.disk, settings).await?;
     let connect = |quorum: Quorum| async move {
         // The quorum holds the lock of the data folder now.
-        hide_metadata(&settings.data_dir);
+        restrict_metadata_folder(&settings.data_dir);
         links.save(&*runtime.disk, &settings.data_dir).await?;
         links.services.serve_quorum(quorum.inbound());
         Ok(())
     };
     QuorumService::start_with(runtime, config, connect).await
+}
+
+fn controller(runtime: &Runtime, settings: &Settings, quorum: &Quorum) -> Result<QuorumController, Error> {
+    Ok(QuorumController {
+        quorum: quorum.clone(),
+        runtime: runtime.clone(),
+        offsets_partitions: settings.broker_number("offsets.topic.num.partitions")?,
+        transactions_partitions: settings.broker_number("transaction.state.log.num.partitions")?,
+        share_states_partitions: settings.broker_number("share.coordinator.state.topic.num.partitions")?,
+    })
 }
 
 fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
@@ -279,7 +283,7 @@ async fn watch_disks(quorum: Quorum, partitions: Partitions) {
 }
 
 /// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.
-fn hide_metadata(data_dir: &std::path::Path) {
+fn restrict_metadata_folder(data_dir: &std::path::Path) {
     use std::os::unix::fs::PermissionsExt;
     let folder = data_dir.join("metadata");
     if let Err(error) = std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o700)) {

@@ -26,17 +26,17 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::server::TlsStream;
 
 /// Time for unfinished responses when the node stops. A response that follows a topic never ends by itself.
-const GRACE: Duration = Duration::from_secs(2);
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Longest wait for the headers of the next request. It also closes idle connections.
-const HEAD_WAIT: Duration = Duration::from_secs(30);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of open connections, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 1_024;
 const PROBE_CONNECTIONS_MAX: usize = 32;
-const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept, for example because no file descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time that a request for the status of the cluster waits for a starting node.
-const STATUS_WAIT: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const STARTING: &str = "not ready: the node is starting, or waits for other nodes of its cluster; its log says what it waits for and what to do\n";
 
@@ -44,22 +44,22 @@ type RouterService = TowerToHyperService<Router>;
 
 /// A router that can be replaced while it serves, and the client of the connection if it is not a node.
 #[derive(Clone)]
-struct Current(Arc<ArcSwap<RouterService>>, Option<Peer>);
+struct SwappableRouter(Arc<ArcSwap<RouterService>>, Option<Peer>);
 
-impl Current {
+impl SwappableRouter {
     fn new(router: Router) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))), None)
     }
 
     /// Creates the router of a starting node, which can wait for other nodes for any length of time. It answers probes. Other
-    /// requests wait until `replaced` announces the real router. A request for the cluster's status waits at most [`STATUS_WAIT`].
+    /// requests wait until `replaced` announces the real router. A request for the cluster's status waits at most [`STATUS_TIMEOUT`].
     fn starting(replaced: watch::Receiver<bool>) -> Self {
         let current = Self::new(Router::new());
         let slot = current.0.clone();
-        let later = move |request: axum::extract::Request| {
+        let wait_for_start = move |request: axum::extract::Request| {
             let (mut replaced, slot) = (replaced.clone(), slot.clone());
             async move {
-                let limit = if request.uri().path() == "/v1/cluster" { STATUS_WAIT } else { Duration::MAX };
+                let limit = if request.uri().path() == "/v1/cluster" { STATUS_TIMEOUT } else { Duration::MAX };
                 let started = async { replaced.wait_for(|is_replaced| *is_replaced).await.is_ok() };
                 match tokio::time::timeout(limit, started).await {
                     Ok(true) => slot.load_full().call(request).await.into_response(),
@@ -71,13 +71,13 @@ impl Current {
         let router = Router::new()
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(async || (StatusCode::SERVICE_UNAVAILABLE, STARTING)))
-            .fallback(later);
+            .fallback(wait_for_start);
         current.0.store(Arc::new(TowerToHyperService::new(router)));
         current
     }
 }
 
-impl Service<Request<Incoming>> for Current {
+impl Service<Request<Incoming>> for SwappableRouter {
     type Response = <RouterService as Service<Request<Incoming>>>::Response;
     type Error = <RouterService as Service<Request<Incoming>>>::Error;
     type Future = <RouterService as Service<Request<Incoming>>>::Future;
@@ -93,25 +93,25 @@ impl Service<Request<Incoming>> for Current {
 /// Routers for clients, for probes, and for other nodes. A node checks a request before it forwards the request.
 #[derive(Clone)]
 pub struct Routers {
-    clients: Current,
-    probes: Current,
-    nodes: Current,
+    clients: SwappableRouter,
+    probes: SwappableRouter,
+    nodes: SwappableRouter,
     replaced: watch::Sender<bool>,
 }
 
 impl Routers {
     pub fn new(api: &Arc<Api>) -> Self {
         Self {
-            clients: Current::new(millstream_admin::router(api.clone())),
-            probes: Current::new(millstream_admin::router_for_probes(api.clone())),
-            nodes: Current::new(millstream_admin::router_for_nodes(api.clone())),
+            clients: SwappableRouter::new(millstream_admin::router(api.clone())),
+            probes: SwappableRouter::new(millstream_admin::router_for_probes(api.clone())),
+            nodes: SwappableRouter::new(millstream_admin::router_for_nodes(api.clone())),
             replaced: watch::Sender::new(false),
         }
     }
 
     fn starting() -> Self {
         let replaced = watch::Sender::new(false);
-        let [clients, probes, nodes] = [(); 3].map(|()| Current::starting(replaced.subscribe()));
+        let [clients, probes, nodes] = [(); 3].map(|()| SwappableRouter::starting(replaced.subscribe()));
         Self { clients, probes, nodes, replaced }
     }
 
@@ -138,7 +138,7 @@ impl HttpServing {
 
     /// Stops accepting requests and returns when all current ones are finished or have timed out.
     pub async fn stop_and_wait(&self) {
-        self.tasks.stop_and_wait(2 * GRACE).await;
+        self.tasks.stop_and_wait(2 * STOP_GRACE_PERIOD).await;
     }
 }
 
@@ -166,7 +166,7 @@ pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, files: Option<u
 fn serve_router(
     runtime: &Runtime,
     (listener, tls): (TcpListener, Option<Arc<Tls>>),
-    service: Current,
+    service: SwappableRouter,
     connections_max: usize,
     per_address_max: Option<usize>,
 ) -> HttpServing {
@@ -175,7 +175,7 @@ fn serve_router(
     let server = Arc::new(Server {
         service,
         tls,
-        places: Arc::new(Semaphore::new(connections_max)),
+        permits: Arc::new(Semaphore::new(connections_max)),
         addresses: AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone()),
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
@@ -186,9 +186,9 @@ fn serve_router(
 }
 
 struct Server {
-    service: Current,
+    service: SwappableRouter,
     tls: Option<Arc<Tls>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     addresses: AddressQuota,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
@@ -197,17 +197,17 @@ struct Server {
 impl Server {
     async fn run(self: Arc<Self>, listener: &TcpListener) {
         loop {
-            if self.places.available_permits() == 0 {
+            if self.permits.available_permits() == 0 {
                 tracing::warn!("the limit of HTTP connections is reached; new connections wait");
             }
-            let Ok(place) = self.places.clone().acquire_owned().await else { return };
+            let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((stream, from)) => {
-                    let Some(of_address) = self.addresses.take(from.ip()) else { continue };
-                    let connection = self.clone().connection_of_client(stream, from.ip());
+                    let Some(address_permit) = self.addresses.take(from.ip()) else { continue };
+                    let connection = self.clone().client_connection(stream, from.ip());
                     self.tasks.spawn("http connection", async move {
                         connection.await;
-                        drop((place, of_address));
+                        drop((permit, address_permit));
                     });
                 }
                 Err(error) => {
@@ -218,20 +218,21 @@ impl Server {
         }
     }
 
-    async fn connection_of_client(self: Arc<Self>, stream: TcpStream, address: IpAddr) {
+    async fn client_connection(self: Arc<Self>, stream: TcpStream, address: IpAddr) {
         // Send small responses immediately. If setting the option fails, the connection is already closed, and the
         // first read reports it.
         let _ = stream.set_nodelay(true);
-        let service =
-            |principal| Current(self.service.0.clone(), Some(Peer { address, has_tls: self.tls.is_some(), principal }));
+        let service = |principal| {
+            SwappableRouter(self.service.0.clone(), Some(Peer { address, has_tls: self.tls.is_some(), principal }))
+        };
         let Some(tls) = &self.tls else { return self.connection(stream, service(None)).await };
         let shutdown = self.tasks.shutdown();
-        let secured = tokio::select! {
-            secured = handshake(tls, stream) => secured,
-            () = self.clock.sleep(HANDSHAKE_WAIT) => return,
+        let tls_stream = tokio::select! {
+            tls_stream = handshake(tls, stream) => tls_stream,
+            () = self.clock.sleep(HANDSHAKE_TIMEOUT) => return,
             () = shutdown.requested() => return,
         };
-        match secured {
+        match tls_stream {
             Ok(stream) => {
                 let principal = millstream_net::principal(stream.get_ref().1.peer_certificates());
                 self.connection(stream, service(principal)).await;
@@ -240,23 +241,23 @@ impl Server {
         }
     }
 
-    fn connection<S>(&self, stream: S, service: Current) -> impl Future<Output = ()> + Send + use<S>
+    fn connection<S>(&self, stream: S, service: SwappableRouter) -> impl Future<Output = ()> + Send + use<S>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let mut protocol = http1::Builder::new();
-        protocol.timer(TokioTimer::new()).header_read_timeout(HEAD_WAIT);
+        protocol.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         let connection = protocol.serve_connection(TokioIo::new(stream), service);
         let (shutdown, clock) = (self.tasks.shutdown(), self.clock.clone());
         async move {
             let mut connection = pin!(connection);
             tokio::select! {
-                outcome = connection.as_mut() => return told(outcome),
+                outcome = connection.as_mut() => return log_outcome(outcome),
                 () = shutdown.requested() => connection.as_mut().graceful_shutdown(),
             }
             tokio::select! {
-                outcome = connection => told(outcome),
-                () = clock.sleep(GRACE) => {}
+                outcome = connection => log_outcome(outcome),
+                () = clock.sleep(STOP_GRACE_PERIOD) => {}
             }
         }
     }
@@ -277,7 +278,7 @@ async fn handshake(tls: &Tls, mut stream: TcpStream) -> std::io::Result<TlsStrea
 }
 
 /// Logs connection errors at a low level only, because clients disconnect and send invalid HTTP all the time.
-fn told(outcome: hyper::Result<()>) {
+fn log_outcome(outcome: hyper::Result<()>) {
     if let Err(error) = outcome {
         tracing::debug!(%error, "an HTTP connection ended early");
     }
@@ -308,30 +309,30 @@ mod tests {
     use super::*;
     use std::net::SocketAddr;
 
-    const WHOLE: &str = "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    const COMPLETE_REQUEST: &str = "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n";
 
     async fn started(connections_max: usize) -> (SocketAddr, HttpServing) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", get(async || "here"));
-        (address, serve_router(&Runtime::real(), (listener, None), Current::new(router), connections_max, None))
+        (address, serve_router(&Runtime::real(), (listener, None), SwappableRouter::new(router), connections_max, None))
     }
 
     /// Reads until the node closes the connection.
-    async fn answer(mut stream: TcpStream) -> String {
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+    async fn response(mut stream: TcpStream) -> String {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     /// Time is virtual: it advances to the next timer whenever all tasks wait.
     #[tokio::test(start_paused = true)]
-    async fn half_a_request_and_an_idle_connection_are_closed() {
+    async fn stalled_and_idle_connections_are_closed() {
         let (address, serving) = started(10).await;
-        for (sent, answers) in [("", 0), ("GET / HTTP/1.1\r\nhost: loc", 0), (WHOLE, 1)] {
+        for (sent, responses) in [("", 0), ("GET / HTTP/1.1\r\nhost: loc", 0), (COMPLETE_REQUEST, 1)] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(sent.as_bytes()).await.unwrap();
-            assert_eq!(answer(stream).await.matches("here").count(), answers, "{sent:?}");
+            assert_eq!(response(stream).await.matches("here").count(), responses, "{sent:?}");
         }
         serving.stop_and_wait().await;
     }
@@ -344,13 +345,13 @@ mod tests {
             silent.push(TcpStream::connect(address).await.unwrap());
         }
         let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(WHOLE.as_bytes()).await.unwrap();
-        assert!(answer(stream).await.contains("here"));
+        stream.write_all(COMPLETE_REQUEST.as_bytes()).await.unwrap();
+        assert!(response(stream).await.contains("here"));
         serving.stop_and_wait().await;
     }
 
     #[tokio::test]
-    async fn a_starting_node_answers_probes_and_lets_other_requests_wait() {
+    async fn starting_node_answers_only_probes() {
         let routers = Routers::starting();
         let get_path = |path: &str| routers.clients.0.load_full().call(Request::get(path).body(String::new()).unwrap());
         assert_eq!(get_path("/healthz").await.unwrap().status(), StatusCode::OK);
@@ -358,7 +359,7 @@ mod tests {
         let mut waiting = pin!(get_path("/v1/topics/flights"));
         assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
         let named = async |axum::extract::Path(name): axum::extract::Path<String>| name;
-        let clients = Current::new(Router::new().route("/v1/topics/{name}", get(named)));
+        let clients = SwappableRouter::new(Router::new().route("/v1/topics/{name}", get(named)));
         routers.replace(&Routers { clients, ..Routers::starting() });
         assert_eq!(waiting.await.unwrap().status(), StatusCode::OK);
     }

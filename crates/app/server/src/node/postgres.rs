@@ -97,7 +97,7 @@ impl Sessions {
                 .home
                 .runtime
                 .tasks
-                .spawn_until_stopped("relayed postgres connection", sessions.clone().relayed(stream));
+                .spawn_until_stopped("relayed postgres connection", sessions.clone().serve_relayed(stream));
         }));
         let listener = listener?;
         let address = listener.address;
@@ -110,13 +110,13 @@ impl Sessions {
         while let Ok(permit) = permits.clone().acquire_owned().await {
             match listener.socket.accept().await {
                 Ok((stream, from)) => {
-                    let Some(of_address) = listener.addresses.take(from.ip()) else { continue };
+                    let Some(address_permit) = listener.addresses.take(from.ip()) else { continue };
                     let (sessions, tls) = (self.clone(), listener.tls.clone());
                     runtime.tasks.spawn_until_stopped("postgres connection", async move {
                         if let Err(error) = sessions.connection(stream, from.ip().to_canonical(), tls).await {
                             tracing::debug!(%error, "a PostgreSQL connection ended early");
                         }
-                        drop((permit, of_address));
+                        drop((permit, address_permit));
                     });
                 }
                 Err(error) => {
@@ -136,7 +136,7 @@ impl Sessions {
         let principal = millstream_net::principal(Some(&certificates));
         let hello = Hello { packet, from, principal, needs_login: self.access.needs_login() };
         match self.home.open(Channel::Postgres).await {
-            Ok(None) => self.local(stream, hello).await,
+            Ok(None) => self.serve_locally(stream, hello).await,
             Ok(Some((node, mut home))) => {
                 hello.write(&mut home).await?;
                 self.relay(stream, home, node).await?;
@@ -159,14 +159,14 @@ impl Sessions {
         }
     }
 
-    async fn relayed(self: Arc<Self>, mut stream: Stream) {
+    async fn serve_relayed(self: Arc<Self>, mut stream: Stream) {
         match Hello::read(&mut stream).await {
-            Ok(hello) => self.local(Box::new(stream), hello).await,
+            Ok(hello) => self.serve_locally(Box::new(stream), hello).await,
             Err(error) => tracing::debug!(%error, "a relayed PostgreSQL connection ended early"),
         }
     }
 
-    async fn local(&self, stream: Box<dyn Io>, hello: Hello) {
+    async fn serve_locally(&self, stream: Box<dyn Io>, hello: Hello) {
         match self.server.load_full().filter(|_| self.home.is_here()) {
             Some(server) => {
                 let address_sessions_max = self.per_address.of(hello.from);

@@ -4,10 +4,10 @@ use super::core::Core;
 use super::http::Routers;
 use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::deployments::QuorumDeployments;
+use crate::adapters::gauges::NodeGauges;
 use crate::adapters::groups::CoordinatorGroups;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::NodeLogTables;
-use crate::adapters::measures::NodeMeasures;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::cluster::Workers;
 use crate::kinds;
@@ -39,6 +39,15 @@ pub struct Parts {
 }
 
 impl Parts {
+    /// Creates the task host, with connectors as its first kind of deployment.
+    fn host(&self, runtime: &Runtime, topics: Arc<dyn Topics>, store: Arc<dyn DeploymentStore>) -> Host {
+        let config = TaskConfig { commit_interval: self.settings.task_commit_interval, ..TaskConfig::default() };
+        let ports = Ports { runtime: runtime.clone(), topics: topics.clone(), store, metrics: self.metrics.clone() };
+        let host = Host::new(ports, config);
+        host.register(Arc::new(self.connector_host(runtime, topics)));
+        host
+    }
+
     fn connector_host(&self, runtime: &Runtime, topics: Arc<dyn Topics>) -> ConnectorHost {
         let access = self.access.clone();
         let folders = AllowedFolders {
@@ -80,20 +89,18 @@ impl Parts {
 
 /// Creates the task host and the API. The deployed tasks do not run yet.
 pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
-    let Parts { access, core, settings, metrics, environment, peers, home, .. } = parts;
+    let core = &parts.core;
+    let settings = &parts.settings;
+    let metrics = &parts.metrics;
     let runtime = &Runtime { tasks: runtime.tasks.child(), ..runtime.clone() };
     let log = core.topics(runtime);
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
-    let config = TaskConfig { commit_interval: settings.task_commit_interval, ..TaskConfig::default() };
-    let ports =
-        Ports { runtime: runtime.clone(), topics: topics.clone(), store: store.clone(), metrics: metrics.clone() };
-    let host = Host::new(ports, config);
-    host.register(Arc::new(parts.connector_host(runtime, topics.clone())));
-    let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, environment.clone()));
+    let host = parts.host(runtime, topics.clone(), store.clone());
+    let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, parts.environment.clone()));
     let queries = runtime.tasks.child();
-    let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, peers.clone())?);
+    let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, parts.peers.clone())?);
     let groups = Arc::new(CoordinatorGroups(log.clone()));
     #[cfg(feature = "functions")]
     let components = {
@@ -104,10 +111,10 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let components = None;
     let api = Api {
         runtime: runtime.clone(),
-        access: access.clone(),
+        access: parts.access.clone(),
         oidc: parts.oidc()?,
         metrics: metrics.clone(),
-        measures: Arc::new(NodeMeasures::new(log.clone(), metrics.clone())),
+        gauges: Arc::new(NodeGauges::new(log.clone(), metrics.clone())),
         traffic: millstream_admin::Traffic::start(runtime, metrics, topics.clone()),
         cluster,
         topics,
@@ -121,7 +128,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         components,
         sql: None,
         component_bytes_max: settings.component_bytes_max,
-        home: home.clone(),
+        home: parts.home.clone(),
         hosts: super::http::hosts(settings),
     };
     #[cfg(feature = "sql")]

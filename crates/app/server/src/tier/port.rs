@@ -1,7 +1,7 @@
 //! Tiered storage for the HTTP API.
 
 use super::Cold;
-use crate::adapters::topics::{LogTopics, failed};
+use crate::adapters::topics::{LogTopics, partition_error};
 use async_trait::async_trait;
 use millstream_metadata::AUTOMATIC;
 use millstream_metadata::topics::{Create, Layout, Recover};
@@ -86,7 +86,7 @@ impl Tiering for Port {
     async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
         let (mut segments, mut bytes, mut dropped) = (0, 0, 0);
         for handle in self.cold_partitions(topic).await? {
-            handle.roll().await.map_err(|error| failed(&error))?;
+            handle.roll().await.map_err(|error| partition_error(&error))?;
             let source = self.cold.source(&self.log.quorum, &handle);
             let done = self.cold.tier.offload(&source).await.map_err(|error| tier_error(&error))?;
             segments += done.segments;

@@ -1,10 +1,10 @@
 //! Includes the server's adapters, so that these tests run tasks over the same code. The server crate is in a higher
 //! layer, so this crate cannot depend on it.
 
+#[path = "../../../../app/server/src/adapters/cluster_view.rs"]
+pub mod cluster_view;
 #[path = "../../../../app/server/src/adapters/deployments.rs"]
 pub mod deployments;
-#[path = "../../../../app/server/src/adapters/known_cluster.rs"]
-pub mod known_cluster;
 #[path = "../../../../app/server/src/adapters/producer.rs"]
 pub mod producer;
 #[path = "../../../../app/server/src/adapters/topics.rs"]

@@ -180,7 +180,7 @@ impl Node {
 
 fn start_coordinator(runtime: &Runtime, metrics: &Metrics, quorum: &Quorum, partitions: &Partitions) -> Coordinator {
     let controller = Arc::new(TestController { quorum: quorum.clone(), runtime: runtime.clone() });
-    let cluster = Arc::new(crate::adapters::known_cluster::KnownCluster::new(quorum));
+    let cluster = Arc::new(crate::adapters::cluster_view::ClusterView::new(quorum));
     let ports = Ports { controller, participants: Arc::new(partitions.clone()), cluster };
     let coordinator = millstream_coordinator::Service::start(runtime.clone(), GroupConfig::default(), ports, metrics);
     runtime.tasks.spawn_until_stopped("elections", elections(partitions.clone(), coordinator.clone()));

@@ -45,7 +45,7 @@ async fn create(
     prevent_lockout(&node.access, &caller).await?;
     for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
         outcome?;
-        caller.changed("create ACL", &acl.to_string());
+        caller.audit_change("create ACL", &acl.to_string());
     }
     Ok((StatusCode::CREATED, Json(acls)))
 }
@@ -60,7 +60,7 @@ async fn delete(
     if deleted.is_empty() {
         return Err(not_found("none of these ACLs exists; `millstream acl list` shows all"));
     }
-    deleted.iter().for_each(|acl| caller.changed("delete ACL", &acl.to_string()));
+    deleted.iter().for_each(|acl| caller.audit_change("delete ACL", &acl.to_string()));
     Ok(Json(deleted))
 }
 

@@ -48,6 +48,6 @@ async fn alter(
     let (action, resource) = (format!("set quotas {}", json!(quota.limits)), json!(quota.entity).to_string());
     let changes = quota.limits.into_iter().collect();
     node.access.ask(AlterQuotas { parts: quota.entity, changes, validate_only: false }).await?;
-    caller.changed(&action, &resource);
+    caller.audit_change(&action, &resource);
     Ok(StatusCode::NO_CONTENT)
 }

@@ -73,7 +73,7 @@ async fn create(
     }
     let lifetime = create.days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
     let secret = node.access.issue_token(NewToken { name: name.clone(), user, lifetime, is_session: false }).await?;
-    caller.changed(&format!("create token {name}"), &format!("user:{user}"));
+    caller.audit_change(&format!("create token {name}"), &format!("user:{user}"));
     Ok((StatusCode::CREATED, Json(json!({"name": name, "user": user, "token": secret}))))
 }
 
@@ -87,6 +87,6 @@ async fn delete(
     let token = found
         .ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
     node.access.ask(DeleteToken { name: name.clone() }).await?;
-    caller.changed(&format!("delete token {name}"), &format!("user:{}", token.user));
+    caller.audit_change(&format!("delete token {name}"), &format!("user:{}", token.user));
     Ok(StatusCode::NO_CONTENT)
 }

@@ -157,14 +157,14 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
         }
         prevent_lockout(access, caller).await?;
         access.ask(SetRole { user: name.to_owned(), role }).await?;
-        caller.changed(&format!("set role {word}"), &format!("user:{name}"));
+        caller.audit_change(&format!("set role {word}"), &format!("user:{name}"));
     }
     // The controller takes one credential of a user per command.
     for upsertion in upsertions.into_iter().flatten() {
         let mechanism = Scram::numbered(upsertion.mechanism).map_or("", Scram::name);
         let outcomes = access.ask(AlterCredentials { deletions: Vec::new(), upsertions: vec![upsertion] }).await?;
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?;
-        caller.changed(&format!("set password {mechanism}"), &format!("user:{name}"));
+        caller.audit_change(&format!("set password {mechanism}"), &format!("user:{name}"));
     }
     Ok(())
 }

@@ -27,37 +27,46 @@ fn with_schema_body(doc: RouteDoc) -> RouteDoc {
     doc.untyped_request("application/vnd.schemaregistry.v1+json", json!({"schema": SCHEMA, "schemaType": "JSON"}))
 }
 
-pub fn routes() -> Api {
-    compatibility_routes(subject_routes())
+fn with_permanent(doc: RouteDoc) -> RouteDoc {
+    doc.query("permanent", "`true` permanently removes a soft-deleted subject or version.")
 }
 
-fn compatibility_routes(api: Api) -> Api {
+fn with_deleted(doc: RouteDoc) -> RouteDoc {
+    doc.query("deleted", "`true` includes soft-deleted subjects and versions.")
+}
+
+fn version_example() -> Value {
+    json!({"subject": "orders-value", "version": 1, "id": 1, "schema": SCHEMA})
+}
+
+pub fn routes() -> Api {
+    subject_routes().merge(version_routes()).merge(compatibility_routes())
+}
+
+fn compatibility_routes() -> Api {
     let check_doc = |doc: RouteDoc| {
         let verbose = with_schema_body(doc).query("verbose", "`true` adds the reasons for incompatibility.");
         verbose.needs(DESCRIBE).unaudited().registry_response(json!({"is_compatible": true}))
     };
-    api.post(
-        "/compatibility/subjects/{subject}/versions/{version}",
-        check,
-        check_doc(RouteDoc::new("Check a schema for compatibility with a version.")),
-    )
-    .post(
-        "/compatibility/subjects/{subject}/versions",
-        check_all,
-        check_doc(RouteDoc::new(
-            "Check a schema for compatibility with a subject, at the subject's compatibility level.",
-        )),
-    )
+    Api::default()
+        .post(
+            "/compatibility/subjects/{subject}/versions/{version}",
+            check,
+            check_doc(RouteDoc::new("Check a schema for compatibility with a version.")),
+        )
+        .post(
+            "/compatibility/subjects/{subject}/versions",
+            check_all,
+            check_doc(RouteDoc::new(
+                "Check a schema for compatibility with a subject, at the subject's compatibility level.",
+            )),
+        )
 }
 
 fn subject_routes() -> Api {
-    let version_json = || json!({"subject": "orders-value", "version": 1, "id": 1, "schema": SCHEMA});
-    let deleted =
-        |doc: RouteDoc| doc.query("permanent", "`true` permanently removes a soft-deleted subject or version.");
     let list_doc = RouteDoc::new("List the subjects.")
         .needs(Permission::Login)
         .query("subjectPrefix", "List only subjects with this prefix.");
-    let with_deleted = |doc: RouteDoc| doc.query("deleted", "`true` includes soft-deleted subjects and versions.");
     Api::default()
         .get("/subjects", list, with_deleted(list_doc).registry_response(json!(["orders-value"])))
         .post(
@@ -66,14 +75,18 @@ fn subject_routes() -> Api {
             with_schema_body(
                 RouteDoc::new("Find the version of a subject that has this schema.").needs(DESCRIBE).unaudited(),
             )
-            .registry_response(version_json()),
+            .registry_response(version_example()),
         )
         .delete(
             "/subjects/{subject}",
             delete,
-            deleted(RouteDoc::new("Delete a subject. Returns its versions.").needs(DELETE))
+            with_permanent(RouteDoc::new("Delete a subject. Returns its versions.").needs(DELETE))
                 .registry_response(json!([1])),
         )
+}
+
+fn version_routes() -> Api {
+    Api::default()
         .get(
             "/subjects/{subject}/versions",
             versions,
@@ -89,12 +102,12 @@ fn subject_routes() -> Api {
             "/subjects/{subject}/versions/{version}",
             show,
             with_deleted(RouteDoc::new("Get a version of a subject.").needs(DESCRIBE))
-                .registry_response(version_json()),
+                .registry_response(version_example()),
         )
         .delete(
             "/subjects/{subject}/versions/{version}",
             delete_version,
-            deleted(RouteDoc::new("Delete a version of a subject. Returns its number.").needs(DELETE))
+            with_permanent(RouteDoc::new("Delete a version of a subject. Returns its number.").needs(DELETE))
                 .registry_response(json!(1)),
         )
         .get(

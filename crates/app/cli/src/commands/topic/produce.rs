@@ -7,7 +7,7 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::output::print_result;
 use clap::Args;
-use millstream_operations::{exact, parse_time};
+use millstream_operations::{bytes_to_json, parse_time};
 use millstream_runtime::Runtime;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -175,7 +175,7 @@ struct Defaults {
 impl Defaults {
     fn from_options(produce: &Produce) -> Result<Self, Error> {
         let header = |text: &String| match text.split_once('=') {
-            Some((name, value)) => Ok((name.to_owned(), exact(value.as_bytes()))),
+            Some((name, value)) => Ok((name.to_owned(), bytes_to_json(value.as_bytes()))),
             None => Err(Error::Usage(format!("{text:?} is no header: expected NAME=VALUE, for example source=web"))),
         };
         let now = Runtime::real().clock.now();
@@ -193,8 +193,8 @@ impl Defaults {
     fn record(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> NewRecord {
         let value = value.filter(|value| !(self.tombstone && value.is_empty()));
         NewRecord {
-            key: key.or(self.key.as_deref().map(str::as_bytes)).map(exact),
-            value: value.map_or_else(|| RawValue::NULL.to_owned(), exact),
+            key: key.or(self.key.as_deref().map(str::as_bytes)).map(bytes_to_json),
+            value: value.map_or_else(|| RawValue::NULL.to_owned(), bytes_to_json),
             headers: millstream_operations::Headers(self.headers.clone()),
             partition: self.partition,
             timestamp: self.timestamp,
@@ -217,7 +217,7 @@ impl Defaults {
         if !self.raw {
             record.check_not_truncated()?;
         }
-        record.key = record.key.or_else(|| self.key.as_ref().map(|key| exact(key.as_bytes())));
+        record.key = record.key.or_else(|| self.key.as_ref().map(|key| bytes_to_json(key.as_bytes())));
         record.headers.0.extend(self.headers.iter().cloned());
         record.partition = self.partition.or(record.partition);
         record.timestamp = self.timestamp.or(record.timestamp);

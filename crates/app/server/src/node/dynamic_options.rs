@@ -17,32 +17,32 @@ use std::sync::Arc;
 const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The parts of the node that use dynamic options.
-pub(super) struct Following {
+pub(super) struct Reconfigurer {
     pub(super) runtime: Runtime,
     pub(super) settings: Settings,
     pub(super) quorum: Quorum,
     pub(super) partitions: Partitions,
-    pub(super) places: Arc<ConnectionQuota>,
+    pub(super) quota: Arc<ConnectionQuota>,
     /// In the order of the settings' listeners.
-    pub(super) doors: Vec<DynamicListener>,
+    pub(super) dynamic_listeners: Vec<DynamicListener>,
     /// Limit of open files of the process.
     pub(super) files: Option<u64>,
 }
 
 /// The parts of a listener that can change while it serves.
 pub(super) struct DynamicListener {
-    pub(super) places: ListenerQuota,
+    pub(super) quota: ListenerQuota,
     pub(super) tls: Option<Arc<Tls>>,
 }
 
 /// Dynamic options of one listener.
 #[derive(Debug, Clone, PartialEq)]
-struct OfListener {
+struct ListenerOptions {
     connections: ListenerLimits,
     tls: Option<TlsFiles>,
 }
 
-impl OfListener {
+impl ListenerOptions {
     fn of(image: &Image, node: BrokerId, listener: &KafkaListener) -> Self {
         let set = |option| image.broker_option(node, &listener.option(option)).map(str::trim);
         let ListenerLimits { max, rate } = listener.connections;
@@ -62,8 +62,9 @@ impl OfListener {
 /// Dynamic options as of one metadata image.
 #[derive(Debug, Clone, PartialEq)]
 struct DynamicOptions {
-    options: Vec<Option<String>>,
-    listeners: Vec<OfListener>,
+    /// Values of the dynamic broker options, in the order of the settings.
+    values: Vec<Option<String>>,
+    listeners: Vec<ListenerOptions>,
     address_rates: AddressRates,
     /// Bandwidth for moving replicas between data folders, in bytes per second.
     move_rate: f64,
@@ -71,13 +72,14 @@ struct DynamicOptions {
 
 impl DynamicOptions {
     fn of(image: &Image, settings: &Settings) -> Self {
-        let listeners = settings.listeners.iter().map(|listener| OfListener::of(image, settings.node_id, listener));
+        let listeners =
+            settings.listeners.iter().map(|listener| ListenerOptions::of(image, settings.node_id, listener));
         let options =
             Settings::dynamic_options().map(|name| image.broker_option(settings.node_id, name).map(str::to_owned));
         let move_rate = image.broker_option(settings.node_id, MOVE_RATE).and_then(|rate| rate.trim().parse().ok());
         let move_rate = move_rate.unwrap_or(f64::MAX);
         Self {
-            options: options.collect(),
+            values: options.collect(),
             listeners: listeners.collect(),
             address_rates: address_rates(image),
             move_rate,
@@ -101,33 +103,33 @@ fn address_rates(image: &Image) -> AddressRates {
     rates
 }
 
-impl Following {
+impl Reconfigurer {
     /// Applies the current options, then every change until the node stops.
-    pub(super) async fn begin(self) {
+    pub(super) async fn start(self) {
         let mut images = self.quorum.watch();
-        let mut said = DynamicOptions::of(&images.borrow_and_update().clone(), &self.settings);
-        self.apply(&said).await;
+        let mut applied = DynamicOptions::of(&images.borrow_and_update().clone(), &self.settings);
+        self.apply(&applied).await;
         let tasks = self.runtime.tasks.clone();
         tasks.spawn_until_stopped("options that are set while the node runs", async move {
             while images.changed().await.is_ok() {
                 let now = DynamicOptions::of(&images.borrow_and_update().clone(), &self.settings);
-                if now != said {
+                if now != applied {
                     self.apply(&now).await;
-                    said = now;
+                    applied = now;
                 }
             }
         });
     }
 
-    async fn apply(&self, said: &DynamicOptions) {
-        self.partitions.set_move_rate(said.move_rate);
-        for (door, OfListener { connections, tls }) in self.doors.iter().zip(&said.listeners) {
-            door.places.limit(connections.max, connections.rate);
-            if let (Some(door), Some(files)) = (&door.tls, tls) {
-                door.set_files(files.clone());
+    async fn apply(&self, options: &DynamicOptions) {
+        self.partitions.set_move_rate(options.move_rate);
+        for (listener, ListenerOptions { connections, tls }) in self.dynamic_listeners.iter().zip(&options.listeners) {
+            listener.quota.limit(connections.max, connections.rate);
+            if let (Some(acceptor), Some(files)) = (&listener.tls, tls) {
+                acceptor.set_files(files.clone());
             }
         }
-        let (settings, files) = (self.settings.with_dynamic_values(&said.options), self.files);
+        let (settings, files) = (self.settings.with_dynamic_values(&options.values), self.files);
         // This resolves host names, which can block.
         let read = self.runtime.compute.run(async move {
             Ok::<_, SettingsError>((
@@ -138,14 +140,14 @@ impl Following {
         });
         match read.await {
             Ok(Ok((limits, cleaner, producer_expiry))) => {
-                let address_rates = said.address_rates.clone();
-                self.places.limit(ConnectionLimits { address_rates, ..limits });
+                let address_rates = options.address_rates.clone();
+                self.quota.limit(ConnectionLimits { address_rates, ..limits });
                 self.partitions.set_cleaner(cleaner);
                 self.partitions.set_producer_expiry(producer_expiry);
             }
             Ok(Err(error)) => tracing::warn!(%error, "a broker option is invalid; the previous value remains in use"),
-            Err(lost) => {
-                tracing::error!(%lost, "could not read the broker's options; the previous values remain in use")
+            Err(error) => {
+                tracing::error!(%error, "could not read the broker's options; the previous values remain in use")
             }
         }
     }
@@ -160,7 +162,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn rates_of_addresses_are_those_of_the_quotas() {
+    fn address_rates_come_from_ip_quotas() {
         let mut image = Image::default();
         for (kind, name, key, value) in [
             ("ip", None, CONNECTION_CREATION_RATE, 3.0),

@@ -4,7 +4,7 @@ use super::groups::CoordinatorGroups;
 use super::topics::LogTopics;
 use async_trait::async_trait;
 use millstream_coordinator::group::ListFilter;
-use millstream_operations::{GroupDetail, Measures};
+use millstream_operations::{ComputedGauges, GroupDetail};
 use millstream_telemetry::{GaugeDef, Metrics, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 type Series = (&'static str, Vec<String>);
 
 /// Refreshes the computed gauges of a node.
-pub struct NodeMeasures {
+pub struct NodeGauges {
     log: LogTopics,
     metrics: Metrics,
     /// The series that the last refresh exported. Series that a refresh no longer produces are removed. The lock is held for a whole
@@ -22,8 +22,8 @@ pub struct NodeMeasures {
     exported: Mutex<BTreeMap<Series, &'static GaugeDef>>,
 }
 
-impl NodeMeasures {
-    /// Creates the measures of the node behind `log` and records its start time.
+impl NodeGauges {
+    /// Creates the gauges of the node behind `log` and records its start time.
     pub fn new(log: LogTopics, metrics: Metrics) -> Self {
         metrics.gauge(&catalogue::START_TIME, &[]).set(log.runtime.clock.now().0 / 1000);
         // A rate would miss the first change of a series that begins with it.
@@ -37,7 +37,7 @@ impl NodeMeasures {
     }
 
     /// Counts the metadata image. Only the active controller reports the counts of the cluster, as in Kafka.
-    fn controller(&self) {
+    fn refresh_controller(&self) {
         let image = self.log.quorum.image();
         let active = self.log.quorum.controller() == Some(self.log.quorum.node_id());
         self.set(&catalogue::ACTIVE_CONTROLLERS, usize::from(active));
@@ -55,7 +55,7 @@ impl NodeMeasures {
         }
     }
 
-    async fn free_bytes(&self) {
+    async fn refresh_free_bytes(&self) {
         for folder in self.log.partitions.folders() {
             // A disk that is gone has no free bytes.
             let free = self.log.runtime.disk.space(&folder.path).await.map_or(0, |(free, _)| free);
@@ -66,7 +66,7 @@ impl NodeMeasures {
     }
 
     /// Exports what each group and topic has now, and removes the series of groups and topics that are gone.
-    async fn groups_and_topics(&self) {
+    async fn refresh_groups_and_topics(&self) {
         let groups = CoordinatorGroups(self.log.clone());
         // While a partition of the offsets topic is loading, the last exported values stay.
         let Ok(listed) = self.log.coordinator.list(&ListFilter::default()) else { return };
@@ -111,11 +111,11 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
 }
 
 #[async_trait]
-impl Measures for NodeMeasures {
+impl ComputedGauges for NodeGauges {
     async fn refresh(&self) {
         self.log.coordinator.refresh_metrics();
-        self.controller();
-        self.free_bytes().await;
-        self.groups_and_topics().await;
+        self.refresh_controller();
+        self.refresh_free_bytes().await;
+        self.refresh_groups_and_topics().await;
     }
 }

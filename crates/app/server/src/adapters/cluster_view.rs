@@ -9,43 +9,43 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Cached view of the latest metadata image.
-pub struct KnownCluster(Mutex<CachedCluster>);
+pub struct ClusterView(Mutex<CachedCluster>);
 
 struct CachedCluster {
     metadata: watch::Receiver<Arc<Image>>,
-    latest: Arc<View>,
+    latest: Arc<Snapshot>,
 }
 
 /// Data of one image, and the number of images before it.
-struct View {
+struct Snapshot {
     image: Arc<Image>,
     version: u64,
 }
 
-impl KnownCluster {
+impl ClusterView {
     /// Creates the view from the metadata of `quorum`.
     #[must_use]
     pub fn new(quorum: &Quorum) -> Self {
         let mut metadata = quorum.watch();
         let image = metadata.borrow_and_update().clone();
-        Self(Mutex::new(CachedCluster { metadata, latest: Arc::new(View { image, version: 0 }) }))
+        Self(Mutex::new(CachedCluster { metadata, latest: Arc::new(Snapshot { image, version: 0 }) }))
     }
 }
 
-impl ClusterWatch for KnownCluster {
+impl ClusterWatch for ClusterView {
     fn latest(&self) -> Arc<dyn Cluster> {
-        let mut known = self.0.lock();
-        let known = &mut *known;
+        let mut cached = self.0.lock();
+        let cached = &mut *cached;
         // `has_changed` fails after the quorum has stopped; the metadata then no longer changes.
-        if known.metadata.has_changed().unwrap_or(false) {
-            let image = known.metadata.borrow_and_update().clone();
-            known.latest = Arc::new(View { image, version: known.latest.version + 1 });
+        if cached.metadata.has_changed().unwrap_or(false) {
+            let image = cached.metadata.borrow_and_update().clone();
+            cached.latest = Arc::new(Snapshot { image, version: cached.latest.version + 1 });
         }
-        known.latest.clone()
+        cached.latest.clone()
     }
 }
 
-impl Cluster for View {
+impl Cluster for Snapshot {
     fn version(&self) -> u64 {
         self.version
     }
@@ -64,18 +64,18 @@ impl Cluster for View {
     }
 
     fn overrides_of(&self, group: &str) -> GroupOverrides {
-        let set = |name: &str| self.image.group_config(group)?.get(name)?.trim().parse().ok();
+        let group_option = |name: &str| self.image.group_config(group)?.get(name)?.trim().parse().ok();
         // The assignment intervals are the only group options of the broker that can change at runtime.
-        let of_broker = |name: &str| self.image.broker_option(self.image.node()?, name)?.trim().parse().ok();
+        let broker_option = |name: &str| self.image.broker_option(self.image.node()?, name)?.trim().parse().ok();
         let interval = |kind: &str| {
-            set(&format!("{kind}.assignment.interval.ms"))
-                .or_else(|| of_broker(&format!("group.{kind}.assignment.interval.ms")))
+            group_option(&format!("{kind}.assignment.interval.ms"))
+                .or_else(|| broker_option(&format!("group.{kind}.assignment.interval.ms")))
         };
         GroupOverrides {
-            session_timeout_ms: set("consumer.session.timeout.ms"),
-            heartbeat_interval_ms: set("consumer.heartbeat.interval.ms"),
-            share_session_timeout_ms: set("share.session.timeout.ms"),
-            share_heartbeat_interval_ms: set("share.heartbeat.interval.ms"),
+            session_timeout_ms: group_option("consumer.session.timeout.ms"),
+            heartbeat_interval_ms: group_option("consumer.heartbeat.interval.ms"),
+            share_session_timeout_ms: group_option("share.session.timeout.ms"),
+            share_heartbeat_interval_ms: group_option("share.heartbeat.interval.ms"),
             assignment_interval_ms: interval("consumer"),
             share_assignment_interval_ms: interval("share"),
         }
