@@ -13,4 +13,5 @@ pub mod nodes;
 pub mod producer;
 pub mod readiness;
 pub mod schemas;
+pub mod tiering;
 pub mod topics;

@@ -8,7 +8,6 @@ mod error;
 mod kinds;
 mod node;
 mod settings;
-mod tier;
 
 pub use adapters::controller::options_of_lost_topic;
 pub use cluster::{init_cluster, new_token, read_token};

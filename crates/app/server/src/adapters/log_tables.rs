@@ -3,12 +3,12 @@
 mod segments;
 
 use super::topics::LogTopics;
-use crate::tier::Cold;
 use async_trait::async_trait;
 use millstream_operations::Cluster;
 use millstream_sql::system_rows::{PartitionRow, ReplicaRow, SegmentRow};
 use millstream_statements::LogTables;
 use millstream_task::Error;
+use millstream_tier::Tier;
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub struct NodeLogTables {
     /// Source of the local segments.
     pub log: LogTopics,
     /// Source of the remote segments.
-    pub cold: Cold,
+    pub tier: Tier,
 }
 
 #[async_trait]
@@ -31,7 +31,7 @@ impl LogTables for NodeLogTables {
                 self.cluster.topic(&topic.name).await?.partition_details.into_iter().zip(&known.partitions)
             {
                 let partition = TopicPartition::new(known.id, PartitionIndex(detail.partition));
-                let remote_bytes = self.cold.manifest(partition).map_or(0, |manifest| manifest.bytes());
+                let remote_bytes = self.tier.manifest(partition).map_or(0, |manifest| manifest.bytes());
                 let ids =
                     |brokers: &[millstream_types::BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
                 rows.push(PartitionRow {
@@ -83,7 +83,7 @@ impl LogTables for NodeLogTables {
         for handle in self.log.partitions.all() {
             let local = handle.log().local_segments().await;
             let local = local.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-            let manifest = self.cold.manifest(handle.id());
+            let manifest = self.tier.manifest(handle.id());
             let cold = manifest.as_ref().map_or(&[][..], |manifest| &manifest.segments);
             rows.extend(segments::merge(&local, cold).into_iter().map(|segment| SegmentRow {
                 topic: handle.topic().to_owned(),
@@ -93,7 +93,7 @@ impl LogTables for NodeLogTables {
                 bytes: segment.bytes,
                 state: segment.state.text().to_owned(),
                 max_timestamp: segment.max_timestamp,
-                object: segment.cold.and_then(|cold| self.cold.log_object(handle.id(), cold)),
+                object: segment.cold.and_then(|cold| self.tier.log_object(handle.id(), cold)),
             }));
         }
         Ok(rows)

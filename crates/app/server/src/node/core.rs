@@ -10,7 +10,6 @@ use crate::cluster::{Links, cluster_ports};
 use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
-use crate::tier::Cold;
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig};
 use millstream_connect::ConnectorTypes;
@@ -21,6 +20,7 @@ use millstream_coordinator::{
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_net::Handler;
+use millstream_offload::ColdStorage;
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout, Partitions,
     ScrubConfig, boot_id,
@@ -31,6 +31,7 @@ use millstream_quorum::{
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
+use millstream_tier::{Config as TierConfig, Tier, TierStore};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub struct Core {
     pub partitions: Partitions,
     pub coordinator: Coordinator,
     /// Tiered storage.
-    pub cold: Cold,
+    pub tier: Tier,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
     /// Validates bearer tokens, if the node has an identity provider.
@@ -77,7 +78,8 @@ impl Core {
         }
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
         let quorum = start_quorum(runtime, settings, listeners, links).await?;
-        let cold = Cold::open(runtime, metrics, settings)?;
+        let tier = open_tier(runtime, metrics, settings)?;
+        let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
         let layout = Layout {
             first: absolute(&settings.data_dir),
@@ -95,8 +97,8 @@ impl Core {
         };
         let partitions = Partitions::start(partition_config(settings)?, folders, deps).await?;
         reserve_space(runtime, settings).await;
-        cold.restore_lost(&quorum.image(), &partitions).await?;
-        cold.follow(&quorum, &partitions);
+        cold.restore_lost(&quorum.image(), &partitions).await.map_err(cold_storage_error)?;
+        cold.spawn(&quorum, &partitions);
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
@@ -108,7 +110,7 @@ impl Core {
         runtime.tasks.spawn_until_stopped("disk faults", watch_disks(quorum.clone(), partitions.clone()));
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
         let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(quorum.clone()))));
-        let core = Self { quorum, partitions, coordinator, cold, authorizer, connector_types, tokens, audit: None };
+        let core = Self { quorum, partitions, coordinator, tier, authorizer, connector_types, tokens, audit: None };
         Ok(core.with_audit(runtime, settings, links))
     }
 
@@ -210,6 +212,18 @@ impl Core {
         self.quorum.stop().await?;
         Ok(partitions?)
     }
+}
+
+/// Opens the configured object store without accessing it.
+fn open_tier(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Result<Tier, Error> {
+    let store = TierStore::from_url(&settings.tier_url, &settings.tier_store).map_err(cold_storage_error)?;
+    let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
+    config.cache_bytes_max = settings.tier_cache_bytes;
+    Ok(Tier::new(runtime.clone(), metrics, store, config))
+}
+
+fn cold_storage_error(error: impl ToString) -> Error {
+    Error::Part { what: "cold storage", reason: error.to_string() }
 }
 
 /// Starts the metadata quorum and registers this broker. A node that joined waits here until the cluster's controller

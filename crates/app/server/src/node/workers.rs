@@ -9,6 +9,7 @@ use crate::adapters::groups::CoordinatorGroups;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::NodeLogTables;
 use crate::adapters::schemas::QuorumSchemas;
+use crate::adapters::tiering::NodeTiering;
 use crate::cluster::Workers;
 use crate::kinds;
 use crate::{Error, Settings};
@@ -74,7 +75,7 @@ impl Parts {
             cluster: api.cluster.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
-            log_tables: Arc::new(NodeLogTables { cluster: api.cluster.clone(), log, cold: self.core.cold.clone() }),
+            log_tables: Arc::new(NodeLogTables { cluster: api.cluster.clone(), log, tier: self.core.tier.clone() }),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
         self.postgres.replace(Runtime { tasks: queries.clone(), ..api.runtime.clone() }, statements.clone());
@@ -124,7 +125,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         host: host.clone(),
         connector_types: core.connector_types.clone(),
         buses,
-        tier: core.cold.clone().into_port(log),
+        tier: Arc::new(NodeTiering { tier: core.tier.clone(), log }),
         components,
         sql: None,
         component_bytes_max: settings.component_bytes_max,

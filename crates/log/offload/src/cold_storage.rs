@@ -1,50 +1,36 @@
 //! Tiered storage of this node: periodically copies closed segments of topics with remote storage to the object store,
 //! and reads them from there.
 
-mod port;
-mod source;
-
-use crate::{Error, Settings};
+use crate::{Error, PartitionSource};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{Image, Topic};
 use millstream_partition::{AbortedTxn, ColdError, ColdReader, OffsetAt, PartitionHandle, Partitions};
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
-use millstream_telemetry::Metrics;
-use millstream_tier::{Config, Error as TierError, RecoveredPartition, Tier, TierStore};
-#[cfg(feature = "sql")]
-use millstream_tier::{Manifest, Segment};
+use millstream_tier::{Error as TierError, RecoveredPartition, Tier};
 use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
-use source::PartitionSource;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Folder for the read cache, inside the data folder.
-const CACHE_FOLDER: &str = "cold-cache";
 /// Longest time that a start waits for the manifests in the object store. If the store is unavailable, loading is
 /// retried later.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
 
 /// Tiered storage of the node.
 #[derive(Clone)]
-pub struct Cold {
+pub struct ColdStorage {
     tier: Tier,
     runtime: Runtime,
     interval: Duration,
 }
 
-impl Cold {
-    /// Opens the configured object store without accessing it.
-    pub fn open(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Result<Self, Error> {
-        let failed = |error: TierError| Error::Part { what: "cold storage", reason: error.to_string() };
-        let store = TierStore::from_url(&settings.tier_url, &settings.tier_store).map_err(failed)?;
-        let mut config = Config::new(settings.data_dir.join(CACHE_FOLDER));
-        config.cache_bytes_max = settings.tier_cache_bytes;
-        let tier = Tier::new(runtime.clone(), metrics, store, config);
-        Ok(Self { tier, runtime: runtime.clone(), interval: settings.tier_interval })
+impl ColdStorage {
+    /// `interval` is the pause between two rounds of uploads and deletions.
+    pub fn new(runtime: &Runtime, tier: Tier, interval: Duration) -> Self {
+        Self { tier, runtime: runtime.clone(), interval }
     }
 
     /// Reader of remote segments for the partitions.
@@ -81,22 +67,12 @@ impl Cold {
             if !is_cold || has_others || !is_lost(&handle, known_end) {
                 continue;
             }
-            let folder = handle.folder().display().to_string();
-            let failed = |reason: String| Error::Part { what: "cold storage", reason: format!("{folder}: {reason}") };
-            let recovered = self.tier.recover_one(handle.topic(), handle.id()).await;
-            let recovered = recovered.map_err(|error| failed(error.to_string()))?;
-            let started = start_at_remote_end(&handle, &recovered).await;
-            started.map_err(|error| failed(error.to_string()))?;
-            if recovered.end < known_end {
-                // The newest records were only on the lost disk. Their offsets are not used again.
-                let continued = async {
-                    handle.log().continue_at(known_end, true).await?;
-                    handle.reload().await
-                };
-                continued.await.map_err(|error| failed(error.to_string()))?;
-            }
+            let folder = handle.folder();
+            let restored = self.restore(&handle, known_end).await;
+            let recovered =
+                restored.map_err(|cause| Error::Restore { folder: folder.to_path_buf(), cause: Box::new(cause) })?;
             tracing::warn!(
-                folder,
+                folder = folder.display().to_string(),
                 start = recovered.log_start.0,
                 end = recovered.end.0,
                 "a log was lost: the partition continues at the end of the object store's copy"
@@ -107,7 +83,7 @@ impl Cold {
 
     /// Copies and deletes segments periodically while this node is the home, until it stops. Followers drop the local
     /// segments that their leader has dropped.
-    pub fn follow(&self, quorum: &Quorum, partitions: &Partitions) {
+    pub fn spawn(&self, quorum: &Quorum, partitions: &Partitions) {
         let (cold, quorum, partitions) = (self.clone(), quorum.clone(), partitions.clone());
         self.runtime.tasks.spawn_until_stopped("cold storage", async move {
             // The store may still hold objects of topics whose remote storage was turned off before this start.
@@ -139,6 +115,17 @@ impl Cold {
         });
     }
 
+    async fn restore(&self, handle: &PartitionHandle, known_end: Offset) -> Result<RecoveredPartition, Error> {
+        let recovered = self.tier.recover_one(handle.topic(), handle.id()).await?;
+        start_at_remote_end(handle, &recovered).await?;
+        if recovered.end < known_end {
+            // The newest records were only on the lost disk. Their offsets are not used again.
+            handle.log().continue_at(known_end, true).await?;
+            handle.reload().await?;
+        }
+        Ok(recovered)
+    }
+
     /// Reads all manifests again, because another node has written them since.
     async fn reload(&self, image: &Image) {
         remote_partitions(image).iter().for_each(|(id, _)| self.tier.forget(*id));
@@ -152,7 +139,7 @@ impl Cold {
             .filter(|handle| handle.config().remote_storage_enable && handle.bounds().is_leader)
         {
             // The tier records the error in its status and delays the next attempt.
-            if let Err(error) = self.tier.maintain(&self.source(quorum, &handle)).await {
+            if let Err(error) = self.tier.maintain(&PartitionSource::new(quorum, &handle)).await {
                 tracing::warn!(partition = %handle.folder().display(), %error, "could not update cold storage; retrying");
             }
         }
@@ -161,7 +148,9 @@ impl Cold {
     async fn follow_leaders(&self, quorum: &Quorum, partitions: &Partitions) {
         let follows = |handle: &PartitionHandle| handle.config().remote_storage_enable && !handle.bounds().is_leader;
         for handle in partitions.all().into_iter().filter(follows) {
-            if let Err(error) = self.tier.follow(&self.source(quorum, &handle), handle.leader_local_start()).await {
+            if let Err(error) =
+                self.tier.follow(&PartitionSource::new(quorum, &handle), handle.leader_local_start()).await
+            {
                 tracing::warn!(partition = %handle.folder().display(), %error, "could not drop local copies of cold segments");
             }
         }
@@ -193,28 +182,11 @@ impl Cold {
         if logs.iter().any(|handle| handle.config().remote_storage_enable) {
             return Ok(false);
         }
-        let failed = |reason: String| Error::Part { what: "cold storage", reason };
         for handle in logs {
-            handle.start_at_local_start().await.map_err(|error| failed(error.to_string()))?;
+            handle.start_at_local_start().await?;
         }
-        self.tier.delete_topic(name, id).await.map_err(|error| failed(error.to_string()))?;
+        self.tier.delete_topic(name, id).await?;
         Ok(true)
-    }
-
-    /// Returns the remote manifest of a partition, if one is known.
-    #[cfg(feature = "sql")]
-    pub fn manifest(&self, partition: TopicPartition) -> Option<Arc<Manifest>> {
-        self.tier.manifest(partition)
-    }
-
-    /// Path of the object that holds the log file of a segment.
-    #[cfg(feature = "sql")]
-    pub fn log_object(&self, partition: TopicPartition, segment: &Segment) -> Option<String> {
-        self.tier.log_object(partition, segment)
-    }
-
-    fn source(&self, quorum: &Quorum, handle: &PartitionHandle) -> PartitionSource {
-        PartitionSource { handle: handle.clone(), quorum: quorum.clone() }
     }
 }
 
@@ -225,7 +197,10 @@ fn is_lost(handle: &PartitionHandle, log_end: Offset) -> bool {
 }
 
 /// Starts an empty local log at the end of the remote log.
-async fn start_at_remote_end(
+///
+/// # Errors
+/// Errors of the disk.
+pub async fn start_at_remote_end(
     handle: &PartitionHandle,
     recovered: &RecoveredPartition,
 ) -> Result<(), millstream_storage::Error> {
@@ -259,7 +234,7 @@ fn cold_error(error: &TierError) -> ColdError {
 }
 
 #[async_trait]
-impl ColdReader for Cold {
+impl ColdReader for ColdStorage {
     async fn read(
         &self,
         partition: TopicPartition,

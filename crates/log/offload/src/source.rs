@@ -10,12 +10,17 @@ use std::sync::Arc;
 
 /// A partition on this node.
 pub struct PartitionSource {
-    pub handle: PartitionHandle,
+    handle: PartitionHandle,
     /// Source of the current leadership.
-    pub quorum: Quorum,
+    quorum: Quorum,
 }
 
 impl PartitionSource {
+    #[must_use]
+    pub fn new(quorum: &Quorum, handle: &PartitionHandle) -> Self {
+        Self { handle: handle.clone(), quorum: quorum.clone() }
+    }
+
     fn failed(&self, error: &PartitionError) -> Error {
         Error::Source {
             partition: self.handle.folder().display().to_string(),

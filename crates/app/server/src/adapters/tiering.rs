@@ -1,36 +1,29 @@
 //! Tiered storage for the HTTP API.
 
-use super::Cold;
-use crate::adapters::topics::{LogTopics, partition_error};
+use super::topics::{LogTopics, partition_error};
 use async_trait::async_trait;
 use millstream_metadata::AUTOMATIC;
 use millstream_metadata::topics::{Create, Layout, Recover};
+use millstream_offload::{PartitionSource, start_at_remote_end};
 use millstream_operations::{TierRow, Tiering};
 use millstream_partition::PartitionHandle;
 use millstream_task::{Error, Topics};
-use millstream_tier::{Error as TierError, RecoveredPartition};
+use millstream_tier::{Error as TierError, RecoveredPartition, Tier};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
-use std::sync::Arc;
 
-impl Cold {
-    /// Creates the API's port over `log`.
-    pub fn into_port(self, log: LogTopics) -> Arc<dyn Tiering> {
-        Arc::new(Port { cold: self, log })
-    }
-}
-
-struct Port {
-    cold: Cold,
-    log: LogTopics,
+/// The port `Tiering` over the partitions of this node.
+pub struct NodeTiering {
+    pub tier: Tier,
+    pub log: LogTopics,
 }
 
 fn tier_error(error: &TierError) -> Error {
     Error::new(error.kind(), error.to_string())
 }
 
-impl Port {
+impl NodeTiering {
     fn row(&self, handle: &PartitionHandle) -> TierRow {
-        let (bounds, status) = (handle.bounds(), self.cold.tier.status_of(handle.id()));
+        let (bounds, status) = (handle.bounds(), self.tier.status_of(handle.id()));
         TierRow {
             topic: handle.topic().to_owned(),
             partition: handle.id().partition.0,
@@ -69,13 +62,13 @@ impl Port {
             let message = format!("{} already has records; it is not changed", handle.folder().display());
             return Err(Error::new(ErrorKind::Conflict, message));
         }
-        let restored = super::start_at_remote_end(&handle, recovered).await;
+        let restored = start_at_remote_end(&handle, recovered).await;
         restored.map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 }
 
 #[async_trait]
-impl Tiering for Port {
+impl Tiering for NodeTiering {
     async fn status(&self) -> Vec<TierRow> {
         let cold = self.log.partitions.all().into_iter().filter(|handle| handle.config().remote_storage_enable);
         let mut rows: Vec<TierRow> = cold.map(|handle| self.row(&handle)).collect();
@@ -87,12 +80,12 @@ impl Tiering for Port {
         let (mut segments, mut bytes, mut dropped) = (0, 0, 0);
         for handle in self.cold_partitions(topic).await? {
             handle.roll().await.map_err(|error| partition_error(&error))?;
-            let source = self.cold.source(&self.log.quorum, &handle);
-            let done = self.cold.tier.offload(&source).await.map_err(|error| tier_error(&error))?;
+            let source = PartitionSource::new(&self.log.quorum, &handle);
+            let done = self.tier.offload(&source).await.map_err(|error| tier_error(&error))?;
             segments += done.segments;
             bytes += done.bytes;
             if drop_local {
-                dropped += self.cold.tier.drop_local(&source).await.map_err(|error| tier_error(&error))?;
+                dropped += self.tier.drop_local(&source).await.map_err(|error| tier_error(&error))?;
             }
         }
         Ok((segments, bytes, dropped))
@@ -101,8 +94,8 @@ impl Tiering for Port {
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
         let mut offsets = 0;
         for handle in self.cold_partitions(topic).await? {
-            let source = self.cold.source(&self.log.quorum, &handle);
-            for lost in self.cold.tier.accept_loss(&source).await.map_err(|error| tier_error(&error))? {
+            let source = PartitionSource::new(&self.log.quorum, &handle);
+            for lost in self.tier.accept_loss(&source).await.map_err(|error| tier_error(&error))? {
                 tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
                 offsets += lost.end - lost.start;
             }
@@ -111,7 +104,7 @@ impl Tiering for Port {
     }
 
     async fn recover(&self, topic: &str) -> Result<i32, Error> {
-        let recovered = self.cold.tier.recover(topic).await.map_err(|error| tier_error(&error))?;
+        let recovered = self.tier.recover(topic).await.map_err(|error| tier_error(&error))?;
         let partitions = i32::try_from(recovered.partitions.len()).unwrap_or(i32::MAX);
         let create = Create {
             name: recovered.name.clone(),
