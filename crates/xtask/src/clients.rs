@@ -33,19 +33,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
         fs::copy(sources.join("node/package.json"), node.join("package.json")).map_err(|error| error.to_string())?;
         passes(Command::new("npm").args(["install", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(&node))
     })?;
-    let go = sources.join("go");
-    let module = read(&go.join("go.mod"))?;
-    let programs =
-        ["main.go", "franz.go", "sarama.go", "listeners.go", "history.go"].map(|program| read(&go.join(program)));
-    let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
-    step(&cache, "go", &wanted, || {
-        passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(&go))
-    })?;
-    step(&cache, "go-tests", &module, || {
-        let compile = ["test", "-c", "-o"];
-        let tests = "github.com/twmb/franz-go/pkg/kgo";
-        passes(Command::new("go").args(compile).arg(cache.join("go/franz-go.test")).arg(tests).current_dir(&go))
-    })?;
+    install_go(&cache, &sources.join("go"))?;
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
     install_kafka_tests(&cache, &sources.join("java/kafka-tests"))?;
@@ -56,6 +44,22 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_iproute()?;
     install_chromium()?;
     Ok(cache)
+}
+
+/// Builds the Go client programs and the tests of franz-go.
+fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
+    let module = read(&go.join("go.mod"))?;
+    let programs =
+        ["main.go", "franz.go", "sarama.go", "listeners.go", "history.go"].map(|program| read(&go.join(program)));
+    let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
+    step(cache, "go", &wanted, || {
+        passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(go))
+    })?;
+    step(cache, "go-tests", &module, || {
+        let compile = ["test", "-c", "-o"];
+        let tests = "github.com/twmb/franz-go/pkg/kgo";
+        passes(Command::new("go").args(compile).arg(cache.join("go/franz-go.test")).arg(tests).current_dir(go))
+    })
 }
 
 /// Installs only Apache Kafka's clients and tools, and returns the folder of their jars.
