@@ -102,7 +102,9 @@ fn a_running_broker_is_not_unregistered() {
 #[test]
 fn leadership_moves_at_a_fencing_and_does_not_move_back() {
     let mut image = cluster(&[(1, None, false), (2, None, false), (3, None, false)]);
-    let made = topics::create(&image, &Create { layout: assigned(&[&[1, 2, 3], &[2, 3, 1]]), ..create("t", 1) });
+    let configs = [("min.insync.replicas".to_owned(), Some("1".to_owned()))].into();
+    let made =
+        topics::create(&image, &Create { layout: assigned(&[&[1, 2, 3], &[2, 3, 1]]), configs, ..create("t", 1) });
     commit(&mut image, made);
     fence_now(&mut image, 1);
     assert_eq!(state(&image, 0), (2, 1, vec![2, 3]));
