@@ -167,11 +167,8 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         Verb::AcceptLoss => {
             let elected = rows(client.call(Method::POST, "/v1/cluster/accept-loss", &json!({})).await?);
             if elected.is_empty() {
-                return print_result(
-                    node.output,
-                    "no offline partition has a running replica; nothing was changed",
-                    &Value::Null,
-                );
+                let text = "no offline partition has a running replica; nothing was changed";
+                return print_result(node.output, text, &Value::Null);
             }
             print(node.output, &["topic", "partition", "leader"], &elected)
         }

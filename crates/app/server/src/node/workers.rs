@@ -102,7 +102,6 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, parts.environment.clone()));
     let queries = runtime.tasks.child();
     let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, parts.peers.clone())?);
-    let groups = Arc::new(CoordinatorGroups(log.clone()));
     #[cfg(feature = "functions")]
     let components = {
         let parts = (topics.clone(), schemas.clone(), metrics.clone());
@@ -119,7 +118,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         traffic: millstream_admin::Traffic::start(runtime, metrics, topics.clone()),
         cluster,
         topics,
-        groups,
+        groups: Arc::new(CoordinatorGroups(log.clone())),
         lookup: schemas.clone(),
         schemas,
         host: host.clone(),
