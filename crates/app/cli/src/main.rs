@@ -10,6 +10,8 @@ mod http;
 mod output;
 mod profiles;
 mod prompt;
+#[cfg(test)]
+mod reference;
 mod target;
 
 use args::{Args, Command};

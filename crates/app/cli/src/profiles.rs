@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
+pub const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

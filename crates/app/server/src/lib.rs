@@ -12,6 +12,9 @@ mod settings;
 pub use adapters::controller::options_of_lost_topic;
 pub use cluster::{init_cluster, new_token, read_token};
 pub use error::Error;
+pub use kinds::connectors::types as connector_types;
 pub use millstream_connect::Environment;
+#[cfg(feature = "sql")]
+pub use millstream_sql::SystemTable;
 pub use node::{Bound, Node};
 pub use settings::{KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem};

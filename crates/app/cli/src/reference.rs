@@ -1,0 +1,50 @@
+//! Generates the pages of `docs/reference` that list definitions, and tests that they are current.
+
+mod commands;
+mod connectors;
+mod metrics;
+mod options;
+mod page;
+#[cfg(feature = "sql")]
+mod system_tables;
+
+use page::Page;
+use std::path::Path;
+
+const REGENERATE: &str = "MILLSTREAM_BLESS=1 cargo test -p millstream-cli reference";
+
+#[test]
+fn options_page_is_current() {
+    check("options.md", &options::page());
+}
+
+#[test]
+fn commands_page_is_current() {
+    check("commands.md", &commands::page());
+}
+
+#[test]
+fn connectors_page_is_current() {
+    check("connectors.md", &connectors::page());
+}
+
+#[test]
+fn metrics_page_is_current() {
+    check("metrics.md", &metrics::page());
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn system_tables_page_is_current() {
+    check("system-tables.md", &system_tables::page());
+}
+
+fn check(file: &str, page: &Page) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference").join(file);
+    let text = page.render();
+    if std::env::var_os("MILLSTREAM_BLESS").is_some() {
+        std::fs::write(&path, &text).unwrap();
+    }
+    let is_current = std::fs::read_to_string(&path).is_ok_and(|stored| stored == text);
+    assert!(is_current, "docs/reference/{file} is outdated: run `{REGENERATE}`, and commit the result");
+}
