@@ -2,7 +2,7 @@
 
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -24,8 +24,7 @@ pub struct Settings {
     /// Column names of a CSV file without a header.
     #[serde(default)]
     pub columns: Vec<String>,
-    /// Types of CSV columns by name: "string", "integer", "number" or "boolean". A value that does not match is an
-    /// error of its row.
+    /// Types of CSV columns by name. A value that does not match is an error of its row.
     #[serde(default)]
     pub types: BTreeMap<String, ColumnType>,
     /// Convert values of other CSV columns to numbers and booleans if they look like one. Otherwise they are strings.
@@ -60,7 +59,7 @@ pub struct Settings {
 }
 
 /// Format of a file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
     /// Comma-separated values (RFC 4180). Each row becomes a JSON object.
@@ -73,7 +72,7 @@ pub enum Format {
 }
 
 /// Compression of a file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Compression {
     /// Detected from the extension or the first bytes.
@@ -113,7 +112,7 @@ pub struct TimestampColumn {
 }
 
 /// Format of a timestamp.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TimestampFormat {
     /// RFC 3339 ("2013-01-01T10:00:00Z"). A time without a zone is in UTC, and a date without a time is its midnight.

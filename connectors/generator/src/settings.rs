@@ -2,7 +2,7 @@
 
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -113,7 +113,7 @@ pub enum Field {
 }
 
 /// Format of a timestamp.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TimeFormat {
     /// RFC 3339 text: "2013-01-01T10:00:00.000Z".

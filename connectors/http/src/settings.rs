@@ -2,7 +2,7 @@
 
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -53,7 +53,7 @@ pub struct SinkSettings {
     #[serde(default)]
     pub format: PostFormat,
     /// Send each record as an object with its topic, partition, offset, timestamp, key, headers and value. Bytes that
-    /// are not text become {"base64": "..."}, and a repeated header has an array of values. Not available with "single".
+    /// are not text become `{"base64": "..."}`, and a repeated header has an array of values. Not available with "single".
     #[serde(default)]
     pub envelope: bool,
     /// Maximum number of records per request.
@@ -77,7 +77,7 @@ pub struct SinkSettings {
 }
 
 /// HTTP method.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Method {
     /// POST.
@@ -88,7 +88,7 @@ pub enum Method {
 }
 
 /// Format of a request body.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PostFormat {
     /// A JSON array of values.

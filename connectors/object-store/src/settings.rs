@@ -4,7 +4,7 @@ use crate::destination::Location;
 use crate::template::Template;
 use millstream_connect::{Error, Problem};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// Settings of the object-store sink.
 #[derive(Clone, Deserialize, JsonSchema)]
@@ -55,7 +55,7 @@ pub struct Settings {
 }
 
 /// Format of objects.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
     /// Parquet with the columns `_partition`, `_offset`, `_timestamp`, `_key`, and those of the topic's registered
