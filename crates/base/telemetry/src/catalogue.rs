@@ -46,14 +46,14 @@ catalogue! {
     CounterDef NETWORK_REQUESTS = "kafka_server_socketservermetrics_request_total", Count, ["listener"], "Completely received request frames.";
     CounterDef NETWORK_BYTES_IN = "kafka_server_socketservermetrics_incomingbyte_total", Bytes, ["listener"], "Bytes read from sockets.";
     CounterDef NETWORK_BYTES_OUT = "kafka_server_socketservermetrics_outgoingbyte_total", Bytes, ["listener"], "Bytes written to sockets.";
-    CounterDef NETWORK_FILE_BYTES = "millstream_net_file_bytes_total", Bytes, ["listener", "way"], "Bytes of log files sent, by sendfile or, when they were not in the page cache, by read.";
+    CounterDef NETWORK_FILE_BYTES = "millstream_net_file_bytes_total", Bytes, ["listener", "way"], "Bytes of log files sent, by system call: sendfile, or read if they were not in the page cache.";
 
     GaugeDef PARTITION_COUNT = "kafka_server_replicamanager_partitioncount", Count, [], "Partitions with a replica on this node.";
     GaugeDef LEADER_COUNT = "kafka_server_replicamanager_leadercount", Count, [], "Partitions that this node leads.";
     GaugeDef UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions", Count, [], "Partitions led by this node with fewer in-sync replicas than replicas.";
     GaugeDef UNDER_MIN_ISR = "kafka_server_replicamanager_underminisrpartitioncount", Count, [], "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.";
-    CounterDef ISR_SHRINKS = "kafka_server_replicamanager_isrshrinks_total", Count, [], "Partitions from whose in-sync replicas this node, as their leader, removed a follower that lagged too long.";
-    CounterDef ISR_EXPANDS = "kafka_server_replicamanager_isrexpands_total", Count, [], "Partitions to whose in-sync replicas this node, as their leader, added a follower that caught up.";
+    CounterDef ISR_SHRINKS = "kafka_server_replicamanager_isrshrinks_total", Count, [], "Times that this node, as a leader, removed a lagging follower from the in-sync replicas.";
+    CounterDef ISR_EXPANDS = "kafka_server_replicamanager_isrexpands_total", Count, [], "Times that this node, as a leader, added a follower to the in-sync replicas.";
     GaugeDef REPLICA_LAG_RECORDS = "millstream_replica_lag_records", Count, ["topic", "partition", "follower"], "Records that a follower does not have yet, as seen by the leader.";
     GaugeDef REPLICA_LAG_BYTES = "millstream_replica_lag_bytes", Bytes, ["topic", "partition", "follower"], "Approximate size of the records that a follower does not have yet.";
     GaugeDef REPLICA_LAG_TIME = "millstream_replica_lag_ms", Milliseconds, ["topic", "partition", "follower"], "Time since a follower had all records of its leader.";
@@ -109,7 +109,7 @@ catalogue! {
     GaugeDef TASK_LAG = "millstream_task_lag", Count, ["kind", "name", "topic", "partition"], "Records between a task's committed offset and the last stable offset.";
     CounterDef TASK_RECORDS_IN = "millstream_task_records_in_total", Count, ["kind", "name"], "Records read by the tasks of a deployment.";
     CounterDef TASK_RECORDS_OUT = "millstream_task_records_out_total", Count, ["kind", "name"], "Records written by the tasks of a deployment.";
-    CounterDef TASK_RECORDS_FAILED = "millstream_task_records_failed_total", Count, ["kind", "name", "action"], "Records that an operator failed on, by the action of the error policy.";
+    CounterDef TASK_RECORDS_FAILED = "millstream_task_records_failed_total", Count, ["kind", "name", "action"], "Records that could not be processed, by the action of the error policy.";
     CounterDef TASK_RESTARTS = "millstream_task_restarts_total", Count, ["kind", "name"], "Retries of tasks after an error.";
     GaugeDef TASK_LAST_ERROR = "millstream_task_last_error_time_seconds", Seconds, ["kind", "name"], "Unix time of a deployment's last error, including failed records that were skipped.";
     HistogramDef TASK_BATCH_TIME = "millstream_task_batch_ms", Milliseconds, ["kind", "name"], "Time to process one batch.";

@@ -9,7 +9,7 @@ mod error;
 pub mod loggers;
 pub mod logs;
 mod metrics;
-mod process;
+pub mod process;
 
 pub use definition::{CounterDef, Definition, GaugeDef, HistogramDef, MetricKind, Unit, ValueDef};
 pub use error::Error;

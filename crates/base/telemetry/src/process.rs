@@ -1,34 +1,50 @@
 //! Metrics of the process, read from the kernel at each export.
 
+use crate::definition::Definition;
+use crate::definition::MetricKind::{self, Counter, Gauge};
+use crate::definition::Unit::{self, Bytes, Count, Seconds};
 use std::fmt::Write;
 use std::fs;
 
 /// Clock ticks per second in `/proc`, fixed by the Linux ABI on the supported platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Appends the metrics of this process with Prometheus's standard names. Values that the kernel does not provide are
-/// omitted.
-pub fn export(text: &mut String) {
-    if let Some(seconds) = cpu_seconds() {
-        line(text, "process_cpu_seconds_total", "counter", "Time on processors, user and system, in seconds.", seconds);
-    }
-    if let Some(bytes) = status_bytes("VmRSS:") {
-        line(text, "process_resident_memory_bytes", "gauge", "Resident memory in bytes.", bytes);
-    }
-    if let Some(bytes) = status_bytes("VmSize:") {
-        line(text, "process_virtual_memory_bytes", "gauge", "Virtual memory in bytes.", bytes);
-    }
-    if let Ok(entries) = fs::read_dir("/proc/self/fd") {
-        line(text, "process_open_fds", "gauge", "Open file descriptors.", entries.count() as f64);
-    }
-    if let Some(threads) = status("Threads:") {
-        line(text, "process_threads", "gauge", "Threads.", threads);
+/// Reads a value, or returns `None` if the kernel does not provide it.
+type Reader = fn() -> Option<f64>;
+
+/// Metrics of the process, with Prometheus's standard names.
+static METRICS: [(Definition, Reader); 5] = [
+    (
+        define("process_cpu_seconds_total", Counter, Seconds, "Time on processors, user and system, in seconds."),
+        cpu_seconds,
+    ),
+    (define("process_resident_memory_bytes", Gauge, Bytes, "Resident memory in bytes."), || status_bytes("VmRSS:")),
+    (define("process_virtual_memory_bytes", Gauge, Bytes, "Virtual memory in bytes."), || status_bytes("VmSize:")),
+    (define("process_open_fds", Gauge, Count, "Open file descriptors."), open_files),
+    (define("process_threads", Gauge, Count, "Threads."), || status("Threads:")),
+];
+
+/// Returns the metrics of the process, which the catalogue does not list.
+pub fn definitions() -> impl Iterator<Item = &'static Definition> {
+    METRICS.iter().map(|(definition, _)| definition)
+}
+
+/// Appends the metrics that have a value.
+pub(crate) fn export(text: &mut String) {
+    for (Definition { name, kind, help, .. }, read) in &METRICS {
+        let Some(value) = read() else { continue };
+        let kind = if *kind == Counter { "counter" } else { "gauge" };
+        // Writing to a String cannot fail.
+        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
     }
 }
 
-fn line(text: &mut String, name: &str, kind: &str, help: &str, value: f64) {
-    // Writing to a String cannot fail.
-    let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+const fn define(name: &'static str, kind: MetricKind, unit: Unit, help: &'static str) -> Definition {
+    Definition { name, kind, unit, labels: &[], help }
+}
+
+fn open_files() -> Option<f64> {
+    Some(fs::read_dir("/proc/self/fd").ok()?.count() as f64)
 }
 
 fn cpu_seconds() -> Option<f64> {
