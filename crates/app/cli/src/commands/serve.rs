@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const EXAMPLES: &str = r"Examples:
   millstream serve
-  millstream serve --data-dir /var/lib/millstream --set log.retention.hours=24
+  millstream serve --data-dir /srv/data --set log.retention.hours=24
   millstream serve --data-dir b --kafka 127.0.0.1:9192 --http 127.0.0.1:9180 --join 127.0.0.1:9093";
 
 /// Format of log lines on standard error.

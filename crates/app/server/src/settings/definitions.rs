@@ -84,13 +84,13 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "http.listener",
         Text,
         "127.0.0.1:9080",
-        "HOST:PORT of the HTTP listener: console, API, schema registry, metrics and health. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix listener.name.http.ssl. apply to it alone, also on localhost.",
+        "HOST:PORT of the HTTP listener: console, API, schema registry, metrics and health. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix `listener.name.http.ssl.` apply to it alone, also on localhost.",
     ),
     ConfigDef::new(
         "listener.security.protocol.map",
         Text,
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
-        "Security protocol of each listener: NAME:PROTOCOL, separated by commas. Options that start with sasl. or ssl., connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener with the prefix listener.name.NAME. (its name in lower case).",
+        "Security protocol of each listener: NAME:PROTOCOL, separated by commas. Options that start with `sasl.` or `ssl.`, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener with the prefix `listener.name.NAME.` (its name in lower case).",
     ),
     ConfigDef::new(
         "listeners",
@@ -110,7 +110,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "sasl.users",
         Text,
         "",
-        "Initial users: NAME:PASSWORD, separated by commas. Prefer the variable MILLSTREAM_SASL_USERS. They can log in with PLAIN and SCRAM until credentials are stored for them (kafka-configs --entity-type users). Never logged.",
+        "Initial users: NAME:PASSWORD, separated by commas. Prefer the variable MILLSTREAM_SASL_USERS. They can log in with PLAIN and SCRAM until credentials are stored for them (`kafka-configs --entity-type users`). Never logged.",
     )
     .secret(),
     ConfigDef::new(

@@ -14,7 +14,7 @@ pub(super) const CONFIGS: &[ConfigDef] = &[
         LISTENER,
         Text,
         "127.0.0.1:5432",
-        "HOST:PORT for PostgreSQL's clients, or off. If the default port is in use, the node takes a free one. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix listener.name.postgres.ssl. apply to it alone, also on localhost.",
+        "HOST:PORT for PostgreSQL's clients, or off. If the default port is in use, the node takes a free one. Beyond localhost it uses TLS if ssl.keystore.location is set. Options with the prefix `listener.name.postgres.ssl.` apply to it alone, also on localhost.",
     ),
     ConfigDef::new("postgres.max.connections", Int, "100", "Maximum number of PostgreSQL sessions in the cluster.")
         .min(1),

@@ -82,7 +82,7 @@ pub struct Consume {
     /// Print the stored bytes of keys and values, without decoding them.
     #[arg(long, conflicts_with = "decode")]
     raw: bool,
-    /// With -o json: print JSON and Avro values as JSON instead of strings, so that `jq .value.amount` works.
+    /// With `-o json`: print JSON and Avro values as JSON instead of strings, so that `jq .value.amount` works.
     #[arg(long)]
     decode: bool,
 }
