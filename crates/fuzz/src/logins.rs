@@ -23,14 +23,14 @@ struct OneUser {
 }
 
 static USERS: LazyLock<OneUser> = LazyLock::new(|| {
-    let credential = |scram| Credential::of_password(scram, PASSWORD, SALT.to_vec(), ITERATIONS);
+    let credential = |scram| Credential::from_password(scram, PASSWORD, SALT.to_vec(), ITERATIONS);
     OneUser { sha256: credential(Scram::Sha256), sha512: credential(Scram::Sha512) }
 });
 
 impl Users for OneUser {
     fn credential(&self, scram: Scram, user: &str) -> Credential {
         match scram {
-            _ if user != USER => Credential::of_nobody(scram, user, b"secret"),
+            _ if user != USER => Credential::for_unknown_user(scram, user, b"secret"),
             Scram::Sha256 => self.sha256.clone(),
             Scram::Sha512 => self.sha512.clone(),
         }
@@ -61,7 +61,7 @@ pub fn run(bytes: &[u8]) {
                 if number % 2 == 0 { Request::ApiVersions } else { Request::Other(&text) }
             }
         };
-        let verdict = conversation.take(&request, now_ms, &rules, &*USERS);
+        let verdict = conversation.handle(&request, now_ms, &rules, &*USERS);
         assert!(!is_over || matches!(verdict, Verdict::Close(_)), "{verdict:?} after a refusal");
         is_over |= matches!(verdict, Verdict::Failed { .. });
         if matches!(verdict, Verdict::Authenticated { .. }) {

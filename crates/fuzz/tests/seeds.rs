@@ -76,7 +76,7 @@ fn codec_seeds_cover_both_sides_of_the_limit() {
     for codec in Codec::ALL.into_iter().filter(|codec| *codec != Codec::None) {
         let outcomes: Vec<_> = seeds.iter().map(|seed| codec.decompress(seed, codecs::LIMIT)).collect();
         assert!(outcomes.iter().filter(|outcome| outcome.is_ok()).count() >= 3, "{codec:?}");
-        assert!(outcomes.iter().any(|outcome| matches!(outcome, Err(Error::Bomb { .. }))), "{codec:?}");
+        assert!(outcomes.iter().any(|outcome| matches!(outcome, Err(Error::DecompressedTooLarge { .. }))), "{codec:?}");
     }
 }
 

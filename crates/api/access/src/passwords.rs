@@ -26,7 +26,7 @@ impl Passwords {
         for (name, password) in users {
             for scram in Scram::ALL {
                 let salt = random_bytes::<16>()?.to_vec();
-                let credential = Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN);
+                let credential = Credential::from_password(scram, password, salt, Credential::ITERATIONS_MIN);
                 configured.entry(name.clone()).or_default().insert(scram, credential);
             }
         }
@@ -51,7 +51,7 @@ impl Passwords {
             Some(_) => image.scram_credential(user, scram).map(|stored| &**stored),
             None => self.configured.get(user).and_then(|credentials| credentials.get(&scram)),
         };
-        known.cloned().unwrap_or_else(|| Credential::of_nobody(scram, user, &self.secret))
+        known.cloned().unwrap_or_else(|| Credential::for_unknown_user(scram, user, &self.secret))
     }
 
     /// Returns a credential that can verify the user's password.

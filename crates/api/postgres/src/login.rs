@@ -69,7 +69,7 @@ impl Login<'_> {
         }
         self.access.begin_login(user, from).map_err(millstream_sql::Error::from)?;
         let credential = StartupUser(self.access.credential(Scram::Sha256, user));
-        let mut exchange = Exchange::of_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
+        let mut exchange = Exchange::for_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
         let mut token = first.value()?.unwrap_or_default();
         let signature = loop {
             match exchange.step(&token, &credential) {

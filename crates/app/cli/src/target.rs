@@ -128,7 +128,7 @@ fn address(text: &str) -> Result<String, Error> {
 }
 
 fn mechanism(text: &str) -> Result<Mechanism, String> {
-    let named = Mechanism::named(&text.to_uppercase()).filter(|mechanism| *mechanism != Mechanism::OAuthBearer);
+    let named = Mechanism::from_name(&text.to_uppercase()).filter(|mechanism| *mechanism != Mechanism::OAuthBearer);
     named.ok_or_else(|| "expected SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN".to_owned())
 }
 

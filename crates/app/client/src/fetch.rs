@@ -77,7 +77,7 @@ fn committed_batches(records: Bytes, mut aborted: BTreeSet<(i64, i64)>, action: 
             aborting.remove(&batch.producer_id().0);
         }
         let is_aborted = batch.is_transactional() && aborting.contains(&batch.producer_id().0);
-        kept.push(if is_aborted { batch.emptied() } else { batch }.into_bytes());
+        kept.push(if is_aborted { batch.without_records() } else { batch }.into_bytes());
     }
     Ok(kept)
 }

@@ -18,8 +18,8 @@ fn batch(codec: Codec) -> Batch {
     builder.build(Offset(0), LeaderEpoch(0)).unwrap_or_else(|error| unreachable!("a small batch builds: {error}"))
 }
 
-fn door(c: &mut Criterion) {
-    let mut group = c.benchmark_group("door");
+fn validation(c: &mut Criterion) {
+    let mut group = c.benchmark_group("validation");
     for codec in [Codec::None, Codec::Lz4] {
         let bytes = batch(codec).into_bytes();
         group.throughput(Throughput::Bytes(bytes.len() as u64));
@@ -43,13 +43,13 @@ fn columns(c: &mut Criterion) {
     group.finish();
 }
 
-fn place(c: &mut Criterion) {
+fn offset_assignment(c: &mut Criterion) {
     let batch = batch(Codec::None);
-    c.bench_function("placed", |b| b.iter(|| black_box(&batch).placed(Offset(7), LeaderEpoch(1), None)));
-    c.bench_function("placed with append time", |b| {
-        b.iter(|| black_box(&batch).placed(Offset(7), LeaderEpoch(1), Some(TimestampMs(1))))
+    c.bench_function("assign offsets", |b| b.iter(|| black_box(&batch).with_offsets(Offset(7), LeaderEpoch(1), None)));
+    c.bench_function("assign offsets with append time", |b| {
+        b.iter(|| black_box(&batch).with_offsets(Offset(7), LeaderEpoch(1), Some(TimestampMs(1))))
     });
 }
 
-criterion_group!(benches, door, columns, place);
+criterion_group!(benches, validation, columns, offset_assignment);
 criterion_main!(benches);

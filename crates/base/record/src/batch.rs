@@ -32,7 +32,7 @@ pub fn split(records: Bytes) -> Result<Vec<Batch>, Error> {
     let mut rest = records;
     let mut position = 0;
     loop {
-        match Batch::cut(&mut rest, position) {
+        match Batch::split_first(&mut rest, position) {
             Ok(batch) => {
                 position += batch.0.len();
                 batches.push(batch);
@@ -45,7 +45,7 @@ pub fn split(records: Bytes) -> Result<Vec<Batch>, Error> {
 
 impl Batch {
     /// Removes the first batch from `rest`. `position` is used in error messages.
-    pub(crate) fn cut(rest: &mut Bytes, position: usize) -> Result<Self, Error> {
+    pub(crate) fn split_first(rest: &mut Bytes, position: usize) -> Result<Self, Error> {
         let available = rest.len();
         if available < BATCH_HEADER_BYTES {
             return Err(Error::Truncated { position, needed: BATCH_HEADER_BYTES, available });
@@ -97,7 +97,7 @@ impl Batch {
     /// LogAppendTime. The result has two buffers, a new header and the shared rest, so the records are not copied. The
     /// CRC is computed again only if the timestamp changes.
     #[must_use]
-    pub fn placed(&self, base: Offset, epoch: LeaderEpoch, append_time: Option<TimestampMs>) -> [Bytes; 2] {
+    pub fn with_offsets(&self, base: Offset, epoch: LeaderEpoch, append_time: Option<TimestampMs>) -> [Bytes; 2] {
         let head_bytes = if append_time.is_some() { BATCH_HEADER_BYTES } else { at::MAGIC_AT };
         let tail = self.0.slice(head_bytes..);
         let mut head = BytesMut::from(&self.0[..head_bytes]);
@@ -111,7 +111,7 @@ impl Batch {
 
     /// Returns the batch without its records, in the form that compaction leaves.
     #[must_use]
-    pub fn emptied(&self) -> Self {
+    pub fn without_records(&self) -> Self {
         let mut head = BytesMut::from(&self.0[..BATCH_HEADER_BYTES]);
         let length = i32::try_from(BATCH_HEADER_BYTES - LENGTH_PREFIX_BYTES).unwrap_or_default();
         head[at::LENGTH..at::LEADER_EPOCH].copy_from_slice(&length.to_be_bytes());
@@ -127,7 +127,7 @@ impl Batch {
     /// Creates an empty batch without timestamps and producer that covers a range of offsets. It replaces damaged
     /// batches.
     #[must_use]
-    pub fn vacant(offsets: &Range<Offset>, epoch: LeaderEpoch) -> Self {
+    pub fn placeholder(offsets: &Range<Offset>, epoch: LeaderEpoch) -> Self {
         let none = [0xff; 8];
         let last = i32::try_from(offsets.end - offsets.start).unwrap_or(i32::MAX).saturating_sub(1).max(0);
         let mut head = BytesMut::zeroed(BATCH_HEADER_BYTES);
@@ -139,17 +139,17 @@ impl Batch {
         head[at::PRODUCER_ID..at::PRODUCER_EPOCH].copy_from_slice(&none);
         head[at::PRODUCER_EPOCH..at::BASE_SEQUENCE].copy_from_slice(&none[..2]);
         head[at::BASE_SEQUENCE..at::RECORD_COUNT].copy_from_slice(&none[..4]);
-        Self(head.freeze()).emptied()
+        Self(head.freeze()).without_records()
     }
 
     /// Returns whether a batch header can begin here: a cheap test for a search through damaged bytes.
     #[must_use]
-    pub fn may_begin(bytes: &[u8]) -> bool {
+    pub fn is_plausible_header(bytes: &[u8]) -> bool {
         bytes.len() >= BATCH_HEADER_BYTES && bytes[at::MAGIC_AT] == at::MAGIC && Self::size_of(bytes, 0).is_ok()
     }
 
     /// Returns a copy with another timestamp type and largest timestamp, and a new CRC.
-    pub(crate) fn restamped(&self, kind: TimestampType, max_timestamp: i64) -> Self {
+    pub(crate) fn with_max_timestamp(&self, kind: TimestampType, max_timestamp: i64) -> Self {
         let mut whole = BytesMut::from(self.0.as_ref());
         let tail = whole.split_off(BATCH_HEADER_BYTES);
         stamp(&mut whole, &tail, kind, max_timestamp);

@@ -156,7 +156,7 @@ impl BatchBuilder {
         whole.extend_from_slice(&payload);
         let crc = at::crc32c(&[&whole[at::ATTRIBUTES..]]);
         whole[at::CRC..at::ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
-        Batch::cut(&mut Bytes::from(whole), 0)
+        Batch::split_first(&mut Bytes::from(whole), 0)
     }
 }
 

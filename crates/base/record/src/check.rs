@@ -2,14 +2,14 @@
 
 use crate::batch::{Batch, TimestampType};
 use crate::codec::{Codec, Compression, Limits};
-use crate::error::{BrokenRecord, Error};
+use crate::error::{Error, InvalidRecord};
 use crate::walk;
 use bytes::Bytes;
 use millstream_types::{Offset, TimestampMs};
 use std::ops::RangeInclusive;
 
 /// Maximum number of invalid records that an error lists individually, to limit the size of the response.
-const BROKEN_MAX: usize = 1_000;
+const INVALID_RECORDS_MAX: usize = 1_000;
 
 /// Validation rules for incoming batches.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub struct ValidationRules {
     /// The topic uses LogAppendTime. Batches whose producer has already set that type are rejected.
     pub append_time: bool,
     /// Validate compressed records too. This costs a decompression, and the broker does not depend on it.
-    pub walk_compressed: bool,
+    pub validate_compressed: bool,
     /// Compression of stored batches; `None` keeps the producer's codec. A different codec costs a recompression.
     pub stored: Option<Compression>,
     /// Limits for decompression and for the number of records.
@@ -43,31 +43,31 @@ impl ValidationRules {
             keys_required: false,
             timestamps: None,
             append_time: false,
-            walk_compressed: false,
+            validate_compressed: false,
             stored: None,
             limits: Limits::default(),
         }
     }
 
     /// Returns whether the producer has set LogAppendTime, which only the broker may do.
-    fn is_forged(&self, batch: &Batch) -> bool {
+    fn has_client_append_time(&self, batch: &Batch) -> bool {
         self.append_time && batch.timestamp_type() == TimestampType::LogAppendTime
     }
 
-    fn takes_time(&self, timestamp: i64) -> bool {
+    fn accepts_timestamp(&self, timestamp: i64) -> bool {
         timestamp == -1 || self.timestamps.as_ref().is_none_or(|range| range.contains(&timestamp))
     }
 
     /// Returns the topic rule that a well-formed record violates, if any.
-    fn broken_by(&self, batch: &Batch, index: usize, is_keyed: bool, timestamp: i64) -> Option<BrokenRecord> {
-        if self.keys_required && !is_keyed {
-            return Some(BrokenRecord::KeyMissing { index });
+    fn violation(&self, batch: &Batch, index: usize, has_key: bool, timestamp: i64) -> Option<InvalidRecord> {
+        if self.keys_required && !has_key {
+            return Some(InvalidRecord::KeyMissing { index });
         }
-        if self.is_forged(batch) {
-            return Some(BrokenRecord::TimestampType { index });
+        if self.has_client_append_time(batch) {
+            return Some(InvalidRecord::TimestampType { index });
         }
-        let range = self.timestamps.as_ref().filter(|_| !self.takes_time(timestamp))?;
-        Some(BrokenRecord::Timestamp { index, timestamp, earliest: *range.start(), latest: *range.end() })
+        let range = self.timestamps.as_ref().filter(|_| !self.accepts_timestamp(timestamp))?;
+        Some(InvalidRecord::Timestamp { index, timestamp, earliest: *range.start(), latest: *range.end() })
     }
 
     /// Rules for batches that a leader sends to a follower. They must be intact, and they are stored unchanged.
@@ -88,7 +88,7 @@ pub fn check(records: Bytes, rules: &ValidationRules) -> Result<Vec<Batch>, Erro
     let mut rest = records;
     let mut position = 0;
     while !rest.is_empty() {
-        let batch = Batch::cut(&mut rest, position)?;
+        let batch = Batch::split_first(&mut rest, position)?;
         if rules.from_client && !rest.is_empty() {
             return Err(Error::BatchCount { batches: 2 });
         }
@@ -108,7 +108,7 @@ pub fn check_stored(records: Bytes) -> (Vec<Batch>, Option<Error>) {
     let mut batches: Vec<Batch> = Vec::new();
     let (mut rest, mut position) = (records, 0);
     while !rest.is_empty() {
-        let batch = Batch::cut(&mut rest, position).and_then(|batch| {
+        let batch = Batch::split_first(&mut rest, position).and_then(|batch| {
             batch.check_crc()?;
             check_header(&batch, &ValidationRules::replica())?;
             Ok(batch)
@@ -136,12 +136,12 @@ fn check_batch(batch: Batch, rules: &ValidationRules) -> Result<Batch, Error> {
     if !rules.from_client {
         return Ok(batch);
     }
-    let recoded = rules.stored.filter(|stored| stored.codec != batch.codec());
+    let recompression = rules.stored.filter(|stored| stored.codec != batch.codec());
     let latest = batch.max_timestamp().0;
-    let is_odd = rules.is_forged(&batch) || !rules.takes_time(latest);
+    let has_invalid_timestamp = rules.has_client_append_time(&batch) || !rules.accepts_timestamp(latest);
     let true_max = if batch.codec() == Codec::None {
         walk_records(&batch, &batch.payload(), rules)?
-    } else if rules.walk_compressed || rules.keys_required || recoded.is_some() || is_odd {
+    } else if rules.validate_compressed || rules.keys_required || recompression.is_some() || has_invalid_timestamp {
         let plain = batch.codec().decompress(&batch.payload(), rules.limits.decompressed_bytes_max)?;
         walk_records(&batch, &plain, rules)?
     } else {
@@ -149,10 +149,10 @@ fn check_batch(batch: Batch, rules: &ValidationRules) -> Result<Batch, Error> {
     };
     // Like Kafka, never store a timestamp below -1 ("no timestamp").
     let true_max = true_max.max(TimestampMs::NONE.0);
-    let is_right = batch.timestamp_type() == TimestampType::CreateTime && batch.max_timestamp().0 == true_max;
-    let batch = if is_right { batch } else { batch.restamped(TimestampType::CreateTime, true_max) };
-    let Some(stored) = recoded else { return Ok(batch) };
-    let batch = batch.recoded(stored, &rules.limits)?;
+    let is_header_correct = batch.timestamp_type() == TimestampType::CreateTime && batch.max_timestamp().0 == true_max;
+    let batch = if is_header_correct { batch } else { batch.with_max_timestamp(TimestampType::CreateTime, true_max) };
+    let Some(stored) = recompression else { return Ok(batch) };
+    let batch = batch.recompress(stored, &rules.limits)?;
     check_size(&batch, rules)?;
     Ok(batch)
 }
@@ -193,35 +193,35 @@ fn check_header(batch: &Batch, rules: &ValidationRules) -> Result<(), Error> {
 fn walk_records(batch: &Batch, plain: &[u8], rules: &ValidationRules) -> Result<i64, Error> {
     let count = usize::try_from(batch.record_count()).unwrap_or_default();
     let base_timestamp = batch.base_timestamp().0;
-    if !rules.is_forged(batch)
-        && let Some(seen) = walk::look_over(plain, count)
-        && let Some(earliest) = base_timestamp.checked_add(seen.timestamp_delta_min)
-        && let Some(latest) = base_timestamp.checked_add(seen.timestamp_delta_max)
+    if !rules.has_client_append_time(batch)
+        && let Some(summary) = walk::scan_fast(plain, count)
+        && let Some(earliest) = base_timestamp.checked_add(summary.timestamp_delta_min)
+        && let Some(latest) = base_timestamp.checked_add(summary.timestamp_delta_max)
         && rules.timestamps.as_ref().is_none_or(|range| range.contains(&earliest) && range.contains(&latest))
-        && (seen.are_keyed || !rules.keys_required)
+        && (summary.all_have_keys || !rules.keys_required)
     {
         return Ok(latest);
     }
     // The fast path found an unusual or invalid record. Parse all of them to find the exact error.
     let mut rest = plain;
     let mut max = i64::MIN;
-    let mut broken = Vec::new();
-    for (index, place) in (0..count).zip(0i64..) {
+    let mut invalid = Vec::new();
+    for (index, expected_delta) in (0..count).zip(0i64..) {
         let record = walk::next(&mut rest, index)?;
-        if record.offset_delta != place {
+        if record.offset_delta != expected_delta {
             return Err(Error::Record { index, problem: "its offset delta is not its index in the batch" });
         }
         let timestamp = base_timestamp
             .checked_add(record.timestamp_delta)
             .ok_or(Error::Record { index, problem: "its timestamp has more than 64 bits" })?;
         max = max.max(timestamp);
-        if broken.len() < BROKEN_MAX {
-            broken.extend(rules.broken_by(batch, index, record.key.is_some(), timestamp));
+        if invalid.len() < INVALID_RECORDS_MAX {
+            invalid.extend(rules.violation(batch, index, record.key.is_some(), timestamp));
         }
     }
-    match (rest, broken.is_empty()) {
+    match (rest, invalid.is_empty()) {
         ([], true) => Ok(max),
-        ([], false) => Err(Error::Records(broken)),
+        ([], false) => Err(Error::Records(invalid)),
         _ => Err(Error::Trailing { bytes: rest.len(), record_count: count }),
     }
 }
@@ -241,7 +241,7 @@ mod tests {
         bases.iter().flat_map(batch).collect()
     }
 
-    fn sound(records: Vec<u8>) -> (Vec<i64>, Option<Error>) {
+    fn intact(records: Vec<u8>) -> (Vec<i64>, Option<Error>) {
         let (batches, problem) = check_stored(records.into());
         (batches.iter().map(|batch| batch.base_offset().0).collect(), problem)
     }
@@ -249,22 +249,22 @@ mod tests {
     #[test]
     fn every_flipped_bit_outside_of_offset_and_epoch_is_found() {
         let (records, size) = (stored(&[3, 4, 9]), stored(&[0]).len());
-        assert_eq!(sound(records.clone()), (vec![3, 4, 9], None));
+        assert_eq!(intact(records.clone()), (vec![3, 4, 9], None));
         let covered = (8..12).chain(16..size);
         for at in covered {
             let mut damaged = records.clone();
             damaged[size + at] ^= 4;
-            let (before, problem) = sound(damaged);
+            let (before, problem) = intact(damaged);
             assert_eq!(before, [3], "byte {at}");
             assert!(problem.is_some(), "byte {at}");
         }
     }
 
     #[test]
-    fn batches_out_of_order_and_cut_batches_are_damage() {
-        assert!(matches!(sound(stored(&[3, 260, 5])), (before, Some(Error::Order { .. })) if before == [3]));
+    fn unordered_and_truncated_batches_are_damage() {
+        assert!(matches!(intact(stored(&[3, 260, 5])), (before, Some(Error::Order { .. })) if before == [3]));
         let records = stored(&[3, 4]);
         let cut = records[..records.len() - 1].to_vec();
-        assert!(matches!(sound(cut), (before, Some(Error::Truncated { .. })) if before == [3]));
+        assert!(matches!(intact(cut), (before, Some(Error::Truncated { .. })) if before == [3]));
     }
 }

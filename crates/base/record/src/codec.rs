@@ -65,14 +65,14 @@ impl From<Codec> for Compression {
 
 impl Compression {
     pub(crate) fn compress(self, plain: Vec<u8>) -> Result<Vec<u8>, Error> {
-        let packed = match self.codec {
+        let compressed = match self.codec {
             Codec::None => Ok(plain),
             Codec::Gzip => gzip(&plain, self.level),
             Codec::Snappy => snappy::compress(&plain),
             Codec::Lz4 => lz4::compress(&plain),
             Codec::Zstd => zstd::stream::encode_all(plain.as_slice(), self.level),
         };
-        packed.map_err(|error| Error::Inflate { codec: self.codec, problem: error.to_string() })
+        compressed.map_err(|error| Error::Decompression { codec: self.codec, problem: error.to_string() })
     }
 }
 
@@ -113,35 +113,35 @@ impl Codec {
     /// Decompresses at most `limit` bytes. Memory use follows the actual output, never a size claimed by the input.
     ///
     /// # Errors
-    /// [`Error::Bomb`] if the output exceeds the limit, [`Error::Inflate`] for invalid input.
-    pub fn decompress(self, packed: &Bytes, limit: usize) -> Result<Bytes, Error> {
+    /// [`Error::DecompressedTooLarge`] if the output exceeds the limit, [`Error::Decompression`] for invalid input.
+    pub fn decompress(self, compressed: &Bytes, limit: usize) -> Result<Bytes, Error> {
         match self {
-            Self::None if packed.len() > limit => Err(Error::Bomb { codec: self, limit }),
-            Self::None => Ok(packed.clone()),
-            Self::Gzip => self.inflate(flate2::bufread::MultiGzDecoder::new(packed.as_ref()), limit),
-            Self::Snappy => snappy::decompress(packed, limit),
-            Self::Lz4 => self.inflate(lz4::reader(packed), limit),
+            Self::None if compressed.len() > limit => Err(Error::DecompressedTooLarge { codec: self, limit }),
+            Self::None => Ok(compressed.clone()),
+            Self::Gzip => self.read_limited(flate2::bufread::MultiGzDecoder::new(compressed.as_ref()), limit),
+            Self::Snappy => snappy::decompress(compressed, limit),
+            Self::Lz4 => self.read_limited(lz4::reader(compressed), limit),
             // A frame can request a window of up to 128 MiB, as level 22 does. Memory is used only for bytes that are
             // actually decompressed.
             Self::Zstd => {
-                let reader =
-                    zstd::stream::read::Decoder::with_buffer(packed.as_ref()).map_err(|error| self.broken(&error))?;
-                self.inflate(reader, limit)
+                let reader = zstd::stream::read::Decoder::with_buffer(compressed.as_ref())
+                    .map_err(|error| self.decompression_error(&error))?;
+                self.read_limited(reader, limit)
             }
         }
     }
 
-    fn inflate(self, reader: impl Read, limit: usize) -> Result<Bytes, Error> {
+    fn read_limited(self, reader: impl Read, limit: usize) -> Result<Bytes, Error> {
         let mut plain = Vec::new();
-        reader.take(limit as u64 + 1).read_to_end(&mut plain).map_err(|error| self.broken(&error))?;
+        reader.take(limit as u64 + 1).read_to_end(&mut plain).map_err(|error| self.decompression_error(&error))?;
         if plain.len() > limit {
-            return Err(Error::Bomb { codec: self, limit });
+            return Err(Error::DecompressedTooLarge { codec: self, limit });
         }
         Ok(plain.into())
     }
 
-    fn broken(self, error: &std::io::Error) -> Error {
-        Error::Inflate { codec: self, problem: error.to_string() }
+    fn decompression_error(self, error: &std::io::Error) -> Error {
+        Error::Decompression { codec: self, problem: error.to_string() }
     }
 }
 

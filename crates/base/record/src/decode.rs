@@ -4,7 +4,7 @@ use crate::batch::{Batch, TimestampType};
 use crate::codec::Limits;
 use crate::columns::Columns;
 use crate::error::Error;
-use crate::walk::{self, Raw, RecordRef};
+use crate::walk::{self, RawRecord, RecordRef};
 use bytes::Bytes;
 use millstream_types::{Offset, TimestampMs};
 
@@ -26,8 +26,8 @@ impl Batch {
     ///
     /// # Errors
     /// The errors of [`Batch::records`]. The records before an invalid one have been visited.
-    pub fn each(&self, limits: &Limits, mut visit: impl FnMut(RecordRef<'_>)) -> Result<(), Error> {
-        self.visit(&self.plain(limits)?, |_, record| visit(record))
+    pub fn for_each_record(&self, limits: &Limits, mut visit: impl FnMut(RecordRef<'_>)) -> Result<(), Error> {
+        self.visit(&self.decompressed_payload(limits)?, |_, record| visit(record))
     }
 
     /// Returns offset and timestamp of the first record at or after `start` with a timestamp of at least `time`.
@@ -35,19 +35,20 @@ impl Batch {
     /// The broker does not validate compressed records, so they may be unreadable. The result is then the start of the
     /// batch.
     #[must_use]
-    pub fn first_at(&self, start: Offset, time: TimestampMs) -> Option<(Offset, TimestampMs)> {
+    pub fn find_by_timestamp(&self, start: Offset, time: TimestampMs) -> Option<(Offset, TimestampMs)> {
         let mut found = None;
-        let read = self.each(&Limits::default(), |record| {
+        let read = self.for_each_record(&Limits::default(), |record| {
             if found.is_none() && record.offset >= start && record.timestamp >= time {
                 found = Some((record.offset, record.timestamp));
             }
         });
-        let begins = || (self.base_offset().max(start), self.max_timestamp());
-        found.or_else(|| (read.is_err() && self.max_timestamp() >= time && self.next_offset() > start).then(begins))
+        let batch_start = || (self.base_offset().max(start), self.max_timestamp());
+        found
+            .or_else(|| (read.is_err() && self.max_timestamp() >= time && self.next_offset() > start).then(batch_start))
     }
 
     /// Returns the decompressed records.
-    pub(crate) fn plain(&self, limits: &Limits) -> Result<Bytes, Error> {
+    pub(crate) fn decompressed_payload(&self, limits: &Limits) -> Result<Bytes, Error> {
         if usize::try_from(self.record_count()).is_ok_and(|count| count > limits.records_max) {
             return Err(Error::TooManyRecords { record_count: self.record_count(), limit: limits.records_max });
         }
@@ -58,7 +59,7 @@ impl Batch {
     pub(crate) fn visit<'p>(
         &self,
         plain: &'p [u8],
-        mut visit: impl FnMut(Raw<'p>, RecordRef<'p>),
+        mut visit: impl FnMut(RawRecord<'p>, RecordRef<'p>),
     ) -> Result<(), Error> {
         let (record_count, last_offset_delta) = (self.record_count(), self.last_offset_delta());
         let count = usize::try_from(record_count).map_err(|_| Error::Counts { record_count, last_offset_delta })?;
@@ -95,7 +96,7 @@ impl Columns {
     /// # Errors
     /// The errors of [`Batch::records`]. The records before an invalid one have been added.
     pub fn append_batch(&mut self, batch: &Batch, from: Offset, limits: &Limits) -> Result<(), Error> {
-        let plain = batch.plain(limits)?;
+        let plain = batch.decompressed_payload(limits)?;
         if self.payload_bytes().saturating_add(plain.len()) > COLUMN_BYTES_MAX {
             return Err(Error::TooLarge {
                 bytes: self.payload_bytes() + plain.len(),

@@ -18,7 +18,7 @@ pub enum Reason {
 
 /// Well-formed record that violates a rule of its topic.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BrokenRecord {
+pub enum InvalidRecord {
     /// The record has no key, but the topic is compacted.
     #[error("record {index} of the batch has no key; a compacted topic needs one")]
     KeyMissing {
@@ -46,7 +46,7 @@ pub enum BrokenRecord {
     },
 }
 
-impl BrokenRecord {
+impl InvalidRecord {
     /// Returns the index of the record in its batch.
     #[must_use]
     pub const fn index(&self) -> usize {
@@ -55,14 +55,14 @@ impl BrokenRecord {
         }
     }
 
-    const fn is_of_time(&self) -> bool {
+    const fn concerns_timestamp(&self) -> bool {
         matches!(self, Self::TimestampType { .. } | Self::Timestamp { .. })
     }
 }
 
 /// Describes the first invalid record and the number of the others.
-fn together(broken: &[BrokenRecord]) -> String {
-    match broken {
+fn summarize(invalid: &[InvalidRecord]) -> String {
+    match invalid {
         [] => "no record is told".to_owned(),
         [one] => one.to_string(),
         [first, others @ ..] => format!("{first}; {} more records of the batch are invalid", others.len()),
@@ -168,8 +168,8 @@ pub enum Error {
         problem: &'static str,
     },
     /// Records violate a rule of their topic.
-    #[error("{}", together(.0))]
-    Records(Vec<BrokenRecord>),
+    #[error("{}", summarize(.0))]
+    Records(Vec<InvalidRecord>),
     /// Bytes remain after the last record.
     #[error("{bytes} bytes are left after the {record_count} records of the batch; expected none")]
     Trailing {
@@ -180,14 +180,14 @@ pub enum Error {
     },
     /// The records cannot be decompressed.
     #[error("the batch's {codec} bytes do not decompress: {problem}")]
-    Inflate {
+    Decompression {
         codec: Codec,
         /// Error message of the codec.
         problem: String,
     },
     /// The decompressed records exceed the limit.
     #[error("the batch's {codec} bytes decompress to more than {limit} bytes; send smaller batches")]
-    Bomb { codec: Codec, limit: usize },
+    DecompressedTooLarge { codec: Codec, limit: usize },
 }
 
 impl Error {
@@ -204,13 +204,13 @@ impl Error {
     #[must_use]
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Length { .. } | Self::Crc { .. } | Self::Order { .. } | Self::Inflate { .. } => {
+            Self::Length { .. } | Self::Crc { .. } | Self::Order { .. } | Self::Decompression { .. } => {
                 Reason::CorruptMessage
             }
             // Like Kafka, treat unknown formats as corruption and formats that are no longer supported as invalid.
             Self::Magic { magic } if *magic > 2 => Reason::CorruptMessage,
             Self::TooLarge { .. } => Reason::MessageTooLarge,
-            Self::Records(broken) if broken.iter().any(BrokenRecord::is_of_time) => Reason::InvalidTimestamp,
+            Self::Records(invalid) if invalid.iter().any(InvalidRecord::concerns_timestamp) => Reason::InvalidTimestamp,
             // Like Kafka, ignore an incomplete batch. A request without a complete one is an invalid record.
             Self::Truncated { .. }
             | Self::Magic { .. }
@@ -224,7 +224,7 @@ impl Error {
             | Self::Record { .. }
             | Self::Records(_)
             | Self::Trailing { .. }
-            | Self::Bomb { .. } => Reason::InvalidRecord,
+            | Self::DecompressedTooLarge { .. } => Reason::InvalidRecord,
         }
     }
 }

@@ -18,7 +18,7 @@ use millstream_types::TimestampMs;
 
 /// Options for rewriting a batch.
 #[derive(Debug, Clone, Copy)]
-pub struct Retain {
+pub struct RetainOptions {
     /// Delete horizon for a batch that keeps a tombstone and has no horizon yet.
     pub horizon: TimestampMs,
     /// Set the delete horizon in any case. Used for a marker whose transaction has no records left.
@@ -60,56 +60,60 @@ impl Batch {
     ///
     /// # Errors
     /// Fails if the records cannot be decompressed within the limits or cannot be parsed.
-    pub fn retain(&self, how: &Retain, mut keep: impl FnMut(&RecordRef<'_>) -> bool) -> Result<Retained, Error> {
-        let plain = self.plain(&how.limits)?;
-        let mut staying = Vec::new();
+    pub fn retain(
+        &self,
+        options: &RetainOptions,
+        mut keep: impl FnMut(&RecordRef<'_>) -> bool,
+    ) -> Result<Retained, Error> {
+        let plain = self.decompressed_payload(&options.limits)?;
+        let mut retained = Vec::new();
         let (mut read, mut has_tombstone) = (0, false);
         self.visit(&plain, |raw, record| {
             read += 1;
             if keep(&record) {
                 has_tombstone |= record.value.is_none();
-                staying.push(RetainedRecord {
+                retained.push(RetainedRecord {
                     timestamp: record.timestamp.0,
                     offset_delta: raw.offset_delta,
                     body: raw.body,
                 });
             }
         })?;
-        let records = staying.len();
-        let gets_horizon = (has_tombstone || how.needs_horizon) && self.delete_horizon().is_none();
-        let kept = if staying.is_empty() {
+        let records = retained.len();
+        let gets_horizon = (has_tombstone || options.needs_horizon) && self.delete_horizon().is_none();
+        let kept = if retained.is_empty() {
             RetainedBatch::Nothing
         } else if records == read && !gets_horizon {
             RetainedBatch::Whole
         } else {
-            let horizon = if gets_horizon { Some(how.horizon) } else { self.delete_horizon() };
-            RetainedBatch::Rewritten(self.rewritten(&staying, horizon)?)
+            let horizon = if gets_horizon { Some(options.horizon) } else { self.delete_horizon() };
+            RetainedBatch::Rewritten(self.rewritten(&retained, horizon)?)
         };
         Ok(Retained { kept, read, records })
     }
 
-    fn rewritten(&self, staying: &[RetainedRecord<'_>], horizon: Option<TimestampMs>) -> Result<Self, Error> {
-        let first = staying.first().map_or(-1, |record| record.timestamp);
+    fn rewritten(&self, retained: &[RetainedRecord<'_>], horizon: Option<TimestampMs>) -> Result<Self, Error> {
+        let first = retained.first().map_or(-1, |record| record.timestamp);
         let base_timestamp = horizon.map_or(first, |horizon| horizon.0);
-        let mut plain = Vec::with_capacity(staying.iter().map(|record| record.body.len() + 16).sum());
-        staying.iter().for_each(|record| write(&mut plain, record, base_timestamp));
+        let mut plain = Vec::with_capacity(retained.iter().map(|record| record.body.len() + 16).sum());
+        retained.iter().for_each(|record| write(&mut plain, record, base_timestamp));
         let attributes = at::u16_at(self.bytes(), at::ATTRIBUTES) & !at::DELETE_HORIZON_BIT;
         let attributes = if horizon.is_some() { attributes | at::DELETE_HORIZON_BIT } else { attributes };
         self.with_payload(&self.codec().compress(plain)?, |head| {
-            let mut set = |place: usize, field: &[u8]| head[place..place + field.len()].copy_from_slice(field);
+            let mut set = |position: usize, field: &[u8]| head[position..position + field.len()].copy_from_slice(field);
             set(at::ATTRIBUTES, &attributes.to_be_bytes());
             set(at::BASE_TIMESTAMP, &base_timestamp.to_be_bytes());
             if self.timestamp_type() == TimestampType::CreateTime {
-                let largest = staying.iter().map(|record| record.timestamp).max().unwrap_or(-1);
+                let largest = retained.iter().map(|record| record.timestamp).max().unwrap_or(-1);
                 set(at::MAX_TIMESTAMP, &largest.to_be_bytes());
             }
-            set(at::RECORD_COUNT, &i32::try_from(staying.len()).unwrap_or(i32::MAX).to_be_bytes());
+            set(at::RECORD_COUNT, &i32::try_from(retained.len()).unwrap_or(i32::MAX).to_be_bytes());
         })
     }
 
     /// Returns the same records with another codec. Like Kafka, keeps only some attributes.
-    pub(crate) fn recoded(&self, stored: Compression, limits: &Limits) -> Result<Self, Error> {
-        let payload = stored.compress(self.plain(limits)?.to_vec())?;
+    pub(crate) fn recompress(&self, stored: Compression, limits: &Limits) -> Result<Self, Error> {
+        let payload = stored.compress(self.decompressed_payload(limits)?.to_vec())?;
         let kept = at::u16_at(self.bytes(), at::ATTRIBUTES) & (at::APPEND_TIME_BIT | at::TRANSACTIONAL_BIT);
         let attributes = kept | u16::from(stored.codec.id());
         self.with_payload(&payload, |head| {
@@ -129,7 +133,7 @@ impl Batch {
         set(&mut whole[..BATCH_HEADER_BYTES]);
         let crc = at::crc32c(&[&whole[at::ATTRIBUTES..]]);
         whole[at::CRC..at::ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
-        Self::cut(&mut Bytes::from(whole), 0)
+        Self::split_first(&mut Bytes::from(whole), 0)
     }
 }
 
@@ -151,7 +155,7 @@ mod tests {
     use crate::codec::Codec;
     use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-    const HOW: Retain = Retain {
+    const OPTIONS: RetainOptions = RetainOptions {
         horizon: TimestampMs(1_000_000),
         needs_horizon: false,
         limits: Limits { decompressed_bytes_max: 1 << 20, records_max: 1000 },
@@ -171,7 +175,7 @@ mod tests {
     fn keys(batch: &Batch) -> Vec<(i64, i64, String)> {
         let mut found = Vec::new();
         batch
-            .each(&HOW.limits, |record| {
+            .for_each_record(&OPTIONS.limits, |record| {
                 let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
                 assert_eq!(record.headers.count(), 1);
                 found.push((record.offset.0, record.timestamp.0, key));
@@ -180,8 +184,8 @@ mod tests {
         found
     }
 
-    fn rewritten(batch: &Batch, how: &Retain, keep: &str) -> Batch {
-        let retained = batch.retain(how, |record| keep.as_bytes().contains(&record.key.unwrap()[0])).unwrap();
+    fn rewritten(batch: &Batch, options: &RetainOptions, keep: &str) -> Batch {
+        let retained = batch.retain(options, |record| keep.as_bytes().contains(&record.key.unwrap()[0])).unwrap();
         match retained.kept {
             RetainedBatch::Rewritten(batch) => batch,
             other => panic!("{other:?}"),
@@ -189,10 +193,10 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_keeps_offsets_times_codec_and_sequences() {
+    fn retained_records_keep_offsets_times_codec_and_sequences() {
         for codec in Codec::ALL {
             let before = batch(codec);
-            let after = rewritten(&before, &HOW, "bd");
+            let after = rewritten(&before, &OPTIONS, "bd");
             after.check_crc().unwrap();
             assert_eq!(keys(&after), [(11, 510, "b".to_owned()), (13, 520, "d".to_owned())]);
             assert_eq!((after.base_offset(), after.last_offset(), after.record_count()), (Offset(10), Offset(13), 2));
@@ -204,12 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_that_stays_sets_the_horizon_once_and_changes_no_timestamp() {
+    fn a_retained_tombstone_sets_the_horizon_once() {
         let before = batch(Codec::Lz4);
-        let first = rewritten(&before, &HOW, "abcd");
+        let first = rewritten(&before, &OPTIONS, "abcd");
         assert_eq!(first.delete_horizon(), Some(TimestampMs(1_000_000)));
         assert_eq!(keys(&first), keys(&before));
-        let later = Retain { horizon: TimestampMs(2_000_000), ..HOW };
+        let later = RetainOptions { horizon: TimestampMs(2_000_000), ..OPTIONS };
         assert_eq!(first.retain(&later, |_| true).unwrap().kept, RetainedBatch::Whole);
         let second = rewritten(&first, &later, "ac");
         assert_eq!(second.delete_horizon(), Some(TimestampMs(1_000_000)));
@@ -217,27 +221,27 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_keeps_all_and_no_tombstone_is_not_touched() {
-        let before = rewritten(&batch(Codec::Gzip), &HOW, "abd");
-        let retained = before.retain(&HOW, |_| true).unwrap();
+    fn a_fully_retained_batch_is_unchanged() {
+        let before = rewritten(&batch(Codec::Gzip), &OPTIONS, "abd");
+        let retained = before.retain(&OPTIONS, |_| true).unwrap();
         assert_eq!(retained, Retained { kept: RetainedBatch::Whole, read: 3, records: 3 });
-        assert_eq!(before.retain(&HOW, |_| false).unwrap().kept, RetainedBatch::Nothing);
-        let forced = Retain { needs_horizon: true, ..HOW };
-        assert_eq!(rewritten(&before, &forced, "abd").delete_horizon(), Some(HOW.horizon));
+        assert_eq!(before.retain(&OPTIONS, |_| false).unwrap().kept, RetainedBatch::Nothing);
+        let forced = RetainOptions { needs_horizon: true, ..OPTIONS };
+        assert_eq!(rewritten(&before, &forced, "abd").delete_horizon(), Some(OPTIONS.horizon));
     }
 
     #[test]
     fn log_append_time_is_preserved() {
-        let before = batch(Codec::None).restamped(TimestampType::LogAppendTime, 900);
-        let after = rewritten(&before, &HOW, "ac");
+        let before = batch(Codec::None).with_max_timestamp(TimestampType::LogAppendTime, 900);
+        let after = rewritten(&before, &OPTIONS, "ac");
         assert_eq!(after.timestamp_type(), TimestampType::LogAppendTime);
         assert_eq!(after.max_timestamp(), TimestampMs(900));
         assert_eq!(keys(&after), [(10, 900, "a".to_owned()), (12, 900, "c".to_owned())]);
     }
 
     #[test]
-    fn an_emptied_batch_has_its_place_and_no_horizon() {
-        let emptied = rewritten(&batch(Codec::Zstd), &HOW, "abcd").emptied();
+    fn an_emptied_batch_keeps_its_offsets_and_has_no_horizon() {
+        let emptied = rewritten(&batch(Codec::Zstd), &OPTIONS, "abcd").without_records();
         emptied.check_crc().unwrap();
         assert_eq!((emptied.base_offset(), emptied.last_offset(), emptied.record_count()), (Offset(10), Offset(13), 0));
         assert_eq!((emptied.base_timestamp(), emptied.max_timestamp()), (TimestampMs(-1), TimestampMs(520)));

@@ -74,7 +74,7 @@ impl<'a> StoredReader<'a> {
     /// # Errors
     /// Fails at the end of the input.
     pub fn take(&mut self, size: usize, field: &'static str) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.rest.split_at_checked(size).ok_or(ended(field))?;
+        let (taken, rest) = self.rest.split_at_checked(size).ok_or(truncated(field))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -84,7 +84,7 @@ impl<'a> StoredReader<'a> {
     /// # Errors
     /// Fails at the end of the input.
     pub fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], Malformed> {
-        let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(ended(field))?;
+        let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(truncated(field))?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -208,17 +208,17 @@ impl<'a> StoredReader<'a> {
     /// Reads the tagged fields at the end of the flexible layout.
     ///
     /// # Errors
-    /// The errors of `see`, or incomplete fields.
-    pub fn each_tag(
+    /// The errors of `visit`, or incomplete fields.
+    pub fn for_each_tag(
         &mut self,
-        mut see: impl FnMut(usize, StoredReader<'a>) -> Result<(), Malformed>,
+        mut visit: impl FnMut(usize, StoredReader<'a>) -> Result<(), Malformed>,
     ) -> Result<(), Malformed> {
         if !self.is_flexible {
             return Ok(());
         }
         for _ in 0..self.varint("tagged fields")? {
             let (tag, size) = (self.varint("tag")?, self.varint("tag size")?);
-            see(tag, StoredReader::flexible(self.take(size, "tagged field")?))?;
+            visit(tag, StoredReader::flexible(self.take(size, "tagged field")?))?;
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl<'a> StoredReader<'a> {
     /// # Errors
     /// Fails if they are incomplete.
     pub fn skip_tags(&mut self) -> Result<(), Malformed> {
-        self.each_tag(|_, _| Ok(()))
+        self.for_each_tag(|_, _| Ok(()))
     }
 
     #[must_use]
@@ -237,7 +237,7 @@ impl<'a> StoredReader<'a> {
     }
 }
 
-const fn ended(field: &'static str) -> Malformed {
+const fn truncated(field: &'static str) -> Malformed {
     Malformed { field, why: "the record ends early" }
 }
 
@@ -389,7 +389,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(is_flexible: bool, text in ".{0,300}", bytes: Vec<u8>, numbers: Vec<i32>) {
+        fn fields_round_trip(is_flexible: bool, text in ".{0,300}", bytes: Vec<u8>, numbers: Vec<i32>) {
             let stored = written(is_flexible, &text, &bytes, &numbers);
             let flexible_from = if is_flexible { 3 } else { 4 };
             let (mut reader, version) = StoredReader::versioned(&stored, 3, flexible_from).unwrap();
@@ -399,7 +399,7 @@ mod tests {
             prop_assert_eq!(reader.bytes("bytes").unwrap(), bytes.clone());
             prop_assert_eq!(reader.each("numbers", |reader| reader.i32("number")).unwrap(), numbers);
             let mut seen = Vec::new();
-            reader.each_tag(|tag, mut field| { seen.push((tag, field.take(bytes.len(), "field")?.to_vec())); Ok(()) }).unwrap();
+            reader.for_each_tag(|tag, mut field| { seen.push((tag, field.take(bytes.len(), "field")?.to_vec())); Ok(()) }).unwrap();
             prop_assert_eq!(seen, if is_flexible { vec![(7, bytes)] } else { Vec::new() });
             prop_assert!(reader.is_at_end());
         }

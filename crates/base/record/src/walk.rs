@@ -38,7 +38,7 @@ impl<'a> Iterator for Headers<'a> {
 }
 
 /// Record with the deltas that are stored in its batch.
-pub struct Raw<'a> {
+pub struct RawRecord<'a> {
     pub timestamp_delta: i64,
     pub offset_delta: i64,
     pub key: Option<&'a [u8]>,
@@ -68,14 +68,15 @@ pub struct RecordSummary {
     pub timestamp_delta_min: i64,
     pub timestamp_delta_max: i64,
     /// Set if every record has a key.
-    pub are_keyed: bool,
+    pub all_have_keys: bool,
 }
 
 /// Fast path of the validation, about twice as fast as parsing. It accepts `count` (at least one) records that fill
 /// `bytes`, are in order, have no headers, and whose numbers take at most two bytes, as in most batches. For all other
 /// input it returns `None`, and [`next`] finds the exact error.
-pub fn look_over(bytes: &[u8], count: usize) -> Option<RecordSummary> {
-    let mut seen = RecordSummary { timestamp_delta_min: i64::MAX, timestamp_delta_max: i64::MIN, are_keyed: true };
+pub fn scan_fast(bytes: &[u8], count: usize) -> Option<RecordSummary> {
+    let mut summary =
+        RecordSummary { timestamp_delta_min: i64::MAX, timestamp_delta_max: i64::MIN, all_have_keys: true };
     let mut at = 0;
     for place in (0..).take(count) {
         let length = usize::try_from(varint::read_short(bytes, &mut at)?).ok()?;
@@ -83,16 +84,16 @@ pub fn look_over(bytes: &[u8], count: usize) -> Option<RecordSummary> {
         at += 1;
         let timestamp_delta = varint::read_short(bytes, &mut at)?;
         let is_next = varint::read_short(bytes, &mut at)? == place;
-        seen.timestamp_delta_min = seen.timestamp_delta_min.min(timestamp_delta);
-        seen.timestamp_delta_max = seen.timestamp_delta_max.max(timestamp_delta);
-        seen.are_keyed &= skip(bytes, &mut at)?;
+        summary.timestamp_delta_min = summary.timestamp_delta_min.min(timestamp_delta);
+        summary.timestamp_delta_max = summary.timestamp_delta_max.max(timestamp_delta);
+        summary.all_have_keys &= skip(bytes, &mut at)?;
         skip(bytes, &mut at)?;
         if !is_next || at + 1 != end || *bytes.get(at)? != 0 {
             return None;
         }
         at = end;
     }
-    (at == bytes.len()).then_some(seen)
+    (at == bytes.len()).then_some(summary)
 }
 
 /// Skips a length and that many bytes without a bounds check. Returns false for null.
@@ -108,18 +109,18 @@ fn skip(bytes: &[u8], at: &mut usize) -> Option<bool> {
 
 /// Reads the first record of `bytes`. Inlined with all it calls, so that callers pay only for the fields they use.
 #[inline(always)]
-pub fn next<'a>(bytes: &mut &'a [u8], index: usize) -> Result<Raw<'a>, Error> {
-    let broken = |problem| Error::Record { index, problem };
-    let length = varint::read(bytes).ok_or_else(|| broken("its length does not parse"))?;
-    let length = usize::try_from(length).map_err(|_| broken("its length is negative"))?;
+pub fn next<'a>(bytes: &mut &'a [u8], index: usize) -> Result<RawRecord<'a>, Error> {
+    let malformed = |problem| Error::Record { index, problem };
+    let length = varint::read(bytes).ok_or_else(|| malformed("its length does not parse"))?;
+    let length = usize::try_from(length).map_err(|_| malformed("its length is negative"))?;
     let (mut record, rest) =
-        bytes.split_at_checked(length).ok_or_else(|| broken("it is longer than what is left of its batch"))?;
+        bytes.split_at_checked(length).ok_or_else(|| malformed("it is longer than what is left of its batch"))?;
     *bytes = rest;
-    fields(&mut record).map_err(broken)
+    fields(&mut record).map_err(malformed)
 }
 
 #[inline(always)]
-fn fields<'a>(record: &mut &'a [u8]) -> Result<Raw<'a>, &'static str> {
+fn fields<'a>(record: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
     let (_attributes, rest) = record.split_first().ok_or("it is empty")?;
     *record = rest;
     let timestamp_delta = varint::read(record).ok_or("its timestamp delta does not parse")?;
@@ -128,17 +129,17 @@ fn fields<'a>(record: &mut &'a [u8]) -> Result<Raw<'a>, &'static str> {
     let key = blob(record).ok_or("its key does not fit in it")?;
     let value = blob(record).ok_or("its value does not fit in it")?;
     let headers = headers(record)?;
-    Ok(Raw { timestamp_delta, offset_delta, key, value, headers, body })
+    Ok(RawRecord { timestamp_delta, offset_delta, key, value, headers, body })
 }
 
 #[inline(always)]
 fn headers<'a>(record: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
     // Most records have no headers.
-    if let [0] = record { Ok(Headers { bytes: &[] }) } else { some_headers(record) }
+    if let [0] = record { Ok(Headers { bytes: &[] }) } else { nonempty_headers(record) }
 }
 
 #[inline(never)]
-fn some_headers<'a>(record: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
+fn nonempty_headers<'a>(record: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
     let count = varint::read(record).ok_or("its header count does not parse")?;
     // Every header has at least two bytes, so a wrong count ends the loop early.
     let count = usize::try_from(count).map_err(|_| "its header count is negative")?;
@@ -174,16 +175,16 @@ mod tests {
         out.extend(record);
     }
 
-    /// Computes the expected result of [`look_over`] by parsing each record.
+    /// Computes the expected result of [`scan_fast`] by parsing each record.
     fn read(mut bytes: &[u8], count: usize) -> Option<RecordSummary> {
-        let raws: Result<Vec<Raw<'_>>, Error> = (0..count).map(|index| next(&mut bytes, index)).collect();
+        let raws: Result<Vec<RawRecord<'_>>, Error> = (0..count).map(|index| next(&mut bytes, index)).collect();
         let raws = raws.ok().filter(|_| bytes.is_empty())?;
         let in_order = raws.iter().zip(0..).all(|(raw, place)| raw.offset_delta == place);
         let deltas = raws.iter().map(|raw| raw.timestamp_delta);
         in_order.then_some(RecordSummary {
             timestamp_delta_min: deltas.clone().min()?,
             timestamp_delta_max: deltas.max()?,
-            are_keyed: raws.iter().all(|raw| raw.key.is_some()),
+            all_have_keys: raws.iter().all(|raw| raw.key.is_some()),
         })
     }
 
@@ -198,12 +199,12 @@ mod tests {
             let mut bytes = Vec::new();
             records.iter().zip(0..).for_each(|(record, place)| write_record(&mut bytes, place, record));
             let is_plain = records.iter().all(|(delta, .., has_header)| !has_header && (-8192..8192).contains(delta));
-            let found = look_over(&bytes, records.len());
+            let found = scan_fast(&bytes, records.len());
             prop_assert_eq!(found, read(&bytes, records.len()).filter(|_| is_plain));
             let cut = &bytes[..place.index(bytes.len())];
-            prop_assert_eq!(look_over(cut, records.len()), None);
+            prop_assert_eq!(scan_fast(cut, records.len()), None);
             *place.get_mut(&mut bytes) = byte;
-            let found = look_over(&bytes, records.len());
+            let found = scan_fast(&bytes, records.len());
             prop_assert!(found.is_none() || found == read(&bytes, records.len()), "{found:?}");
         }
     }

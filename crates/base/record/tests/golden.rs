@@ -34,7 +34,7 @@ fn expected(long: &[u8]) -> Vec<Expected<'_>> {
 }
 
 #[test]
-fn every_codec_of_kafkas_is_read() {
+fn kafkas_batches_decode_with_every_codec() {
     let long = long_value();
     for codec in Codec::ALL {
         let batch = one(&format!("codec-{codec}"));
@@ -84,7 +84,7 @@ fn a_marker_is_a_control_batch_that_no_client_may_write() {
     assert_eq!(columns.offsets, [9]);
     // Key: version 0, type 1 (commit). Value: version and coordinator epoch.
     assert_eq!(columns.keys.get(0), Some([0, 0, 0, 1].as_slice()));
-    let client = batch.placed(Offset(0), LeaderEpoch(0), None).concat();
+    let client = batch.with_offsets(Offset(0), LeaderEpoch(0), None).concat();
     assert_eq!(check(client.into(), &ValidationRules::client(1 << 20)), Err(Error::Control));
     assert_eq!(check(golden("control-commit"), &ValidationRules::replica()).unwrap().len(), 1);
 }

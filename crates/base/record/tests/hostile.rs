@@ -1,7 +1,7 @@
 //! Tests the errors for malformed and malicious batches.
 use bytes::Bytes;
 use millstream_record::{
-    Batch, BatchBuilder, BrokenRecord, Codec, Columns, Compression, Error, Limits, Reason, ValidationRules, check,
+    Batch, BatchBuilder, Codec, Columns, Compression, Error, InvalidRecord, Limits, Reason, ValidationRules, check,
     crc32c, split,
 };
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -18,10 +18,10 @@ fn batch(codec: Codec) -> Batch {
 fn changed(batch: &Batch, at: usize, bytes: &[u8]) -> Bytes {
     let mut copy = batch.bytes().to_vec();
     copy[at..at + bytes.len()].copy_from_slice(bytes);
-    sealed(copy)
+    with_valid_crc(copy)
 }
 
-fn sealed(mut copy: Vec<u8>) -> Bytes {
+fn with_valid_crc(mut copy: Vec<u8>) -> Bytes {
     let crc = crc32c(&[&copy[21..]]);
     copy[17..21].copy_from_slice(&crc.to_be_bytes());
     copy.into()
@@ -35,7 +35,7 @@ fn with_payload(codec: Codec, payload: &[u8], count: i32) -> Bytes {
     copy[8..12].copy_from_slice(&length.to_be_bytes());
     copy[23..27].copy_from_slice(&(count - 1).to_be_bytes());
     copy[57..61].copy_from_slice(&count.to_be_bytes());
-    sealed(copy)
+    with_valid_crc(copy)
 }
 
 fn refused(bytes: Bytes) -> (Error, Reason) {
@@ -45,64 +45,50 @@ fn refused(bytes: Bytes) -> (Error, Reason) {
 }
 
 #[test]
-fn headers_that_lie_are_named() {
+fn invalid_header_fields_are_named() {
     let good = batch(Codec::None);
     let size = good.bytes().len();
-    let table: Vec<(Bytes, Error, Reason)> = vec![
-        (good.bytes().slice(..40), Error::Truncated { position: 0, needed: 61, available: 40 }, Reason::InvalidRecord),
-        (
-            good.bytes().slice(..size - 1),
-            Error::Truncated { position: 0, needed: size, available: size - 1 },
-            Reason::InvalidRecord,
-        ),
-        (changed(&good, 8, &48u32.to_be_bytes()), Error::Length { position: 0, length: 48 }, Reason::CorruptMessage),
-        (changed(&good, 8, &(-1i32).to_be_bytes()), Error::Length { position: 0, length: -1 }, Reason::CorruptMessage),
-        (changed(&good, 16, &[1]), Error::Magic { magic: 1 }, Reason::InvalidRecord),
-        (changed(&good, 16, &[3]), Error::Magic { magic: 3 }, Reason::CorruptMessage),
-        (changed(&good, 21, &[0, 5]), Error::UnknownCodec { id: 5 }, Reason::InvalidRecord),
-        (changed(&good, 21, &[0, 0x20]), Error::Control, Reason::InvalidRecord),
-        (
-            changed(&good, 57, &4i32.to_be_bytes()),
-            Error::Counts { record_count: 4, last_offset_delta: 2 },
-            Reason::InvalidRecord,
-        ),
-        (
-            changed(&good, 57, &(-3i32).to_be_bytes()),
-            Error::Counts { record_count: -3, last_offset_delta: 2 },
-            Reason::InvalidRecord,
-        ),
-        (
-            changed(&good, 23, &i32::MAX.to_be_bytes()),
-            Error::Counts { record_count: 3, last_offset_delta: i32::MAX },
-            Reason::InvalidRecord,
-        ),
-        (changed(&good, 0, &5i64.to_be_bytes()), Error::BaseOffset { base_offset: 5 }, Reason::InvalidRecord),
-        (
-            changed(&good, 43, &7i64.to_be_bytes()),
-            Error::Sequence { producer_id: 7, base_sequence: -1 },
-            Reason::InvalidRecord,
-        ),
-        (Bytes::new(), Error::BatchCount { batches: 0 }, Reason::InvalidRecord),
-        (
-            [good.bytes().as_ref(), good.bytes().as_ref()].concat().into(),
-            Error::BatchCount { batches: 2 },
-            Reason::InvalidRecord,
-        ),
+    let table: Vec<(Bytes, Error)> = vec![
+        (good.bytes().slice(..40), Error::Truncated { position: 0, needed: 61, available: 40 }),
+        (good.bytes().slice(..size - 1), Error::Truncated { position: 0, needed: size, available: size - 1 }),
+        (changed(&good, 16, &[1]), Error::Magic { magic: 1 }),
+        (changed(&good, 21, &[0, 5]), Error::UnknownCodec { id: 5 }),
+        (changed(&good, 21, &[0, 0x20]), Error::Control),
+        (changed(&good, 57, &4i32.to_be_bytes()), Error::Counts { record_count: 4, last_offset_delta: 2 }),
+        (changed(&good, 57, &(-3i32).to_be_bytes()), Error::Counts { record_count: -3, last_offset_delta: 2 }),
+        (changed(&good, 23, &i32::MAX.to_be_bytes()), Error::Counts { record_count: 3, last_offset_delta: i32::MAX }),
+        (changed(&good, 0, &5i64.to_be_bytes()), Error::BaseOffset { base_offset: 5 }),
+        (changed(&good, 43, &7i64.to_be_bytes()), Error::Sequence { producer_id: 7, base_sequence: -1 }),
+        (Bytes::new(), Error::BatchCount { batches: 0 }),
+        ([good.bytes().as_ref(), good.bytes().as_ref()].concat().into(), Error::BatchCount { batches: 2 }),
     ];
-    for (bytes, error, reason) in table {
-        assert_eq!(refused(bytes), (error, reason));
+    for (bytes, error) in table {
+        assert_eq!(refused(bytes), (error, Reason::InvalidRecord));
     }
 }
 
 #[test]
-fn a_wrong_crc_says_both() {
+fn an_impossible_length_or_magic_is_corruption() {
+    let good = batch(Codec::None);
+    let table: Vec<(Bytes, Error)> = vec![
+        (changed(&good, 8, &48u32.to_be_bytes()), Error::Length { position: 0, length: 48 }),
+        (changed(&good, 8, &(-1i32).to_be_bytes()), Error::Length { position: 0, length: -1 }),
+        (changed(&good, 16, &[3]), Error::Magic { magic: 3 }),
+    ];
+    for (bytes, error) in table {
+        assert_eq!(refused(bytes), (error, Reason::CorruptMessage));
+    }
+}
+
+#[test]
+fn a_crc_error_has_both_values() {
     let mut bytes = batch(Codec::None).bytes().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     assert!(matches!(refused(bytes.into()), (Error::Crc { .. }, Reason::CorruptMessage)));
 }
 
 #[test]
-fn counts_that_agree_with_each_other_but_not_with_the_records_are_found() {
+fn counts_must_match_the_records() {
     let good = batch(Codec::None);
     let records = good.bytes().slice(61..);
     let more = refused(with_payload(Codec::None, &records, 4)).0;
@@ -112,7 +98,7 @@ fn counts_that_agree_with_each_other_but_not_with_the_records_are_found() {
 }
 
 #[test]
-fn a_count_of_two_thousand_million_allocates_nothing() {
+fn a_huge_record_count_allocates_nothing() {
     let packed = batch(Codec::Zstd);
     let bytes = with_payload(Codec::Zstd, &packed.bytes()[61..], i32::MAX);
     assert_eq!(
@@ -123,7 +109,7 @@ fn a_count_of_two_thousand_million_allocates_nothing() {
 }
 
 #[test]
-fn records_that_lie_are_named() {
+fn malformed_records_are_named() {
     // length, attributes, timestamp delta, offset delta, key, value, header count. Zigzag encoding: 1 is -1, and 2 is
     // 1.
     let table: Vec<(&[u8], &str)> = vec![
@@ -154,7 +140,7 @@ fn records_that_lie_are_named() {
 }
 
 #[test]
-fn a_batch_larger_than_the_topic_takes_is_told_the_limit() {
+fn an_oversized_batch_error_names_the_limit() {
     let good = batch(Codec::None);
     let bytes = good.bytes().len();
     let error = check(good.bytes().clone(), &ValidationRules::client(bytes - 1)).unwrap_err();
@@ -176,7 +162,7 @@ fn a_timestamp_outside_the_range_is_named() {
 }
 
 #[test]
-fn a_compacted_topic_takes_no_record_without_key() {
+fn a_compacted_topic_requires_keys() {
     let mut rules = ValidationRules::client(1 << 20);
     rules.keys_required = true;
     for codec in Codec::ALL {
@@ -184,7 +170,10 @@ fn a_compacted_topic_takes_no_record_without_key() {
         builder.push(TimestampMs(1), Some(b"k"), None, []);
         builder.push(TimestampMs(1), None, Some(b"v"), []);
         let batch = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
-        assert_eq!(check(batch.into_bytes(), &rules), Err(Error::Records(vec![BrokenRecord::KeyMissing { index: 1 }])));
+        assert_eq!(
+            check(batch.into_bytes(), &rules),
+            Err(Error::Records(vec![InvalidRecord::KeyMissing { index: 1 }]))
+        );
     }
 }
 
@@ -197,28 +186,28 @@ fn every_rejected_record_is_reported() {
     }
     let batch = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
     let error = check(batch.into_bytes(), &rules).unwrap_err();
-    let late = BrokenRecord::Timestamp { index: 2, timestamp: 11, earliest: 0, latest: 10 };
-    assert_eq!(error, Error::Records(vec![BrokenRecord::KeyMissing { index: 0 }, late]));
+    let late = InvalidRecord::Timestamp { index: 2, timestamp: 11, earliest: 0, latest: 10 };
+    assert_eq!(error, Error::Records(vec![InvalidRecord::KeyMissing { index: 0 }, late]));
     assert_eq!(error.reason(), Reason::InvalidTimestamp);
 }
 
 #[test]
-fn a_compressed_batch_that_nobody_can_read_is_found_by_its_time() {
+fn an_unreadable_batch_is_found_by_its_max_timestamp() {
     let good = batch(Codec::None);
     // The attributes claim gzip, but the records are not compressed.
     let broken = split(changed(&good, 21, &[0, 1])).unwrap().remove(0);
-    assert_eq!(good.first_at(Offset(0), TimestampMs(1001)), Some((Offset(1), TimestampMs(1001))));
-    assert_eq!(broken.first_at(Offset(0), TimestampMs(1001)), Some((Offset(0), TimestampMs(1002))));
-    assert_eq!(broken.first_at(Offset(2), TimestampMs(1001)), Some((Offset(2), TimestampMs(1002))));
-    assert_eq!(broken.first_at(Offset(0), TimestampMs(1003)), None);
-    assert_eq!(broken.first_at(Offset(3), TimestampMs(1001)), None);
+    assert_eq!(good.find_by_timestamp(Offset(0), TimestampMs(1001)), Some((Offset(1), TimestampMs(1001))));
+    assert_eq!(broken.find_by_timestamp(Offset(0), TimestampMs(1001)), Some((Offset(0), TimestampMs(1002))));
+    assert_eq!(broken.find_by_timestamp(Offset(2), TimestampMs(1001)), Some((Offset(2), TimestampMs(1002))));
+    assert_eq!(broken.find_by_timestamp(Offset(0), TimestampMs(1003)), None);
+    assert_eq!(broken.find_by_timestamp(Offset(3), TimestampMs(1001)), None);
 }
 
 #[test]
 fn a_wrong_max_timestamp_is_corrected() {
     let good = batch(Codec::None);
-    let lying = changed(&good, 35, &i64::MAX.to_be_bytes());
-    assert_eq!(check(lying, &ValidationRules::client(1 << 20)).unwrap(), std::slice::from_ref(&good));
+    let invalid = changed(&good, 35, &i64::MAX.to_be_bytes());
+    assert_eq!(check(invalid, &ValidationRules::client(1 << 20)).unwrap(), std::slice::from_ref(&good));
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(-5), None, None, []);
     let early = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
@@ -231,17 +220,17 @@ fn a_wrong_max_timestamp_is_corrected() {
 }
 
 #[test]
-fn a_bomb_is_an_error_for_every_codec() {
+fn a_decompression_bomb_fails_for_every_codec() {
     let limits = Limits { decompressed_bytes_max: 1 << 20, records_max: 10 };
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut builder = BatchBuilder::new(codec);
         builder.push(TimestampMs(1), None, Some(&vec![0; 64 << 20]), []);
         let bomb = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
-        assert_eq!(bomb.records(&limits), Err(Error::Bomb { codec, limit: 1 << 20 }));
+        assert_eq!(bomb.records(&limits), Err(Error::DecompressedTooLarge { codec, limit: 1 << 20 }));
         let mut rules = ValidationRules::client(64 << 20);
-        rules.walk_compressed = true;
+        rules.validate_compressed = true;
         rules.limits = limits;
-        assert_eq!(check(bomb.into_bytes(), &rules), Err(Error::Bomb { codec, limit: 1 << 20 }));
+        assert_eq!(check(bomb.into_bytes(), &rules), Err(Error::DecompressedTooLarge { codec, limit: 1 << 20 }));
     }
 }
 
@@ -250,7 +239,7 @@ fn snappy_blocks_that_claim_too_much_allocate_nothing() {
     // A raw block that claims 32 MiB but has no data.
     let claim = [0x80, 0x80, 0x80, 0x10];
     let error = split(with_payload(Codec::Snappy, &claim, 1)).unwrap()[0].records(&Limits::default()).unwrap_err();
-    assert!(matches!(error, Error::Inflate { codec: Codec::Snappy, .. }), "{error}");
+    assert!(matches!(error, Error::Decompression { codec: Codec::Snappy, .. }), "{error}");
 }
 
 #[test]
@@ -272,14 +261,14 @@ fn garbage_instead_of_compressed_records_is_corruption() {
 }
 
 #[test]
-fn a_cut_at_the_end_of_a_fetch_is_left_out() {
+fn a_partial_last_batch_is_dropped() {
     let good = batch(Codec::None);
     let two = [good.bytes().as_ref(), &good.bytes()[..70]].concat();
     assert_eq!(split(two.into()).unwrap(), [good]);
 }
 
 #[test]
-fn a_header_name_that_is_not_utf8_is_taken_and_shown_with_replacements() {
+fn non_utf8_header_names_are_accepted_and_decoded_lossily() {
     // One record with one header whose name is the byte 0xff.
     let record = [18, 0, 0, 0, 1, 1, 2, 2, 0xff, 0];
     let checked = check(with_payload(Codec::None, &record, 1), &ValidationRules::client(1 << 20)).unwrap();
@@ -301,7 +290,7 @@ fn an_idempotent_batch_keeps_its_producer() {
 }
 
 #[test]
-fn a_batch_is_recoded_where_the_topic_asks_and_its_records_stay() {
+fn recompression_keeps_the_records() {
     for sent in Codec::ALL {
         for stored in Codec::ALL {
             let batch = batch(sent);
@@ -325,7 +314,7 @@ fn a_batch_is_recoded_where_the_topic_asks_and_its_records_stay() {
 }
 
 #[test]
-fn a_higher_level_makes_a_recoded_batch_smaller() {
+fn a_higher_level_makes_a_recompressed_batch_smaller() {
     let text: Vec<u8> =
         (0_u32..40_000).flat_map(|at| format!("{} ", at.wrapping_mul(2_654_435_761) % 977).into_bytes()).collect();
     let mut builder = BatchBuilder::new(Codec::None);

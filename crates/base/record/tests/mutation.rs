@@ -39,7 +39,7 @@ struct Mutation {
     bytes: Vec<(Index, u8)>,
     hostile: Option<(Index, usize)>,
     cut: Option<Index>,
-    sealed: bool,
+    has_valid_crc: bool,
 }
 
 fn mutation() -> impl Strategy<Value = Mutation> {
@@ -47,7 +47,7 @@ fn mutation() -> impl Strategy<Value = Mutation> {
     let hostile = proptest::option::weighted(0.3, (any::<Index>(), 0..HOSTILE.len()));
     let cut = proptest::option::weighted(0.2, any::<Index>());
     let parts = (codec, vec(any::<(Index, u8)>(), 0..4), hostile, cut, prop::bool::weighted(0.8));
-    parts.prop_map(|(codec, bytes, hostile, cut, sealed)| Mutation { codec, bytes, hostile, cut, sealed })
+    parts.prop_map(|(codec, bytes, hostile, cut, has_valid_crc)| Mutation { codec, bytes, hostile, cut, has_valid_crc })
 }
 
 fn mutated(mutation: &Mutation) -> Bytes {
@@ -64,7 +64,7 @@ fn mutated(mutation: &Mutation) -> Bytes {
     if let Some(cut) = &mutation.cut {
         made.truncate(cut.index(made.len()));
     }
-    if mutation.sealed && made.len() > 61 {
+    if mutation.has_valid_crc && made.len() > 61 {
         let length = i32::try_from(made.len() - 12).unwrap();
         made[8..12].copy_from_slice(&length.to_be_bytes());
         let crc = crc32c(&[&made[CRC_COVERS_FROM..]]);

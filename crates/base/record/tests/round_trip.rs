@@ -28,17 +28,17 @@ proptest! {
         let wanted = columns(&records);
         let batch = encode(&wanted, Codec::from_id(codec).unwrap()).unwrap();
         let mut rules = ValidationRules::client(1 << 24);
-        rules.walk_compressed = true;
+        rules.validate_compressed = true;
         let checked = check(batch.bytes().clone(), &rules).unwrap();
         prop_assert_eq!(&checked, &[batch]);
         prop_assert_eq!(checked[0].records(&Limits::default()).unwrap(), wanted);
     }
 
     #[test]
-    fn placing_changes_offsets_and_nothing_else(records in proptest::collection::vec(record(), 1..10), base in 0i64..1 << 50, time in proptest::option::of(0i64..1 << 50)) {
+    fn assigning_offsets_changes_nothing_else(records in proptest::collection::vec(record(), 1..10), base in 0i64..1 << 50, time in proptest::option::of(0i64..1 << 50)) {
         let batch = encode(&columns(&records), Codec::None).unwrap();
-        let placed = batch.placed(Offset(base), LeaderEpoch(9), time.map(TimestampMs)).concat();
-        let stored = &split(Bytes::from(placed)).unwrap()[0];
+        let assigned = batch.with_offsets(Offset(base), LeaderEpoch(9), time.map(TimestampMs)).concat();
+        let stored = &split(Bytes::from(assigned)).unwrap()[0];
         stored.check_crc().unwrap();
         prop_assert_eq!(stored.base_offset(), Offset(base));
         prop_assert_eq!(stored.next_offset() - stored.base_offset(), records.len() as i64);
@@ -53,7 +53,7 @@ proptest! {
     }
 
     #[test]
-    fn reading_from_an_offset_leaves_out_what_is_below(records in proptest::collection::vec(record(), 1..20), from in 0usize..25, codec in 0u8..5) {
+    fn reading_from_an_offset_skips_earlier_records(records in proptest::collection::vec(record(), 1..20), from in 0usize..25, codec in 0u8..5) {
         let batch = encode(&columns(&records), Codec::from_id(codec).unwrap()).unwrap();
         let mut read = Columns::default();
         read.append_batch(&batch, Offset(from as i64), &Limits::default()).unwrap();
@@ -73,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..300), codec in 0u8..8, shape in any::<bool>()) {
+    fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..300), codec in 0u8..8, shape in any::<bool>()) {
         if shape && bytes.len() >= 61 {
             let length = (bytes.len() - 12) as u32;
             bytes[8..12].copy_from_slice(&length.to_be_bytes());

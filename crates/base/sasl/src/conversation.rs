@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Minimum time between two reauthentications. An earlier attempt is answered as if no reauthentication were needed, as
 /// in Kafka.
-const AGAIN_MS_MIN: u64 = 1_000;
+const REAUTHENTICATION_INTERVAL_MS_MIN: u64 = 1_000;
 
 /// Authentication rules of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,9 +48,9 @@ pub enum Verdict {
     /// The request proceeds to its handler.
     Pass,
     /// The mechanism is accepted, and tokens may follow.
-    Chosen,
+    MechanismAccepted,
     /// The mechanism is not enabled. The response lists the enabled ones, and the connection closes.
-    NotOffered(String),
+    UnsupportedMechanism(String),
     /// The response contains this token, and the client must send another one.
     Challenge(Vec<u8>),
     /// The client is authenticated.
@@ -63,13 +63,13 @@ pub enum Verdict {
     /// Authentication failed. The response contains the reason, and the connection closes.
     Failed {
         /// Message for the client.
-        told: String,
+        client_message: String,
         error: Error,
     },
     /// The client is already authenticated. The response is ILLEGAL_SASL_STATE, and the connection stays open.
-    Needless,
+    AlreadyAuthenticated,
     /// The request arrived in place of a token. The response is ILLEGAL_SASL_STATE, and the connection closes.
-    OutOfTurn,
+    UnexpectedRequest,
     /// The connection closes without a response, for this reason.
     Close(String),
 }
@@ -80,7 +80,7 @@ pub struct Conversation {
     stage: Stage,
     session: Option<Session>,
     /// Start of the last reauthentication.
-    began_again_ms: Option<u64>,
+    reauthenticated_at_ms: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +104,7 @@ enum Stage {
 struct Session {
     user: Arc<str>,
     mechanism: Mechanism,
-    ends_ms: Option<u64>,
+    expires_at_ms: Option<u64>,
 }
 
 impl Conversation {
@@ -116,37 +116,39 @@ impl Conversation {
 
     /// Returns whether the next frame is a token without Kafka's request header.
     #[must_use]
-    pub const fn takes_bare_token(&self) -> bool {
+    pub const fn expects_bare_token(&self) -> bool {
         matches!(self.stage, Stage::Exchanging { bare: true, .. })
     }
 
     /// Decides about a request that arrived at `now_ms`.
-    pub fn take(&mut self, request: &Request<'_>, now_ms: u64, rules: &Rules, users: &impl Users) -> Verdict {
+    pub fn handle(&mut self, request: &Request<'_>, now_ms: u64, rules: &Rules, users: &impl Users) -> Verdict {
         match (request, &self.stage) {
             (_, Stage::Failed) => Verdict::Close("it was rejected".to_owned()),
             (Request::Handshake { version, mechanism, nonce }, Stage::Idle) => {
-                if !self.may_begin(now_ms) {
-                    return self.go_on(now_ms, Verdict::Needless);
+                if !self.admit_handshake(now_ms) {
+                    return self.unless_expired(now_ms, Verdict::AlreadyAuthenticated);
                 }
                 self.begin((*version, mechanism), nonce.clone(), rules)
             }
             (Request::Authenticate(token), Stage::Exchanging { .. }) => self.token(token, now_ms, rules, users),
             (Request::Authenticate(_), Stage::WrongMechanism { chosen }) => {
                 let before = self.session.as_ref().map_or(*chosen, |session| session.mechanism);
-                let error = Error::AnotherMechanism { before: before.name(), after: chosen.name() };
+                let error = Error::MechanismChanged { before: before.name(), after: chosen.name() };
                 self.fail(*chosen, error)
             }
-            (Request::Authenticate(_), Stage::Idle) if self.session.is_some() => self.go_on(now_ms, Verdict::Needless),
+            (Request::Authenticate(_), Stage::Idle) if self.session.is_some() => {
+                self.unless_expired(now_ms, Verdict::AlreadyAuthenticated)
+            }
             (Request::ApiVersions, Stage::Idle) if self.session.is_none() => Verdict::Pass,
             (Request::Other(_) | Request::ApiVersions, Stage::Idle) if self.session.is_some() => {
-                self.go_on(now_ms, Verdict::Pass)
+                self.unless_expired(now_ms, Verdict::Pass)
             }
             (Request::Other(api), Stage::Idle) => Verdict::Close(format!(
                 "{api} arrived before authentication; expected SaslHandshake: does the client use security.protocol SASL_PLAINTEXT or SASL_SSL?"
             )),
             (Request::Handshake { .. } | Request::ApiVersions, _) => {
                 self.stage = Stage::Failed;
-                Verdict::OutOfTurn
+                Verdict::UnexpectedRequest
             }
             (Request::Authenticate(_), Stage::Idle) => {
                 Verdict::Close("a token arrived before SaslHandshake chose a mechanism".to_owned())
@@ -156,9 +158,9 @@ impl Conversation {
     }
 
     /// Returns `verdict`, or closes the connection if its session has expired.
-    fn go_on(&self, now_ms: u64, verdict: Verdict) -> Verdict {
+    fn unless_expired(&self, now_ms: u64, verdict: Verdict) -> Verdict {
         match &self.session {
-            Some(Session { ends_ms: Some(ends), user, .. }) if now_ms > *ends => Verdict::Close(format!(
+            Some(Session { expires_at_ms: Some(ends), user, .. }) if now_ms > *ends => Verdict::Close(format!(
                 "the session of {user} expired (connections.max.reauth.ms) without re-authentication"
             )),
             Some(_) | None => verdict,
@@ -166,43 +168,47 @@ impl Conversation {
     }
 
     /// Returns whether a handshake starts an authentication. Unlimited sessions need no reauthentication.
-    fn may_begin(&mut self, now_ms: u64) -> bool {
+    fn admit_handshake(&mut self, now_ms: u64) -> bool {
         let Some(session) = &self.session else { return true };
-        let is_for_ever = session.ends_ms.is_none();
-        if is_for_ever || self.began_again_ms.is_some_and(|last| now_ms.saturating_sub(last) < AGAIN_MS_MIN) {
+        let is_unlimited = session.expires_at_ms.is_none();
+        if is_unlimited
+            || self
+                .reauthenticated_at_ms
+                .is_some_and(|last| now_ms.saturating_sub(last) < REAUTHENTICATION_INTERVAL_MS_MIN)
+        {
             return false;
         }
-        self.began_again_ms = Some(now_ms);
+        self.reauthenticated_at_ms = Some(now_ms);
         true
     }
 
-    fn begin(&mut self, (version, named): (i16, &str), nonce: String, rules: &Rules) -> Verdict {
-        let offered = Mechanism::named(named).filter(|mechanism| rules.mechanisms.contains(mechanism));
+    fn begin(&mut self, (version, name): (i16, &str), nonce: String, rules: &Rules) -> Verdict {
+        let offered = Mechanism::from_name(name).filter(|mechanism| rules.mechanisms.contains(mechanism));
         let Some(mechanism) = offered else {
             self.stage = Stage::Failed;
-            return Verdict::NotOffered(named.to_owned());
+            return Verdict::UnsupportedMechanism(name.to_owned());
         };
         self.stage = match &self.session {
             Some(session) if session.mechanism != mechanism => Stage::WrongMechanism { chosen: mechanism },
             Some(_) | None => Stage::Exchanging { exchange: Exchange::new(mechanism, nonce), bare: version == 0 },
         };
-        Verdict::Chosen
+        Verdict::MechanismAccepted
     }
 
     fn token(&mut self, token: &[u8], now_ms: u64, rules: &Rules, users: &impl Users) -> Verdict {
-        let Stage::Exchanging { exchange, .. } = &mut self.stage else { return Verdict::Needless };
+        let Stage::Exchanging { exchange, .. } = &mut self.stage else { return Verdict::AlreadyAuthenticated };
         let mechanism = exchange.mechanism();
         match exchange.step(token, users) {
             Ok(Step::Challenge(token)) => Verdict::Challenge(token),
             Ok(Step::Done { user, token }) => match &self.session {
                 Some(session) if *session.user != *user => {
-                    let error = Error::AnotherUser { before: session.user.to_string(), after: user };
+                    let error = Error::UserChanged { before: session.user.to_string(), after: user };
                     self.fail(mechanism, error)
                 }
                 Some(_) | None => {
                     let session_ms = rules.session_ms.into_iter().chain(exchange.lifetime_ms).min();
-                    let ends_ms = session_ms.map(|lasts| now_ms.saturating_add(lasts));
-                    self.session = Some(Session { user: user.into(), mechanism, ends_ms });
+                    let expires_at_ms = session_ms.map(|lasts| now_ms.saturating_add(lasts));
+                    self.session = Some(Session { user: user.into(), mechanism, expires_at_ms });
                     self.stage = Stage::Idle;
                     Verdict::Authenticated { token, session_ms: session_ms.unwrap_or(0) }
                 }
@@ -213,7 +219,7 @@ impl Conversation {
 
     fn fail(&mut self, mechanism: Mechanism, error: Error) -> Verdict {
         self.stage = Stage::Failed;
-        Verdict::Failed { told: error.told(mechanism, self.session.is_some()), error }
+        Verdict::Failed { client_message: error.client_message(mechanism, self.session.is_some()), error }
     }
 }
 
@@ -235,7 +241,7 @@ mod tests {
 
     impl Users for NoUsers {
         fn credential(&self, scram: Scram, user: &str) -> Credential {
-            Credential::of_nobody(scram, user, b"secret")
+            Credential::for_unknown_user(scram, user, b"secret")
         }
 
         fn has_password(&self, user: &str, password: &str) -> bool {
@@ -255,65 +261,66 @@ mod tests {
             Self { conversation: Conversation::default(), rules: Rules { mechanisms, session_ms }, now_ms: 50 }
         }
 
-        fn asks(&mut self, request: &Request<'_>) -> Verdict {
-            self.conversation.take(request, self.now_ms, &self.rules, &NoUsers)
+        fn sends(&mut self, request: &Request<'_>) -> Verdict {
+            self.conversation.handle(request, self.now_ms, &self.rules, &NoUsers)
         }
 
-        fn chooses(&mut self, version: i16, mechanism: &str) -> Verdict {
-            self.asks(&Request::Handshake { version, mechanism, nonce: "nonce".into() })
+        fn selects_mechanism(&mut self, version: i16, mechanism: &str) -> Verdict {
+            self.sends(&Request::Handshake { version, mechanism, nonce: "nonce".into() })
         }
 
         fn logs_in(&mut self, user: &str) -> Verdict {
-            assert_eq!(self.chooses(1, "PLAIN"), Verdict::Chosen);
-            self.asks(&Request::Authenticate(format!("\0{user}\0is {user}").as_bytes()))
+            assert_eq!(self.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+            self.sends(&Request::Authenticate(format!("\0{user}\0is {user}").as_bytes()))
         }
     }
 
-    fn is_in(session_ms: u64) -> Verdict {
+    fn authenticated(session_ms: u64) -> Verdict {
         Verdict::Authenticated { token: Vec::new(), session_ms }
     }
 
     #[test]
-    fn before_authentication_only_its_own_requests_and_versions_are_taken() {
+    fn only_sasl_and_api_versions_pass_before_authentication() {
         let mut client = Client::new(None);
-        assert_eq!(client.asks(&Request::ApiVersions), Verdict::Pass);
-        assert_eq!(client.asks(&Request::ApiVersions), Verdict::Pass);
+        assert_eq!(client.sends(&Request::ApiVersions), Verdict::Pass);
+        assert_eq!(client.sends(&Request::ApiVersions), Verdict::Pass);
         for request in [Request::Other("Metadata"), Request::Authenticate(b"\0a\0is a")] {
-            assert!(matches!(Client::new(None).asks(&request), Verdict::Close(_)), "{request:?}");
+            assert!(matches!(Client::new(None).sends(&request), Verdict::Close(_)), "{request:?}");
         }
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Chosen);
-        assert!(matches!(client.asks(&Request::Other("Metadata")), Verdict::Close(_)));
-        assert_eq!(client.asks(&Request::Authenticate(b"\0a\0is a")), is_in(0));
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+        assert!(matches!(client.sends(&Request::Other("Metadata")), Verdict::Close(_)));
+        assert_eq!(client.sends(&Request::Authenticate(b"\0a\0is a")), authenticated(0));
         assert_eq!(client.conversation.user().map(|user| &**user), Some("a"));
-        assert_eq!(client.asks(&Request::Other("Metadata")), Verdict::Pass);
-        assert_eq!(client.asks(&Request::ApiVersions), Verdict::Pass);
+        assert_eq!(client.sends(&Request::Other("Metadata")), Verdict::Pass);
+        assert_eq!(client.sends(&Request::ApiVersions), Verdict::Pass);
     }
 
     #[test]
-    fn after_a_failure_nothing_is_taken() {
+    fn a_failure_closes_the_connection() {
         let mut client = Client::new(None);
-        assert_eq!(client.chooses(1, "SCRAM-SHA-512"), Verdict::NotOffered("SCRAM-SHA-512".into()));
-        assert!(matches!(client.chooses(1, "PLAIN"), Verdict::Close(_)));
+        assert_eq!(client.selects_mechanism(1, "SCRAM-SHA-512"), Verdict::UnsupportedMechanism("SCRAM-SHA-512".into()));
+        assert!(matches!(client.selects_mechanism(1, "PLAIN"), Verdict::Close(_)));
         let mut client = Client::new(None);
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Chosen);
-        let told = "Authentication failed: Invalid username or password".to_owned();
-        let failed = client.asks(&Request::Authenticate(b"\0a\0is b"));
-        assert_eq!(failed, Verdict::Failed { told, error: Error::WrongPassword });
-        assert!(matches!(client.asks(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)));
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+        let client_message = "Authentication failed: Invalid username or password".to_owned();
+        let failed = client.sends(&Request::Authenticate(b"\0a\0is b"));
+        assert_eq!(failed, Verdict::Failed { client_message, error: Error::WrongPassword });
+        assert!(matches!(client.sends(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)));
         assert_eq!(client.conversation.user(), None);
     }
 
     #[test]
     fn failures_do_not_reveal_whether_a_user_exists() {
         let mut client = Client::new(None);
-        assert_eq!(client.chooses(1, "SCRAM-SHA-256"), Verdict::Chosen);
-        assert!(matches!(client.asks(&Request::Authenticate(b"n,,n=a,r=b")), Verdict::Challenge(_)));
-        let Verdict::Failed { told, error } = client.asks(&Request::Authenticate(b"c=biws,r=bnonce,p=AAAA")) else {
+        assert_eq!(client.selects_mechanism(1, "SCRAM-SHA-256"), Verdict::MechanismAccepted);
+        assert!(matches!(client.sends(&Request::Authenticate(b"n,,n=a,r=b")), Verdict::Challenge(_)));
+        let Verdict::Failed { client_message, error } = client.sends(&Request::Authenticate(b"c=biws,r=bnonce,p=AAAA"))
+        else {
             panic!("nobody is let in");
         };
         assert_eq!(error, Error::WrongProof);
         assert_eq!(
-            told,
+            client_message,
             "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256"
         );
     }
@@ -321,90 +328,93 @@ mod tests {
     #[test]
     fn bare_tokens_follow_a_handshake_of_version_0() {
         let mut client = Client::new(None);
-        assert!(!client.conversation.takes_bare_token());
-        assert_eq!(client.chooses(0, "PLAIN"), Verdict::Chosen);
-        assert!(client.conversation.takes_bare_token());
-        assert_eq!(client.asks(&Request::Authenticate(b"\0a\0is a")), is_in(0));
-        assert!(!client.conversation.takes_bare_token());
+        assert!(!client.conversation.expects_bare_token());
+        assert_eq!(client.selects_mechanism(0, "PLAIN"), Verdict::MechanismAccepted);
+        assert!(client.conversation.expects_bare_token());
+        assert_eq!(client.sends(&Request::Authenticate(b"\0a\0is a")), authenticated(0));
+        assert!(!client.conversation.expects_bare_token());
     }
 
     #[test]
-    fn a_session_that_is_over_takes_nothing_but_a_new_handshake() {
+    fn an_expired_session_accepts_only_a_handshake() {
         let mut client = Client::new(Some(10_000));
-        assert_eq!(client.logs_in("a"), is_in(10_000));
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
         client.now_ms += 10_000;
-        assert_eq!(client.asks(&Request::Other("Produce")), Verdict::Pass);
+        assert_eq!(client.sends(&Request::Other("Produce")), Verdict::Pass);
         client.now_ms += 1;
-        let Verdict::Close(reason) = client.asks(&Request::Other("Produce")) else { panic!("it is over") };
+        let Verdict::Close(reason) = client.sends(&Request::Other("Produce")) else { panic!("it is over") };
         assert!(reason.contains("the session of a expired"), "{reason}");
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        assert_eq!(client.asks(&Request::Other("Produce")), Verdict::Pass);
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        assert_eq!(client.sends(&Request::Other("Produce")), Verdict::Pass);
     }
 
     #[test]
-    fn a_user_and_its_mechanism_stay_what_they_are() {
+    fn reauthentication_keeps_user_and_mechanism() {
         let mut client = Client::new(Some(10_000));
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        let Verdict::Failed { told, .. } = client.logs_in("b") else { panic!("another user") };
-        assert_eq!(told, "Cannot change principals during re-authentication from User.a: User.b");
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        let Verdict::Failed { client_message, .. } = client.logs_in("b") else { panic!("another user") };
+        assert_eq!(client_message, "Cannot change principals during re-authentication from User.a: User.b");
         let mut client = Client::new(Some(10_000));
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        assert_eq!(client.chooses(1, "SCRAM-SHA-256"), Verdict::Chosen);
-        let Verdict::Failed { told, .. } = client.asks(&Request::Authenticate(b"n,,n=a,r=b")) else {
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        assert_eq!(client.selects_mechanism(1, "SCRAM-SHA-256"), Verdict::MechanismAccepted);
+        let Verdict::Failed { client_message, .. } = client.sends(&Request::Authenticate(b"n,,n=a,r=b")) else {
             panic!("another mechanism");
         };
-        assert!(told.starts_with("SASL mechanism 'SCRAM-SHA-256' requested by client"), "{told}");
+        assert!(client_message.starts_with("SASL mechanism 'SCRAM-SHA-256' requested by client"), "{client_message}");
     }
 
     #[test]
     fn a_session_without_expiry_cannot_reauthenticate() {
         let mut client = Client::new(None);
-        assert_eq!(client.logs_in("a"), is_in(0));
+        assert_eq!(client.logs_in("a"), authenticated(0));
         client.now_ms += 10_000;
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Needless);
-        assert_eq!(client.chooses(1, "GSSAPI"), Verdict::Needless);
-        assert_eq!(client.asks(&Request::Other("Produce")), Verdict::Pass);
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::AlreadyAuthenticated);
+        assert_eq!(client.selects_mechanism(1, "GSSAPI"), Verdict::AlreadyAuthenticated);
+        assert_eq!(client.sends(&Request::Other("Produce")), Verdict::Pass);
     }
 
     #[test]
-    fn bare_tokens_may_follow_again() {
+    fn reauthentication_accepts_bare_tokens() {
         let mut client = Client::new(Some(10_000));
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        assert_eq!(client.chooses(0, "PLAIN"), Verdict::Chosen);
-        assert!(client.conversation.takes_bare_token());
-        assert_eq!(client.asks(&Request::Authenticate(b"\0a\0is a")), is_in(10_000));
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        assert_eq!(client.selects_mechanism(0, "PLAIN"), Verdict::MechanismAccepted);
+        assert!(client.conversation.expects_bare_token());
+        assert_eq!(client.sends(&Request::Authenticate(b"\0a\0is a")), authenticated(10_000));
     }
 
     #[test]
-    fn what_comes_where_a_token_is_due_is_out_of_turn() {
+    fn a_request_in_place_of_a_token_is_unexpected() {
         for session_ms in [None, Some(10_000)] {
             let mut client = Client::new(session_ms);
             if session_ms.is_some() {
                 client.logs_in("a");
             }
-            assert_eq!(client.chooses(1, "PLAIN"), Verdict::Chosen);
-            assert_eq!(client.chooses(1, "PLAIN"), Verdict::OutOfTurn);
-            assert!(matches!(client.asks(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)), "that was the end");
+            assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+            assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::UnexpectedRequest);
+            assert!(
+                matches!(client.sends(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)),
+                "that was the end"
+            );
         }
         let mut client = Client::new(None);
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Chosen);
-        assert_eq!(client.asks(&Request::ApiVersions), Verdict::OutOfTurn);
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+        assert_eq!(client.sends(&Request::ApiVersions), Verdict::UnexpectedRequest);
         let mut client = Client::new(None);
-        assert!(matches!(client.asks(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)));
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Chosen);
-        assert!(matches!(client.asks(&Request::Other("Produce")), Verdict::Close(_)), "it is not read at all");
+        assert!(matches!(client.sends(&Request::Authenticate(b"\0a\0is a")), Verdict::Close(_)));
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::MechanismAccepted);
+        assert!(matches!(client.sends(&Request::Other("Produce")), Verdict::Close(_)), "it is not read at all");
     }
 
     #[test]
-    fn authenticating_again_at_once_is_needless() {
+    fn immediate_reauthentication_is_ignored() {
         let mut client = Client::new(Some(10_000));
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        assert_eq!(client.asks(&Request::Authenticate(b"\0a\0is a")), Verdict::Needless);
-        assert_eq!(client.logs_in("a"), is_in(10_000));
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        assert_eq!(client.sends(&Request::Authenticate(b"\0a\0is a")), Verdict::AlreadyAuthenticated);
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
         client.now_ms += 999;
-        assert_eq!(client.chooses(1, "PLAIN"), Verdict::Needless);
+        assert_eq!(client.selects_mechanism(1, "PLAIN"), Verdict::AlreadyAuthenticated);
         client.now_ms += 1;
-        assert_eq!(client.logs_in("a"), is_in(10_000));
-        assert_eq!(client.asks(&Request::Other("Produce")), Verdict::Pass);
+        assert_eq!(client.logs_in("a"), authenticated(10_000));
+        assert_eq!(client.sends(&Request::Other("Produce")), Verdict::Pass);
     }
 }

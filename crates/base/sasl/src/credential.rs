@@ -33,14 +33,14 @@ impl Credential {
 
     /// Derives the credential of a password.
     #[must_use]
-    pub fn of_password(scram: Scram, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    pub fn from_password(scram: Scram, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
         let salted = scram.salted_password(password, &salt, iterations);
-        Self::of_salted_password(scram, &salted, salt, iterations)
+        Self::from_salted_password(scram, &salted, salt, iterations)
     }
 
     /// Derives the credential of a salted password, as clients send it to create a user.
     #[must_use]
-    pub fn of_salted_password(scram: Scram, salted: &[u8], salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    pub fn from_salted_password(scram: Scram, salted: &[u8], salt: Vec<u8>, iterations: NonZeroU32) -> Self {
         let stored_key = scram.hash(&scram.hmac(salted, b"Client Key"));
         Self { salt, iterations, stored_key, server_key: scram.hmac(salted, b"Server Key") }
     }
@@ -48,7 +48,7 @@ impl Credential {
     /// Returns a credential for an unknown user. No password matches it, but it looks like any other, so that clients
     /// cannot find out which users exist. `secret` is a key of the server that keeps a user's salt constant.
     #[must_use]
-    pub fn of_nobody(scram: Scram, user: &str, secret: &[u8]) -> Self {
+    pub fn for_unknown_user(scram: Scram, user: &str, secret: &[u8]) -> Self {
         let mut salt = scram.hmac(secret, user.as_bytes());
         salt.truncate(16);
         // A hash is never empty, so no client key matches the empty `stored_key`.
@@ -58,18 +58,21 @@ impl Credential {
     /// Returns whether the credential was derived from this password. This takes milliseconds.
     #[must_use]
     pub fn has_password(&self, scram: Scram, password: &str) -> bool {
-        Self::of_password(scram, password, self.salt.clone(), self.iterations).stored_key.ct_eq(&self.stored_key).into()
+        Self::from_password(scram, password, self.salt.clone(), self.iterations)
+            .stored_key
+            .ct_eq(&self.stored_key)
+            .into()
     }
 
     /// Verifies the client's proof for the authentication messages, and returns the server's signature of them.
-    pub(crate) fn check(&self, scram: Scram, conversation: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
-        let mut client_key = scram.hmac(&self.stored_key, conversation);
+    pub(crate) fn verify_proof(&self, scram: Scram, auth_message: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
+        let mut client_key = scram.hmac(&self.stored_key, auth_message);
         if proof.len() != client_key.len() {
             return None;
         }
         client_key.iter_mut().zip(proof).for_each(|(byte, proof)| *byte ^= proof);
-        let fits = scram.hash(&client_key).ct_eq(&self.stored_key);
-        bool::from(fits).then(|| scram.hmac(&self.server_key, conversation))
+        let is_valid = scram.hash(&client_key).ct_eq(&self.stored_key);
+        bool::from(is_valid).then(|| scram.hmac(&self.server_key, auth_message))
     }
 }
 
@@ -95,7 +98,8 @@ mod tests {
 
     #[test]
     fn the_stored_text_is_golden_and_debugging_shows_no_key() {
-        let credential = Credential::of_password(Scram::Sha256, "secret", b"salt".to_vec(), Credential::ITERATIONS_MIN);
+        let credential =
+            Credential::from_password(Scram::Sha256, "secret", b"salt".to_vec(), Credential::ITERATIONS_MIN);
         let text = serde_json::to_string(&credential).unwrap();
         assert_eq!(serde_json::from_str::<Credential>(&text).unwrap(), credential);
         assert!(text.starts_with(r#"{"salt":"c2FsdA==","iterations":4096,"stored_key":""#), "{text}");
@@ -104,11 +108,11 @@ mod tests {
 
     #[test]
     fn an_unknown_user_has_a_stable_salt_and_no_valid_proof() {
-        let nobody = |user| Credential::of_nobody(Scram::Sha512, user, b"the server's");
+        let nobody = |user| Credential::for_unknown_user(Scram::Sha512, user, b"the server's");
         assert_eq!(nobody("a"), nobody("a"));
         assert_ne!(nobody("a").salt, nobody("b").salt);
         for proof in [&[0; 64][..], &[], &[7; 32]] {
-            assert_eq!(nobody("a").check(Scram::Sha512, b"words", proof), None);
+            assert_eq!(nobody("a").verify_proof(Scram::Sha512, b"words", proof), None);
         }
     }
 }

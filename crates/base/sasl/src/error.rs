@@ -17,7 +17,7 @@ pub enum Error {
     WrongPassword,
     /// The authorization id differs from the user name.
     #[error("Authentication failed: Client requested an authorization id that is different from username")]
-    ForAnother,
+    AuthorizationIdMismatch,
     /// The token is malformed for the mechanism.
     #[error("a {} token can't be read: {what}", mechanism.name())]
     Token {
@@ -36,10 +36,10 @@ pub enum Error {
     Bearer(crate::jwt::Error),
     /// The client sent more tokens than the mechanism has.
     #[error("an extra token arrived after the last one")]
-    Over,
+    ExtraToken,
     /// Reauthentication with another user.
     #[error("Cannot change principals during re-authentication from User.{before}: User.{after}")]
-    AnotherUser {
+    UserChanged {
         /// User of the first authentication.
         before: String,
         /// User of this authentication.
@@ -49,7 +49,7 @@ pub enum Error {
     #[error(
         "SASL mechanism '{after}' requested by client is not supported for re-authentication of mechanism '{before}'"
     )]
-    AnotherMechanism {
+    MechanismChanged {
         /// Mechanism of the first authentication.
         before: &'static str,
         /// Requested mechanism.
@@ -60,17 +60,17 @@ pub enum Error {
 impl Error {
     /// Returns the message for the client.
     #[must_use]
-    pub fn told(&self, mechanism: Mechanism, again: bool) -> String {
+    pub fn client_message(&self, mechanism: Mechanism, is_reauthentication: bool) -> String {
         match self {
             Self::NoUser
             | Self::NoPassword
             | Self::WrongPassword
-            | Self::ForAnother
-            | Self::AnotherUser { .. }
-            | Self::AnotherMechanism { .. } => self.to_string(),
+            | Self::AuthorizationIdMismatch
+            | Self::UserChanged { .. }
+            | Self::MechanismChanged { .. } => self.to_string(),
             Self::Bearer(_) => crate::oauth::INVALID_TOKEN.to_owned(),
-            Self::Token { .. } | Self::Nonce | Self::WrongProof | Self::Over => {
-                let during = if again { "re-authentication" } else { "authentication" };
+            Self::Token { .. } | Self::Nonce | Self::WrongProof | Self::ExtraToken => {
+                let during = if is_reauthentication { "re-authentication" } else { "authentication" };
                 let name = mechanism.name();
                 format!("Authentication failed during {during} due to invalid credentials with SASL mechanism {name}")
             }

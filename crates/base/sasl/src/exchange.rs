@@ -1,13 +1,13 @@
 //! Token exchange of one authentication, from the first token to the user name or an error.
 
-use crate::message::{Final, First};
+use crate::message::{ClientFinal, ClientFirst};
 use crate::{Bearer, Credential, Error, Mechanism, Scram, jwt, oauth};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 /// Port to the known users.
 pub trait Users {
-    /// Returns the user's credential, or [`Credential::of_nobody`] for an unknown user.
+    /// Returns the user's credential, or [`Credential::for_unknown_user`] for an unknown user.
     fn credential(&self, scram: Scram, user: &str) -> Credential;
 
     /// Returns whether the user has this password. The duration must be the same for an unknown user.
@@ -49,14 +49,14 @@ pub struct Exchange {
 #[derive(Debug)]
 enum State {
     /// No token has arrived yet. Contains the server's part of the nonce.
-    Begun {
+    Initial {
         nonce: String,
     },
     /// The SCRAM challenge was sent.
     Challenged(Challenged),
     /// The refusal of a bearer token was sent.
     Refused(Error),
-    Over,
+    Finished,
 }
 
 #[derive(Debug)]
@@ -71,20 +71,20 @@ struct Challenged {
     client_nonce_len: usize,
     /// RFC 5802's `AuthMessage` up to the client's final message: the client's first message without its header, a
     /// comma, the challenge, and a comma.
-    conversation: String,
+    auth_message: String,
 }
 
 impl Exchange {
     /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without commas.
     #[must_use]
     pub const fn new(mechanism: Mechanism, nonce: String) -> Self {
-        Self { mechanism, state: State::Begun { nonce }, user: None, lifetime_ms: None }
+        Self { mechanism, state: State::Initial { nonce }, user: None, lifetime_ms: None }
     }
 
     /// Starts a SCRAM exchange as PostgreSQL runs it: the name in the first message is ignored, and the client may
     /// announce that it supports channel binding.
     #[must_use]
-    pub fn of_user(scram: Scram, nonce: String, user: String) -> Self {
+    pub fn for_user(scram: Scram, nonce: String, user: String) -> Self {
         Self { user: Some(user), ..Self::new(Mechanism::Scram(scram), nonce) }
     }
 
@@ -98,18 +98,18 @@ impl Exchange {
     /// # Errors
     /// The reason for the failed authentication.
     pub fn step(&mut self, token: &[u8], users: &impl Users) -> Result<Step, Error> {
-        match (self.mechanism, std::mem::replace(&mut self.state, State::Over)) {
-            (Mechanism::Plain, State::Begun { .. }) => plain(token, users),
-            (Mechanism::Scram(scram), State::Begun { nonce }) => {
-                let message = First::parse(scram, token, self.user.as_deref())?;
-                let (challenge, challenged) = first(scram, message, &nonce, users)?;
+        match (self.mechanism, std::mem::replace(&mut self.state, State::Finished)) {
+            (Mechanism::Plain, State::Initial { .. }) => plain(token, users),
+            (Mechanism::Scram(scram), State::Initial { nonce }) => {
+                let message = ClientFirst::parse(scram, token, self.user.as_deref())?;
+                let (challenge, challenged) = start_scram(scram, message, &nonce, users)?;
                 self.state = State::Challenged(challenged);
                 Ok(Step::Challenge(challenge))
             }
             (_, State::Challenged(challenged)) => challenged.finish(token),
-            (Mechanism::OAuthBearer, State::Begun { .. }) => self.bearer(token, users),
+            (Mechanism::OAuthBearer, State::Initial { .. }) => self.bearer(token, users),
             (_, State::Refused(error)) => Err(error),
-            (_, State::Over) => Err(Error::Over),
+            (_, State::Finished) => Err(Error::ExtraToken),
         }
     }
 
@@ -147,37 +147,42 @@ fn plain(token: &[u8], users: &impl Users) -> Result<Step, Error> {
         return Err(Error::WrongPassword);
     }
     if !authorization.is_empty() && authorization != user {
-        return Err(Error::ForAnother);
+        return Err(Error::AuthorizationIdMismatch);
     }
     Ok(Step::Done { user: user.to_owned(), token: Vec::new() })
 }
 
-fn first(scram: Scram, first: First<'_>, nonce: &str, users: &impl Users) -> Result<(Vec<u8>, Challenged), Error> {
+fn start_scram(
+    scram: Scram,
+    first: ClientFirst<'_>,
+    nonce: &str,
+    users: &impl Users,
+) -> Result<(Vec<u8>, Challenged), Error> {
     if first.authorization.as_ref().is_some_and(|other| !other.is_empty() && *other != first.user) {
-        return Err(Error::ForAnother);
+        return Err(Error::AuthorizationIdMismatch);
     }
     let credential = users.credential(scram, &first.user);
     let client_nonce_len = first.nonce.len();
     let nonce = format!("{}{nonce}", first.nonce);
     let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
-    let conversation = format!("{},{challenge},", first.bare);
+    let auth_message = format!("{},{challenge},", first.bare);
     let header = first.header.as_bytes().to_vec();
-    let challenged = Challenged { scram, user: first.user, credential, header, nonce, client_nonce_len, conversation };
+    let challenged = Challenged { scram, user: first.user, credential, header, nonce, client_nonce_len, auth_message };
     Ok((challenge.into_bytes(), challenged))
 }
 
 impl Challenged {
     fn finish(self, token: &[u8]) -> Result<Step, Error> {
-        let last = Final::parse(self.scram, token)?;
-        if !self.is_nonce(last.nonce) {
+        let last = ClientFinal::parse(self.scram, token)?;
+        if !self.matches_nonce(last.nonce) {
             return Err(Error::Nonce);
         }
         if last.header != self.header {
             let what = "c= is not the header of the first message";
             return Err(Error::Token { mechanism: Mechanism::Scram(self.scram), what });
         }
-        let conversation = self.conversation + last.without_proof;
-        let signature = self.credential.check(self.scram, conversation.as_bytes(), &last.proof);
+        let auth_message = self.auth_message + last.without_proof;
+        let signature = self.credential.verify_proof(self.scram, auth_message.as_bytes(), &last.proof);
         let signature = signature.ok_or(Error::WrongProof)?;
         Ok(Step::Done { user: self.user, token: format!("v={}", STANDARD.encode(signature)).into_bytes() })
     }
@@ -187,7 +192,7 @@ impl Challenged {
     /// librdkafka before 2.6.1 sends its own part twice (confluentinc/librdkafka#4895), and Debian's kcat is linked
     /// with such a version. That form is accepted too: it still contains the server's whole part, and the proof covers
     /// the message as it was sent.
-    fn is_nonce(&self, sent: &str) -> bool {
+    fn matches_nonce(&self, sent: &str) -> bool {
         let repeated = sent.strip_suffix(self.nonce.as_str());
         repeated.is_some_and(|before| before.is_empty() || before == &self.nonce[..self.client_nonce_len])
     }
@@ -204,10 +209,10 @@ mod tests {
     impl Users for Rfc {
         fn credential(&self, scram: Scram, user: &str) -> Credential {
             if user != "user" {
-                return Credential::of_nobody(scram, user, b"secret");
+                return Credential::for_unknown_user(scram, user, b"secret");
             }
             let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-            Credential::of_password(scram, "pencil", salt, NonZeroU32::new(4_096).unwrap())
+            Credential::from_password(scram, "pencil", salt, NonZeroU32::new(4_096).unwrap())
         }
 
         fn has_password(&self, user: &str, password: &str) -> bool {
@@ -226,12 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn the_conversation_of_rfc_7677_ends_as_it_says() {
+    fn the_example_of_rfc_7677_succeeds() {
         let mut exchange = scram(Scram::Sha256);
         assert_eq!(exchange.step(FIRST, &Rfc), Ok(Step::Challenge(CHALLENGE.into())));
         let token = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
         assert_eq!(exchange.step(FINAL.as_bytes(), &Rfc), Ok(Step::Done { user: "user".into(), token }));
-        assert_eq!(exchange.step(FINAL.as_bytes(), &Rfc), Err(Error::Over));
+        assert_eq!(exchange.step(FINAL.as_bytes(), &Rfc), Err(Error::ExtraToken));
     }
 
     /// Returns the final message of a client with that password. `prefix` precedes the nonce in it.
@@ -242,8 +247,8 @@ mod tests {
         let salted = scram.salted_password(password, &salt, iterations.parse().unwrap());
         let client_key = scram.hmac(&salted, b"Client Key");
         let without_proof = format!("c=biws,r={prefix}{nonce}");
-        let conversation = format!("{bare},{challenge},{without_proof}");
-        let signature = scram.hmac(&scram.hash(&client_key), conversation.as_bytes());
+        let auth_message = format!("{bare},{challenge},{without_proof}");
+        let signature = scram.hmac(&scram.hash(&client_key), auth_message.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(key, signature)| key ^ signature).collect();
         format!("{without_proof},p={}", STANDARD.encode(proof))
     }
@@ -264,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_password_is_taken_and_every_other_refused() {
+    fn only_the_right_password_is_accepted() {
         for mechanism in Scram::ALL {
             assert!(matches!(log_in(mechanism, "user", "pencil"), Ok(Step::Done { user, .. }) if user == "user"));
             for (user, password) in [("user", "pencils"), ("user", ""), ("nobody", "pencil"), ("nobody", "")] {
@@ -297,12 +302,12 @@ mod tests {
             let error = exchange.step(FINAL.replace(from, to).as_bytes(), &Rfc).unwrap_err();
             assert!(error.to_string().contains(expected), "{from} -> {to}: {error}");
         }
-        let for_another = scram(Scram::Sha256).step(b"n,a=root,n=user,r=a", &Rfc);
-        assert_eq!(for_another, Err(Error::ForAnother));
+        let other_authorization_id = scram(Scram::Sha256).step(b"n,a=root,n=user,r=a", &Rfc);
+        assert_eq!(other_authorization_id, Err(Error::AuthorizationIdMismatch));
     }
 
     #[test]
-    fn plain_takes_three_texts() {
+    fn a_plain_token_has_three_fields() {
         let step = |token: &[u8]| Exchange::new(Mechanism::Plain, String::new()).step(token, &Rfc);
         let done = Ok(Step::Done { user: "user".into(), token: Vec::new() });
         assert_eq!(step(b"\0user\0pencil"), done);
@@ -312,7 +317,7 @@ mod tests {
             (b"\0other\0pencil", Error::WrongPassword),
             (b"\0\0pencil", Error::NoUser),
             (b"\0user\0", Error::NoPassword),
-            (b"root\0user\0pencil", Error::ForAnother),
+            (b"root\0user\0pencil", Error::AuthorizationIdMismatch),
         ] {
             assert_eq!(step(token), Err(error), "{token:?}");
         }

@@ -19,7 +19,7 @@ impl Mechanism {
 
     /// Returns the mechanism with that registered name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
@@ -67,7 +67,7 @@ impl Scram {
 
     /// Returns the mechanism with that number in Kafka's protocol.
     #[must_use]
-    pub fn numbered(number: i8) -> Option<Self> {
+    pub fn from_number(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|scram| scram.number() == number)
     }
 

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 
 /// Client's first message.
 #[derive(Debug, PartialEq, Eq)]
-pub struct First<'a> {
+pub struct ClientFirst<'a> {
     /// GS2 header, `n,,` with an optional authorization id. The final message must repeat it.
     pub header: &'a str,
     /// Rest of the message, which the proof covers.
@@ -24,7 +24,7 @@ pub struct First<'a> {
 
 /// Client's final message.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Final<'a> {
+pub struct ClientFinal<'a> {
     /// GS2 header of the first message, as repeated by the client.
     pub header: Vec<u8>,
     pub nonce: &'a str,
@@ -33,8 +33,8 @@ pub struct Final<'a> {
     pub proof: Vec<u8>,
 }
 
-impl<'a> First<'a> {
-    /// Parses the message. `known` is a user name that the client sent before the SASL exchange, see [`crate::Exchange::of_user`].
+impl<'a> ClientFirst<'a> {
+    /// Parses the message. `known` is a user name that the client sent before the SASL exchange, see [`crate::Exchange::for_user`].
     pub fn parse(scram: Scram, token: &'a [u8], known: Option<&str>) -> Result<Self, Error> {
         let wrong = |what| Error::Token { mechanism: Mechanism::Scram(scram), what };
         let text = std::str::from_utf8(token).map_err(|_| wrong("it is not UTF-8"))?;
@@ -65,7 +65,7 @@ impl<'a> First<'a> {
             .map(str::to_owned)
             .or_else(|| unescape(user))
             .ok_or_else(|| wrong("the name has an invalid escape: expected =2C or =3D after each ="))?;
-        let nonce = attributes.next().and_then(|nonce| nonce.strip_prefix("r=")).filter(|nonce| is_nonce(nonce));
+        let nonce = attributes.next().and_then(|nonce| nonce.strip_prefix("r=")).filter(|nonce| is_valid_nonce(nonce));
         let nonce = nonce.ok_or_else(|| wrong("expected r=NONCE, of printable ASCII"))?;
         // Delegation tokens are not supported. Accepting the extension would authenticate the client as its token id
         // instead of the token's owner.
@@ -76,7 +76,7 @@ impl<'a> First<'a> {
     }
 }
 
-impl<'a> Final<'a> {
+impl<'a> ClientFinal<'a> {
     pub fn parse(scram: Scram, token: &'a [u8]) -> Result<Self, Error> {
         let wrong = |what| Error::Token { mechanism: Mechanism::Scram(scram), what };
         let text = std::str::from_utf8(token).map_err(|_| wrong("it is not UTF-8"))?;
@@ -92,7 +92,7 @@ impl<'a> Final<'a> {
     }
 }
 
-fn is_nonce(nonce: &str) -> bool {
+fn is_valid_nonce(nonce: &str) -> bool {
     !nonce.is_empty() && nonce.bytes().all(|byte| (0x21..=0x7e).contains(&byte) && byte != b',')
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn first_messages_are_parsed() {
-        let first = First::parse(Scram::Sha256, b"n,a=b=3Dc,n=b=3Dc=2Cd,r=abc,color=red", None).unwrap();
+        let first = ClientFirst::parse(Scram::Sha256, b"n,a=b=3Dc,n=b=3Dc=2Cd,r=abc,color=red", None).unwrap();
         assert_eq!(first.header, "n,a=b=3Dc,");
         assert_eq!(first.bare, "n=b=3Dc=2Cd,r=abc,color=red");
         assert_eq!((first.authorization.as_deref(), first.user.as_str(), first.nonce), (Some("b=c"), "b=c,d", "abc"));
@@ -144,11 +144,11 @@ mod tests {
             b"n,,n=user,r=\x07",
             b"\xff\xfe",
         ] {
-            let error = First::parse(Scram::Sha512, token, None).unwrap_err();
+            let error = ClientFirst::parse(Scram::Sha512, token, None).unwrap_err();
             assert!(error.to_string().starts_with("a SCRAM-SHA-512 token can't be read: "), "{error}");
         }
         for token in [&b""[..], b"c=biws", b"c=biws,r=a", b"c=biws,r=a,p=!", b"r=a,c=biws,p=AA==", b"c=?,r=a,p=AA=="] {
-            assert!(matches!(Final::parse(Scram::Sha256, token), Err(Error::Token { .. })));
+            assert!(matches!(ClientFinal::parse(Scram::Sha256, token), Err(Error::Token { .. })));
         }
     }
 }

@@ -19,7 +19,7 @@ pub(crate) fn authenticate(message: &[u8], users: &impl Users) -> Result<Bearer,
     let (authorization, token) = parse(message).ok_or(Error::Token { mechanism: Mechanism::OAuthBearer, what })?;
     let bearer = users.bearer(token).map_err(Error::Bearer)?;
     if !authorization.is_empty() && authorization.replace("=2C", ",").replace("=3D", "=") != bearer.user {
-        return Err(Error::ForAnother);
+        return Err(Error::AuthorizationIdMismatch);
     }
     Ok(bearer)
 }

@@ -18,10 +18,10 @@ pub enum Error {
     RootLevel,
     /// Logging was not started by [`crate::logs::init`].
     #[error("the log of this process was not set up by logs::init, so its levels can't be changed")]
-    NoLog,
+    NotInitialized,
     /// The process already has a logger.
     #[error("the log is set up already; call logs::init once in a process")]
-    LogTwice,
+    AlreadyInitialized,
 }
 
 impl Error {
@@ -31,7 +31,7 @@ impl Error {
             Self::Filter { .. } | Self::UnknownLogger { .. } | Self::UnknownLevel { .. } | Self::RootLevel => {
                 ErrorKind::Invalid
             }
-            Self::LogTwice | Self::NoLog => ErrorKind::Internal,
+            Self::AlreadyInitialized | Self::NotInitialized => ErrorKind::Internal,
         }
     }
 }

@@ -13,7 +13,7 @@ use tracing_subscriber::EnvFilter;
 /// Logger for all modules without their own level.
 pub const ROOT: &str = "root";
 /// Common prefix of Millstream's loggers.
-const OURS: &str = "millstream";
+const MILLSTREAM_PREFIX: &str = "millstream";
 /// Logger of the Raft library.
 const RAFT: &str = "openraft";
 /// Kafka's levels with the equivalent tracing levels. Tracing has no level above `error`.
@@ -48,7 +48,7 @@ struct Levels {
 static LOG: OnceLock<Log> = OnceLock::new();
 
 /// Stores the initial filter. Called by [`crate::logs::init`].
-pub(crate) fn started(filter: &str, reload: Reload) {
+pub(crate) fn register(filter: &str, reload: Reload) {
     let levels = Mutex::new(Levels { is_starting: true, set: BTreeMap::new() });
     let _ = LOG.set(Log { filter: filter.to_owned(), reload, levels });
 }
@@ -68,11 +68,11 @@ pub fn node_started() {
 /// # Errors
 /// [`Error::UnknownLogger`].
 pub fn check_logger(logger: &str) -> Result<(), Error> {
-    let is_ours = logger.strip_prefix(OURS).is_some_and(|rest| {
+    let is_millstream = logger.strip_prefix(MILLSTREAM_PREFIX).is_some_and(|rest| {
         (rest.is_empty() || rest.starts_with(['_', ':']))
             && rest.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_' || byte == b':')
     });
-    match is_ours || logger == ROOT || logger == RAFT {
+    match is_millstream || logger == ROOT || logger == RAFT {
         true => Ok(()),
         false => Err(Error::UnknownLogger { logger: logger.to_owned() }),
     }
@@ -85,7 +85,7 @@ pub fn check_logger(logger: &str) -> Result<(), Error> {
 pub fn check(logger: &str, level: Option<&str>) -> Result<(), Error> {
     check_logger(logger)?;
     match level {
-        Some(level) => named(level).map(drop),
+        Some(level) => level_names(level).map(drop),
         None if logger == ROOT => Err(Error::RootLevel),
         None => Ok(()),
     }
@@ -94,15 +94,15 @@ pub fn check(logger: &str, level: Option<&str>) -> Result<(), Error> {
 /// Sets or removes several levels atomically.
 ///
 /// # Errors
-/// The error of [`check`] for the first invalid change, and [`Error::NoLog`].
+/// The error of [`check`] for the first invalid change, and [`Error::NotInitialized`].
 pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
-    let log = LOG.get().ok_or(Error::NoLog)?;
+    let log = LOG.get().ok_or(Error::NotInitialized)?;
     let mut levels = log.levels.lock();
     let mut after = levels.set.clone();
     for (logger, level) in changes {
         check(logger, level.as_deref())?;
         match level {
-            Some(level) => after.insert(logger.clone(), named(level)?.0),
+            Some(level) => after.insert(logger.clone(), level_names(level)?.0),
             None => after.remove(logger),
         };
     }
@@ -111,7 +111,7 @@ pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
         return Err(Error::UnknownLogger { logger });
     }
     if !(log.reload)(parse(&filter(&log.filter, &after), levels.is_starting)?) {
-        return Err(Error::NoLog);
+        return Err(Error::NotInitialized);
     }
     levels.set = after;
     Ok(())
@@ -121,20 +121,20 @@ pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
 #[must_use]
 pub fn levels() -> BTreeMap<String, &'static str> {
     match LOG.get() {
-        Some(log) => in_force(&log.filter, &log.levels.lock().set),
+        Some(log) => effective_levels(&log.filter, &log.levels.lock().set),
         None => BTreeMap::new(),
     }
 }
 
 /// Returns Kafka's name and the tracing name of a level.
-fn named(level: &str) -> Result<(&'static str, &'static str), Error> {
+fn level_names(level: &str) -> Result<(&'static str, &'static str), Error> {
     let found = LEVELS.iter().find(|(name, _)| *name == level);
     found.copied().ok_or_else(|| Error::UnknownLevel { level: level.to_owned() })
 }
 
 /// Appends the changed levels to the initial filter. The last entry for a logger wins.
-fn filter(first: &str, set: &BTreeMap<String, &'static str>) -> String {
-    let mut filter = first.to_owned();
+fn filter(initial: &str, set: &BTreeMap<String, &'static str>) -> String {
+    let mut filter = initial.to_owned();
     for (logger, level) in set {
         let ours = LEVELS.iter().find(|(name, _)| name == level).map_or("info", |(_, ours)| ours);
         match logger.as_str() {
@@ -145,9 +145,9 @@ fn filter(first: &str, set: &BTreeMap<String, &'static str>) -> String {
     filter
 }
 
-fn in_force(first: &str, set: &BTreeMap<String, &'static str>) -> BTreeMap<String, &'static str> {
+fn effective_levels(initial: &str, set: &BTreeMap<String, &'static str>) -> BTreeMap<String, &'static str> {
     let mut levels = BTreeMap::from([(ROOT.to_owned(), "INFO"), (RAFT.to_owned(), "WARN")]);
-    for directive in first.split(',').map(str::trim) {
+    for directive in initial.split(',').map(str::trim) {
         let (logger, level) = directive.split_once('=').unwrap_or((ROOT, directive));
         let found = LEVELS.iter().find(|(_, ours)| ours.eq_ignore_ascii_case(level));
         levels.extend(found.map(|(name, _)| (logger.to_owned(), *name)));
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_parts_of_this_program_are_loggers() {
+    fn only_known_modules_are_loggers() {
         for known in ["root", "openraft", "millstream", "millstream_net", "millstream_broker::handlers"] {
             assert!(check_logger(known).is_ok(), "{known}");
         }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_kafkas_by_their_exact_names() {
+    fn levels_need_kafkas_exact_names() {
         assert!(check("root", Some("DEBUG")).is_ok() && check("root", Some("FATAL")).is_ok());
         for wrong in ["debug", "LOUD", ""] {
             assert!(matches!(check("root", Some(wrong)), Err(Error::UnknownLevel { .. })), "{wrong}");
@@ -184,7 +184,7 @@ mod tests {
     fn runtime_levels_follow_the_startup_filter() {
         let set = BTreeMap::from([("millstream_net".to_owned(), "DEBUG"), (ROOT.to_owned(), "FATAL")]);
         assert_eq!(filter("info,millstream_net=warn", &set), "info,millstream_net=warn,millstream_net=debug,error");
-        let levels = in_force("info,millstream_net=warn", &set);
+        let levels = effective_levels("info,millstream_net=warn", &set);
         assert_eq!(levels[ROOT], "FATAL");
         assert_eq!((levels["millstream_net"], levels[RAFT]), ("DEBUG", "WARN"));
         let parsed = parse(&filter("info", &set), false).expect("valid").to_string();
@@ -192,8 +192,8 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_logs_by_no_filter_of_ours_says_so() {
-        assert!(matches!(set(&[(ROOT.to_owned(), Some("INFO".to_owned()))]), Err(Error::NoLog)));
+    fn setting_levels_before_init_fails() {
+        assert!(matches!(set(&[(ROOT.to_owned(), Some("INFO".to_owned()))]), Err(Error::NotInitialized)));
         assert_eq!(levels(), BTreeMap::new());
     }
 }

@@ -29,7 +29,7 @@ pub enum Format {
 /// Starts logging to stderr. `filter` is a list of `level` or `target=level`, by default `info`.
 ///
 /// # Errors
-/// [`Error::Filter`] if the filter is invalid, [`Error::LogTwice`] if logging was already started.
+/// [`Error::Filter`] if the filter is invalid, [`Error::AlreadyInitialized`] if logging was already started.
 pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
     let filter = filter.unwrap_or(DEFAULT_FILTER);
     let parsed = parse(filter, true)?;
@@ -46,8 +46,8 @@ pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
             (builder.try_init(), Box::new(move |filter| handle.reload(filter).is_ok()))
         }
     };
-    started.map_err(|_| Error::LogTwice)?;
-    loggers::started(filter, reload);
+    started.map_err(|_| Error::AlreadyInitialized)?;
+    loggers::register(filter, reload);
     Ok(())
 }
 

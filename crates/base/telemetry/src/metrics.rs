@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn label_values_are_bounded_and_the_rest_is_other() {
+    fn series_beyond_the_limit_count_as_other() {
         let metrics = Metrics::new();
         for topic in 0..SERIES_MAX + 10 {
             metrics.counter(&BYTES_IN, &[&topic.to_string()]).inc();
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_elsewhere_is_read_at_each_export() {
+    fn readers_run_at_each_export() {
         let (metrics, size) = (Metrics::new(), Arc::new(Mutex::new(7)));
         let known = size.clone();
         metrics.read_at_export(move |readings| {

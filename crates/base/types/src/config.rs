@@ -12,5 +12,5 @@ pub use broker::{BROKER_CONFIGS, BROKER_THROTTLES};
 pub use definition::{ConfigDef, ConfigError, ConfigType};
 pub use group::GROUP_CONFIGS;
 pub use listener::{LISTENER_PREFIX, ListenerOption, TLS_CONFIGS};
-pub use offset_reset::{NoOffsetReset, OffsetReset};
+pub use offset_reset::{InvalidOffsetReset, OffsetReset};
 pub use topic::{TOPIC_CONFIGS, TopicConfig};

@@ -85,7 +85,7 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn identity_round_trips() {
         let identity = FolderIdentity {
             cluster_id: ClusterId(Uuid::from_u128(7)),
             node_id: BrokerId(3),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_refused_in_words() {
+    fn a_newer_version_is_refused() {
         assert_eq!(FolderIdentity::parse(b"version=2\n"), Err(InvalidFolderIdentity::Newer { found: 2 }));
         let older = FolderIdentity::parse(b"version=0\n").unwrap_err().to_string();
         assert!(older.contains("upgraded by Kafka first"), "{older}");

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_kafkas() {
+    fn uuid_text_matches_kafka() {
         // org.apache.kafka.common.Uuid.ONE_UUID and ZERO_UUID
         assert_eq!(TopicId(Uuid::from_u128(1)).to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!(TopicId::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");

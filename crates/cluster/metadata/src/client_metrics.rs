@@ -94,7 +94,7 @@ fn normal(option: &str, value: &str) -> Result<String, Error> {
         let reason = format!("unknown client metrics configuration: {option}; expected one of {names}");
         return Err(Error::InvalidRequest { reason });
     };
-    match (known.normal(value), value.trim().parse::<i32>()) {
+    match (known.normalize(value), value.trim().parse::<i32>()) {
         (Ok(value), _) => Ok(value),
         // Like Kafka, return INVALID_REQUEST for a number out of range and INVALID_CONFIG for text that is not a
         // number.

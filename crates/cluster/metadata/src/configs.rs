@@ -5,8 +5,8 @@ use crate::record::{BrokerConfigRecord, GroupConfigRecord, TopicConfigRecord};
 use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
 use millstream_types::{
-    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS, ListenerOption,
-    NoOffsetReset, OffsetReset, TOPIC_CONFIGS, TopicConfig,
+    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS, InvalidOffsetReset,
+    ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,
 };
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -146,7 +146,7 @@ pub fn replace(
 ) -> Result<Decision<()>, Error> {
     let normal = |(name, value): (&String, &String)| {
         let value = definition(resource, name)?
-            .normal(value)
+            .normalize(value)
             .map_err(|error| map_broker_error(resource, name, error.into()))?;
         Ok((name.clone(), value))
     };
@@ -309,7 +309,9 @@ fn check_group(image: &Image, options: &BTreeMap<String, String>) -> Result<(), 
         }
     }
     let reset = options.get(OFFSET_RESET).map_or(Ok(OffsetReset::Latest), |text| text.parse());
-    reset.map(drop).map_err(|error: NoOffsetReset| Error::ConfigRefused { reason: format!("{OFFSET_RESET}: {error}") })
+    reset
+        .map(drop)
+        .map_err(|error: InvalidOffsetReset| Error::ConfigRefused { reason: format!("{OFFSET_RESET}: {error}") })
 }
 
 /// Definition of a broker option, including defaults for topics and listener options.
@@ -317,7 +319,7 @@ fn check_group(image: &Image, options: &BTreeMap<String, String>) -> Result<(), 
 pub fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
     let own = BROKER_CONFIGS.iter().chain(BROKER_THROTTLES).find(|definition| definition.name == name);
     own.or_else(|| TOPIC_CONFIGS.iter().find(|definition| definition.synonym == Some(name)))
-        .or_else(|| ListenerOption::named(name).map(|option| option.definition))
+        .or_else(|| ListenerOption::parse(name).map(|option| option.definition))
 }
 
 /// Returns whether the local limit exceeds the total one. A local limit of -2 means the same as the total, and a
@@ -344,7 +346,7 @@ fn definition(resource: &Resource, name: &str) -> Result<&'static ConfigDef, Err
 fn map_broker_error(resource: &Resource, option: &str, error: Error) -> Error {
     match (resource, error) {
         (Resource::Broker(_), Error::InvalidConfig(error @ ConfigError::Value { .. })) => {
-            Error::InvalidRequest { reason: error.named(option).to_string() }
+            Error::InvalidRequest { reason: error.with_name(option).to_string() }
         }
         (_, error) => error,
     }
@@ -407,7 +409,7 @@ fn apply(
             items(&stored).into_iter().filter(|item| !removed.contains(item)).collect::<Vec<_>>().join(",")
         }
     };
-    Ok(Some(definition.normal(&value)?))
+    Ok(Some(definition.normalize(&value)?))
 }
 
 /// Splits a list like Kafka: empty items at the end are dropped. Other empty items make the value invalid.

@@ -86,7 +86,7 @@ fn upsert(wish: &Upsertion) -> Result<Record, Error> {
         let reason = format!("{what}: {}, expected {min} to {max}", wish.iterations);
         return Err(Error::UnacceptableCredential { user, reason });
     };
-    let credential = Credential::of_salted_password(mechanism, &wish.salted_password, wish.salt.clone(), iterations);
+    let credential = Credential::from_salted_password(mechanism, &wish.salted_password, wish.salt.clone(), iterations);
     Ok(Record::UserScramCredential(ScramCredentialRecord { user, mechanism, credential }))
 }
 
@@ -95,5 +95,5 @@ fn mechanism(user: &str, number: i8) -> Result<Scram, Error> {
         let reason = "username must not be empty".to_owned();
         return Err(Error::UnacceptableCredential { user: String::new(), reason });
     }
-    Scram::numbered(number).ok_or(Error::UnknownScram { number })
+    Scram::from_number(number).ok_or(Error::UnknownScram { number })
 }

@@ -132,7 +132,7 @@ pub fn check_new(
             false => Error::TopicNameCollision { name: name.to_owned(), existing: existing.name.to_string() },
         });
     }
-    let overrides = TopicConfig::normal(&overrides(options)?)?;
+    let overrides = TopicConfig::normalize(&overrides(options)?)?;
     configs::check_topic(image, &overrides)?;
     Ok(overrides)
 }

@@ -131,7 +131,7 @@ impl Broker {
         let conversation = self.authentication.conversation(connection.id);
         let (is_bare, is_known) = {
             let conversation = conversation.lock();
-            (conversation.takes_bare_token(), conversation.user().is_some())
+            (conversation.expects_bare_token(), conversation.user().is_some())
         };
         if is_bare {
             let verdict = self.decide(connection, &conversation, &SaslRequest::Authenticate(frame));
@@ -163,7 +163,7 @@ impl Broker {
         };
         match self.decide(connection, &conversation, &sasl_request) {
             // The handlers of SASL requests report that authentication was not needed.
-            Verdict::Pass | Verdict::Needless => Admission::Proceed(conversation.lock().user().cloned()),
+            Verdict::Pass | Verdict::AlreadyAuthenticated => Admission::Proceed(conversation.lock().user().cloned()),
             verdict => Admission::Answer(self.respond(connection, verdict, &ResponseEncoding::Request(request))),
         }
     }
@@ -181,7 +181,7 @@ impl Broker {
         let Authentication { static_users, tokens, .. } = &self.authentication;
         let users =
             Lookup { static_users, tokens: tokens.as_deref(), clock: &*self.runtime.clock, image: self.image() };
-        let verdict = conversation.lock().take(sasl_request, now_ms, rules, &users);
+        let verdict = conversation.lock().handle(sasl_request, now_ms, rules, &users);
         if let Verdict::Failed { error, .. } = &verdict {
             let resource = format!("listener:{} {error}", connection.listener);
             self.permissions(&users.image, connection, ANONYMOUS).audit(
@@ -192,12 +192,12 @@ impl Broker {
         }
         let outcome = match &verdict {
             Verdict::Authenticated { .. } => "success",
-            Verdict::Failed { .. } | Verdict::NotOffered(_) => "failed",
+            Verdict::Failed { .. } | Verdict::UnsupportedMechanism(_) => "failed",
             Verdict::Pass
-            | Verdict::Chosen
+            | Verdict::MechanismAccepted
             | Verdict::Challenge(_)
-            | Verdict::Needless
-            | Verdict::OutOfTurn
+            | Verdict::AlreadyAuthenticated
+            | Verdict::UnexpectedRequest
             | Verdict::Close(_) => return verdict,
         };
         self.metrics.counter(&AUTHENTICATIONS, &[&connection.listener, outcome]).inc();
@@ -217,22 +217,22 @@ impl Broker {
         };
         let refusal = match verdict {
             Verdict::Close(reason) => return futures::future::ready(Answer::Close(reason)).boxed(),
-            Verdict::Chosen => return futures::future::ready(encoding.answer(mechanisms())).boxed(),
-            Verdict::Pass | Verdict::Needless => return futures::future::ready(Answer::NoReply).boxed(),
-            Verdict::OutOfTurn => return futures::future::ready(encoding.illegal_state()).boxed(),
+            Verdict::MechanismAccepted => return futures::future::ready(encoding.answer(mechanisms())).boxed(),
+            Verdict::Pass | Verdict::AlreadyAuthenticated => return futures::future::ready(Answer::NoReply).boxed(),
+            Verdict::UnexpectedRequest => return futures::future::ready(encoding.illegal_state()).boxed(),
             Verdict::Challenge(token) => return futures::future::ready(encoding.token(token, 0)).boxed(),
             Verdict::Authenticated { token, session_ms } => {
                 connection.authentication.done();
                 return futures::future::ready(encoding.token(token, session_ms)).boxed();
             }
-            Verdict::NotOffered(mechanism) => {
+            Verdict::UnsupportedMechanism(mechanism) => {
                 let answer = mechanisms().with_error_code(ResponseError::UnsupportedSaslMechanism.code());
                 (encoding.answer(answer), format!("the SASL mechanism {mechanism:?} is not in sasl.enabled.mechanisms"))
             }
-            Verdict::Failed { told, error } => {
+            Verdict::Failed { client_message, error } => {
                 let answer = SaslAuthenticateResponse::default()
                     .with_error_code(ResponseError::SaslAuthenticationFailed.code())
-                    .with_error_message(Some(StrBytes::from_string(told)));
+                    .with_error_message(Some(StrBytes::from_string(client_message)));
                 (encoding.answer(answer), format!("the client was rejected: {error}"))
             }
         };

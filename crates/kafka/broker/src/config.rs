@@ -64,7 +64,7 @@ impl Settings {
         let normal = |(name, value): (&String, &String)| {
             let definition =
                 broker_definition(name).ok_or_else(|| millstream_types::ConfigError::Unknown { name: name.clone() })?;
-            Ok((name.clone(), definition.normal(value)?))
+            Ok((name.clone(), definition.normalize(value)?))
         };
         let given = config.values.iter().map(normal).collect::<Result<_, Error>>()?;
         let values = Values(&given);

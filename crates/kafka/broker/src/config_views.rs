@@ -132,10 +132,10 @@ fn synonyms_of(definition: &'static ConfigDef, layers: &[Layer<'_>]) -> Vec<Syno
         names().filter_map(move |name| Some((Cow::Borrowed(name), options.as_ref()?.get(name)?.clone(), *source)))
     });
     let default = |name: &'static str| match definition.synonym == Some(name) {
-        true => (!definition.falls_back).then_some(definition.default),
+        true => (!definition.is_unset_by_default).then_some(definition.default),
         false => {
             let option = BROKER_CONFIGS.iter().find(|option| option.name == name)?;
-            (!option.falls_back).then_some(option.default)
+            (!option.is_unset_by_default).then_some(option.default)
         }
     };
     let defaults = names().filter_map(|name| Some((Cow::Borrowed(name), default(name)?.to_owned(), Source::Default)));
@@ -195,7 +195,7 @@ pub(crate) fn of_broker(
             let set = layers.iter().filter_map(|(options, source)| {
                 Some((Cow::Borrowed(name), options.as_ref()?.get(name)?.clone(), *source))
             });
-            let default = (!definition.falls_back).then_some((name, definition.default));
+            let default = (!definition.is_unset_by_default).then_some((name, definition.default));
             let unset = View { value: default.map(|(_, value)| value.to_owned()), read_only, ..view(definition, name) };
             View { synonyms: with_default(set, default), ..unset }.with_effective_value()
         })
@@ -211,7 +211,7 @@ pub(crate) fn of_broker(
 fn of_node(node_options: &[NodeOption], layers: &[Layer<'_>]) -> Vec<View> {
     let set = layers.iter().filter_map(|(options, _)| *options).flat_map(BTreeMap::keys);
     let of_listeners = set.filter_map(|name| {
-        let definition = ListenerOption::named(name)?.definition;
+        let definition = ListenerOption::parse(name)?.definition;
         let is_node_option = node_options.iter().any(|option| option.name == *name);
         (!is_node_option).then(|| NodeOption { name: name.clone(), definition, is_given: false, value: None })
     });
@@ -220,7 +220,7 @@ fn of_node(node_options: &[NodeOption], layers: &[Layer<'_>]) -> Vec<View> {
 
 fn of_node_or_listener(option: &NodeOption, layers: &[Layer<'_>]) -> View {
     let definition = option.definition;
-    let is_shown = !definition.secret && !definition.falls_back;
+    let is_shown = !definition.secret && !definition.is_unset_by_default;
     // A listener's own value overrides the value for all listeners.
     let of_all = (option.name != definition.name).then(|| definition.name.to_owned());
     let names: Vec<String> = [option.name.clone()].into_iter().chain(of_all).collect();
@@ -259,7 +259,7 @@ pub(crate) fn of_client_metrics(image: &Image, name: &str) -> Vec<View> {
 pub(crate) fn of_all_brokers(image: &Image) -> Vec<View> {
     let set = image.broker_config(None).map(|options| (**options).clone()).unwrap_or_default();
     let views = set.iter().filter_map(|(name, value)| {
-        if let Some(ListenerOption { definition, .. }) = ListenerOption::named(name) {
+        if let Some(ListenerOption { definition, .. }) = ListenerOption::parse(name) {
             let layers = [(Some(&set), Source::AllBrokers)];
             let synonyms = set_in(&layers, &[name.clone(), definition.name.to_owned()]).collect();
             let view = view(definition, definition.name);
@@ -415,7 +415,7 @@ mod tests {
     fn node_options_are_described_without_secrets() {
         static SECRET: ConfigDef = ConfigDef::new("a.secret", ConfigType::String, "", "").secret();
         static TYPE: ConfigDef = ConfigDef::new("a.type", ConfigType::String, "PEM", "");
-        static PLACE: ConfigDef = ConfigDef::new("a.place", ConfigType::String, "", "").falls_back();
+        static PLACE: ConfigDef = ConfigDef::new("a.place", ConfigType::String, "", "").unset_by_default();
         let option = |name: &str, definition, value: Option<&str>| NodeOption {
             name: name.to_owned(),
             definition,

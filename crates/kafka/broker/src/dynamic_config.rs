@@ -33,7 +33,7 @@ impl Broker {
     }
 
     fn is_read_only(&self, option: &str) -> bool {
-        if ListenerOption::named(option).is_some() {
+        if ListenerOption::parse(option).is_some() {
             return false;
         }
         let of_listener = option.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
@@ -54,9 +54,9 @@ impl Broker {
         }
         let mut files = BTreeMap::new();
         for (option, value) in set {
-            let Some(of) = ListenerOption::named(option) else { continue };
+            let Some(of) = ListenerOption::parse(option) else { continue };
             self.check_listener(name, option, &of)?;
-            let Some(tls) = self.settings.tls.get(of.listener).filter(|_| of.is_of_one_broker()) else { continue };
+            let Some(tls) = self.settings.tls.get(of.listener).filter(|_| of.is_per_broker()) else { continue };
             let (_, files): &mut (_, TlsFiles) = files.entry(of.listener).or_insert_with(|| (tls, tls.files()));
             match of.definition.name {
                 KEYSTORE => files.keystore = value.trim().into(),
@@ -79,7 +79,7 @@ impl Broker {
             let message = format!("{option} refers to an unknown listener; expected one of {}", names.join(", "));
             return Err(Failure::new(ResponseError::InvalidConfig, message));
         }
-        if !of.is_of_one_broker() {
+        if !of.is_per_broker() {
             return Ok(());
         }
         if name.is_empty() {

@@ -35,7 +35,7 @@ struct Loader<S: Shard> {
 impl<S: Shard> Loader<S> {
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), LogError> {
         let mut failed = None;
-        let visited = batch.each(&Limits::default(), |record| {
+        let visited = batch.for_each_record(&Limits::default(), |record| {
             if record.offset >= self.next && failed.is_none() {
                 failed = self.replay_record(batch, &record).err();
             }

@@ -43,7 +43,7 @@ fn sequenced(batch: &Batch) -> Sequenced {
 
 fn marker_of(batch: &Batch) -> Option<Marker> {
     let mut marker = None;
-    let read = batch.each(&Limits::default(), |record| {
+    let read = batch.for_each_record(&Limits::default(), |record| {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         marker = Marker::read(batch.producer_id(), batch.producer_epoch(), key, value);
     });
@@ -70,7 +70,7 @@ impl MemoryLog {
     pub fn records(&self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let mut records = Vec::new();
         for batch in &self.0.lock().batches {
-            let read = batch.each(&Limits::default(), |record| {
+            let read = batch.for_each_record(&Limits::default(), |record| {
                 records.push((record.key.unwrap_or_default().to_vec(), record.value.map(<[u8]>::to_vec)));
             });
             // All batches in this log were built by `BatchBuilder`.
@@ -95,7 +95,7 @@ impl MemoryLog {
     fn store(&self, batches: Vec<Batch>) -> Result<(), LogError> {
         let mut stored = self.0.lock();
         for batch in batches {
-            let placed: Vec<u8> = batch.placed(Offset(stored.end), LeaderEpoch(0), None).concat();
+            let placed: Vec<u8> = batch.with_offsets(Offset(stored.end), LeaderEpoch(0), None).concat();
             let placed = split(placed.into()).map_err(|error| LogError::Corrupt(error.to_string()))?;
             let base = Offset(stored.end);
             stored.end = placed.last().map_or(stored.end, |last| last.next_offset().0);

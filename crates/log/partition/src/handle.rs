@@ -78,7 +78,7 @@ impl PartitionHandle {
             timestamps: (!config.log_append_time).then_some(before..=after),
             append_time: config.log_append_time,
             // A batch header contains the latest timestamp of its records, but not the earliest.
-            walk_compressed: !config.log_append_time && config.message_timestamp_before_max_ms < i64::MAX,
+            validate_compressed: !config.log_append_time && config.message_timestamp_before_max_ms < i64::MAX,
             stored: stored_compression(&config),
             ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
         }

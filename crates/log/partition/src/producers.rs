@@ -37,7 +37,7 @@ pub(crate) fn marker(batch: &Batch) -> Option<Marker> {
     }
     let (producer, epoch) = (batch.producer_id(), batch.producer_epoch());
     let mut marker = None;
-    let read = batch.each(&Limits::default(), |record| {
+    let read = batch.for_each_record(&Limits::default(), |record| {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         marker = Marker::read(producer, epoch, key, value);
     });

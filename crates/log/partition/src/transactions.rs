@@ -41,7 +41,7 @@ impl PartitionHandle {
         let (mut batches, read) = self.read_verified(request).await?;
         if !read.aborted.is_empty() {
             for batch in batches.iter_mut().filter(|batch| is_aborted(batch, &read.aborted)) {
-                *batch = batch.emptied();
+                *batch = batch.without_records();
             }
         }
         Ok((batches, read.bounds))

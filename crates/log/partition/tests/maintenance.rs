@@ -27,7 +27,7 @@ fn keyed(sequence: i32, key: &str, value: &str) -> Batch {
 async fn keys_of(node: &Node) -> Vec<(i64, String)> {
     let mut found = Vec::new();
     for batch in read_all(&node.t0(), 0).await {
-        let each = batch.each(&Limits::default(), |record| {
+        let each = batch.for_each_record(&Limits::default(), |record| {
             found.push((record.offset.0, String::from_utf8(record.value.unwrap().to_vec()).unwrap()));
         });
         each.unwrap();
@@ -281,7 +281,7 @@ fn stored_in(node: &Node) -> Option<Codec> {
 async fn batch_validation_follows_the_topic_config() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[("compression.type", "uncompressed")])).await;
     assert_eq!(stored_in(&node), Some(Codec::None));
-    assert!(!node.t0().validation_rules().walk_compressed);
+    assert!(!node.t0().validation_rules().validate_compressed);
     for (name, codec) in [("producer", None), ("zstd", Some(Codec::Zstd)), ("gzip", Some(Codec::Gzip))] {
         node.decide(&[set(TOPIC, "compression.type", name)]).await;
         assert_eq!(stored_in(&node), codec, "{name}");
@@ -289,6 +289,6 @@ async fn batch_validation_follows_the_topic_config() {
     node.decide(&[set(TOPIC, "message.timestamp.before.max.ms", "1000")]).await;
     let rules = node.t0().validation_rules();
     let now = node.runtime.clock.now().0;
-    assert!(rules.walk_compressed, "a record's own time is in its compressed batch");
+    assert!(rules.validate_compressed, "a record's own time is in its compressed batch");
     assert_eq!(rules.timestamps, Some(now - 1000..=now + 3_600_000));
 }

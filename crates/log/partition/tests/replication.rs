@@ -33,7 +33,7 @@ fn values(content: &bytes::Bytes) -> Vec<String> {
         let read = |record: millstream_record::RecordRef<'_>| {
             values.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
         };
-        batch.each(&millstream_record::Limits::default(), read).unwrap();
+        batch.for_each_record(&millstream_record::Limits::default(), read).unwrap();
     }
     values
 }

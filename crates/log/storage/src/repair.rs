@@ -230,8 +230,10 @@ impl<'a> ClosedPartition<'a> {
             let epoch = self.epochs.at(damage.offsets.start).unwrap_or(LeaderEpoch::FIRST);
             let sound = misplaced(bytes.clone(), &damage.offsets).or_else(|| restored_marker(&bytes, damage));
             let keeps_records = sound.is_some();
-            let batch = sound.unwrap_or_else(|| Batch::vacant(&damage.offsets, epoch));
-            new.append(&batch.placed(damage.offsets.start, epoch, None)).await.map_err(Error::io("write", target))?;
+            let batch = sound.unwrap_or_else(|| Batch::placeholder(&damage.offsets, epoch));
+            new.append(&batch.with_offsets(damage.offsets.start, epoch, None))
+                .await
+                .map_err(Error::io("write", target))?;
             position = damage.bytes.end;
             repaired.push(Repaired { damage: (*damage).clone(), keeps_records, copy: Some(copy) });
         }

@@ -85,7 +85,7 @@ async fn a_torn_append_is_truncated() {
     for cut in 1..size {
         let node = Node::new();
         fill(&node.open(Recovery::CLEAN).await, 3).await;
-        let torn = batch(3).placed(Offset(3), LeaderEpoch(0), None).concat();
+        let torn = batch(3).with_offsets(Offset(3), LeaderEpoch(0), None).concat();
         node.append_raw(FIRST, &torn[..cut]).await;
         let log = node.open(Recovery::KILLED).await;
         // The first bytes of an offset are zeros. A file can end with zeros after its records, so they are not

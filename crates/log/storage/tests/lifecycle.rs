@@ -218,7 +218,7 @@ async fn epochs_never_decrease() {
     log.append(&[batch(0)], LeaderEpoch(4)).await.unwrap();
     let stale = log.append(&[batch(1)], LeaderEpoch(3)).await.unwrap_err();
     assert!(matches!(stale, Error::StaleEpoch { given: LeaderEpoch(3), newest: LeaderEpoch(4) }), "{stale}");
-    let [head, rest] = batch(1).placed(Offset(1), LeaderEpoch(3), None);
+    let [head, rest] = batch(1).with_offsets(Offset(1), LeaderEpoch(3), None);
     let replicated = split([head, rest].concat().into()).unwrap();
     assert!(matches!(log.append_replicated(&replicated).await, Err(Error::StaleEpoch { .. })));
     assert_eq!(log.log_end(), Offset(1));

@@ -214,7 +214,7 @@ fn first_at(
 ) -> Result<Option<(Offset, TimestampMs)>, millstream_record::Error> {
     let batches = split(chunk)?;
     let mut late = batches.iter().filter(|batch| batch.max_timestamp() >= time && batch.next_offset() > start);
-    Ok(late.find_map(|batch| batch.first_at(start, time)))
+    Ok(late.find_map(|batch| batch.find_by_timestamp(start, time)))
 }
 
 /// Collected batches of a read.

@@ -173,7 +173,7 @@ fn read_partitions(value: &mut StoredReader<'_>) -> Result<BTreeSet<Partition>, 
 }
 
 fn read_tags(value: &mut StoredReader<'_>, transaction: &mut Transaction) -> Result<(), Malformed> {
-    value.each_tag(|tag, mut content| {
+    value.for_each_tag(|tag, mut content| {
         match tag {
             PREVIOUS_PRODUCER_TAG => transaction.previous_producer = ProducerId(content.i64("previous producer id")?),
             NEXT_PRODUCER_TAG => transaction.next_producer = ProducerId(content.i64("next producer id")?),

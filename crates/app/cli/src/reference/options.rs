@@ -69,7 +69,7 @@ fn list<'a>(page: &mut Page, options: impl IntoIterator<Item = &'a ConfigDef>) {
 fn properties(option: &ConfigDef) -> Vec<String> {
     let extra = option.or.map(|number| format!(", or {number}")).unwrap_or_default();
     // Such an option has no value by default, so that the next one in the order of precedence applies.
-    let is_unset = option.default.is_empty() || (option.falls_back && option.synonym.is_none());
+    let is_unset = option.default.is_empty() || (option.is_unset_by_default && option.synonym.is_none());
     let properties = [
         Some(format!("{:?}", option.kind).to_lowercase()),
         range(option.min, option.max).map(|range| range + &extra),

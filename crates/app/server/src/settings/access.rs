@@ -22,10 +22,10 @@ pub(super) const ACCESS_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("audit.log.retention.ms", Long, "7776000000", "Audit events are deleted after this many milliseconds. -1 is unlimited.").min(-1),
     ConfigDef::new("authorizer.class.name", Text, "", "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs and roles. So does super.users."),
     ConfigDef::new("sasl.oauthbearer.clock.skew.seconds", Int, "30", "Tolerated difference in seconds between the clocks of the identity provider and the node.").min(0),
-    ConfigDef::new("sasl.oauthbearer.expected.audience", List, "", "Audiences, separated by commas, of which a token must have one. If empty, tokens must have no audience.").falls_back(),
-    ConfigDef::new("sasl.oauthbearer.expected.issuer", Text, "", "Issuer that tokens must have. Empty accepts every issuer that signs with the provider's keys.").falls_back(),
+    ConfigDef::new("sasl.oauthbearer.expected.audience", List, "", "Audiences, separated by commas, of which a token must have one. If empty, tokens must have no audience.").unset_by_default(),
+    ConfigDef::new("sasl.oauthbearer.expected.issuer", Text, "", "Issuer that tokens must have. Empty accepts every issuer that signs with the provider's keys.").unset_by_default(),
     ConfigDef::new("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "3600000", "Interval in milliseconds at which the provider's keys are loaded again. A token with an unknown key also causes that.").min(1),
-    ConfigDef::new(KEYS_URL, Text, "", "Public keys of the identity provider for OAUTHBEARER: an https: or file: URL, or http: on localhost.").falls_back(),
+    ConfigDef::new(KEYS_URL, Text, "", "Public keys of the identity provider for OAUTHBEARER: an https: or file: URL, or http: on localhost.").unset_by_default(),
     ConfigDef::new("sasl.oauthbearer.sub.claim.name", Text, "sub", "Claim of a token that contains the user name."),
     ConfigDef::new("super.users", Text, "", "Users with all permissions: User:NAME, separated by semicolons. All other users then need a role or ACLs."),
 ];

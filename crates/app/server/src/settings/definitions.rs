@@ -11,7 +11,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "",
         "Addresses that the node advertises to clients: NAME://HOST:PORT, separated by commas. Listeners without an entry advertise their own address, or the machine's host name or primary address if they listen on all addresses.",
     )
-    .falls_back(),
+    .unset_by_default(),
     ConfigDef::new(
         "allow.unauthenticated.remote",
         Boolean,
@@ -24,7 +24,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "",
         "Rack of this node, for replica placement and for fetching from the closest replica.",
     )
-    .falls_back(),
+    .unset_by_default(),
     ConfigDef::new(
         "broker.session.timeout.ms",
         Int,
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn every_default_passes_its_own_check() {
         for (name, def) in all_definitions() {
-            assert!(def.normal(def.default).is_ok(), "{name}");
+            assert!(def.normalize(def.default).is_ok(), "{name}");
         }
     }
 

@@ -201,7 +201,7 @@ fn tls(values: &Values<'_>, listener: &str) -> Result<TlsFiles, SettingsError> {
 
 fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
     let text = listener_value(values, listener, "sasl.enabled.mechanisms");
-    let mechanisms = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Mechanism::named);
+    let mechanisms = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Mechanism::from_name);
     let mechanisms: Option<Vec<Mechanism>> = mechanisms.collect();
     let mechanisms = mechanisms.filter(|mechanisms| !mechanisms.is_empty());
     let mechanisms = mechanisms.ok_or_else(|| SettingsError::Value {

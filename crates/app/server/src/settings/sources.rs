@@ -122,7 +122,7 @@ fn validate_and_insert(
                 .to_owned();
         return Err(SettingsError::Value { name: def.name, value: "(not shown)".to_owned(), expected });
     }
-    values.insert(name.to_owned(), def.normal(&value).map_err(|error| refused(error.named(name)))?);
+    values.insert(name.to_owned(), def.normalize(&value).map_err(|error| refused(error.with_name(name)))?);
     Ok(())
 }
 

@@ -10,6 +10,6 @@ pub fn compress(plain: &[u8]) -> io::Result<Vec<u8>> {
     encoder.finish().map_err(io::Error::other)
 }
 
-pub fn reader(packed: &[u8]) -> impl Read {
-    FrameDecoder::new(packed)
+pub fn reader(compressed: &[u8]) -> impl Read {
+    FrameDecoder::new(compressed)
 }

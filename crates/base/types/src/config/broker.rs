@@ -60,7 +60,7 @@ pub const BROKER_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("log.flush.scheduler.interval.ms", Long, "9223372036854775807", "Interval in milliseconds at which unsynced records are synced to disk when neither the topic nor log.flush.interval.ms sets one.").min(0),
     ConfigDef::new("log.retention.check.interval.ms", Long, "300000", "Interval in milliseconds at which expired segments are deleted. A lower value frees disk space sooner.").min(1),
     ConfigDef::new("log.retention.hours", Int, "168", "Retention time in hours when neither the topic nor log.retention.ms nor log.retention.minutes sets one; -1 keeps records forever.").min(-1),
-    ConfigDef::new("log.retention.minutes", Int, "10080", "Retention time in minutes when neither the topic nor log.retention.ms sets one; -1 keeps records forever.").min(-1).falls_back(),
+    ConfigDef::new("log.retention.minutes", Int, "10080", "Retention time in minutes when neither the topic nor log.retention.ms sets one; -1 keeps records forever.").min(-1).unset_by_default(),
     ConfigDef::new("log.roll.hours", Int, "168", "Maximum age of an active segment in hours when neither the topic nor log.roll.ms sets one.").min(1),
     ConfigDef::new("log.roll.jitter.hours", Int, "0", "Maximum random reduction of log.roll.hours when neither the topic nor log.roll.jitter.ms sets one.").min(0),
     ConfigDef::new("replica.lag.time.max.ms", Long, "30000", "Time in milliseconds after which a follower that lags behind its leader is not in sync any more, so that producers with acks=all stop waiting for it. A lower value shortens that wait, but slow followers leave more often.").min(1),

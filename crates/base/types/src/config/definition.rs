@@ -39,12 +39,12 @@ pub struct ConfigDef {
     pub synonym: Option<&'static str>,
     /// Broker options that provide the default if `synonym` is not set, highest priority first, each with the factor
     /// from its unit to this option's unit.
-    pub coarser: &'static [(&'static str, i64)],
+    pub fallback_synonyms: &'static [(&'static str, i64)],
     /// Set if an empty list is valid although `one_of` restricts the elements.
     pub may_be_empty: bool,
     /// Set if the broker option has no value of its own by default and another option applies. DescribeConfigs returns
     /// null then.
-    pub falls_back: bool,
+    pub is_unset_by_default: bool,
     /// Set if the broker option can be changed at runtime.
     pub dynamic: bool,
     /// Set if the value is secret. DescribeConfigs returns null in its place.
@@ -66,9 +66,9 @@ impl ConfigDef {
             or: None,
             one_of: &[],
             synonym: None,
-            coarser: &[],
+            fallback_synonyms: &[],
             may_be_empty: false,
-            falls_back: false,
+            is_unset_by_default: false,
             dynamic: false,
             secret: false,
             doc,
@@ -112,7 +112,7 @@ impl ConfigDef {
 
     /// Allows an empty list.
     #[must_use]
-    pub const fn or_nothing(mut self) -> Self {
+    pub const fn allow_empty(mut self) -> Self {
         self.may_be_empty = true;
         self
     }
@@ -126,15 +126,15 @@ impl ConfigDef {
 
     /// Sets further broker options that provide the default, in coarser units.
     #[must_use]
-    pub const fn coarser(mut self, options: &'static [(&'static str, i64)]) -> Self {
-        self.coarser = options;
-        self.falls_back()
+    pub const fn fallback_synonyms(mut self, options: &'static [(&'static str, i64)]) -> Self {
+        self.fallback_synonyms = options;
+        self.unset_by_default()
     }
 
     /// Marks a broker option as unset by default.
     #[must_use]
-    pub const fn falls_back(mut self) -> Self {
-        self.falls_back = true;
+    pub const fn unset_by_default(mut self) -> Self {
+        self.is_unset_by_default = true;
         self
     }
 
@@ -148,7 +148,7 @@ impl ConfigDef {
     /// Returns all broker options that provide the default, highest priority first, each with the factor from its unit
     /// to this option's unit.
     pub fn inherited(&self) -> impl Iterator<Item = (&'static str, i64)> {
-        self.synonym.map(|name| (name, 1)).into_iter().chain(self.coarser.iter().copied())
+        self.synonym.map(|name| (name, 1)).into_iter().chain(self.fallback_synonyms.iter().copied())
     }
 
     /// Normalizes a value for storage and responses: `TRUE` becomes `true`, ` 05 ` becomes `5`, and lists lose spaces
@@ -156,7 +156,7 @@ impl ConfigDef {
     ///
     /// # Errors
     /// Returns [`ConfigError::Value`] with the expected values if the type or range does not match.
-    pub fn normal(&self, value: &str) -> Result<String, ConfigError> {
+    pub fn normalize(&self, value: &str) -> Result<String, ConfigError> {
         match self.kind {
             ConfigType::Boolean => match value.trim().to_ascii_lowercase() {
                 text if matches!(text.as_str(), "true" | "false") => Ok(text),
@@ -248,7 +248,7 @@ impl ConfigError {
     /// Renames the option in the error. A value may be set under a name other than that of its definition, for example
     /// as a topic default of the broker or as an option of one listener.
     #[must_use]
-    pub fn named(mut self, option: &str) -> Self {
+    pub fn with_name(mut self, option: &str) -> Self {
         if let Self::Value { name, .. } = &mut self {
             option.clone_into(name);
         }

@@ -10,9 +10,9 @@ pub const LISTENER_PREFIX: &str = "listener.name.";
 /// Key and certificate files of TLS listeners, sorted by name. At runtime they can only be changed for a single
 /// listener.
 pub const TLS_CONFIGS: &[ConfigDef] = &[
-    ConfigDef::new("ssl.keystore.location", Text, "", "PEM file with the private key and the certificate chain of TLS listeners, own certificate first. A changed file is loaded without a restart.").falls_back(),
+    ConfigDef::new("ssl.keystore.location", Text, "", "PEM file with the private key and the certificate chain of TLS listeners, own certificate first. A changed file is loaded without a restart.").unset_by_default(),
     ConfigDef::new("ssl.keystore.type", Text, "PEM", "Format of ssl.keystore.location.").one_of(&["PEM"]),
-    ConfigDef::new("ssl.truststore.location", Text, "", "PEM file with the certificate authorities that sign client certificates. A changed file is loaded without a restart.").falls_back(),
+    ConfigDef::new("ssl.truststore.location", Text, "", "PEM file with the certificate authorities that sign client certificates. A changed file is loaded without a restart.").unset_by_default(),
     ConfigDef::new("ssl.truststore.type", Text, "PEM", "Format of ssl.truststore.location.").one_of(&["PEM"]),
 ];
 
@@ -31,7 +31,7 @@ pub struct ListenerOption<'a> {
 impl<'a> ListenerOption<'a> {
     /// Parses a full option name with its listener prefix. Returns `None` if it is not a listener option.
     #[must_use]
-    pub fn named(name: &'a str) -> Option<Self> {
+    pub fn parse(name: &'a str) -> Option<Self> {
         let (listener, option) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
         let limits = BROKER_CONFIGS.iter().filter(|definition| LIMITS.contains(&definition.name));
         let definition = TLS_CONFIGS.iter().chain(limits).find(|definition| definition.name == option)?;
@@ -40,7 +40,7 @@ impl<'a> ListenerOption<'a> {
 
     /// Returns whether the option describes a file of a single broker. Such an option cannot be set for all brokers.
     #[must_use]
-    pub fn is_of_one_broker(&self) -> bool {
+    pub fn is_per_broker(&self) -> bool {
         !LIMITS.contains(&self.definition.name)
     }
 }
@@ -50,17 +50,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_of_a_listener_is_known_by_its_whole_name() {
-        let named = |name| ListenerOption::named(name).map(|option| (option.listener, option.definition.name));
-        assert_eq!(named("listener.name.out.max.connections"), Some(("out", "max.connections")));
-        assert_eq!(named("listener.name.out.ssl.keystore.location"), Some(("out", "ssl.keystore.location")));
+    fn listener_options_are_parsed_from_full_names() {
+        let parse = |name| ListenerOption::parse(name).map(|option| (option.listener, option.definition.name));
+        assert_eq!(parse("listener.name.out.max.connections"), Some(("out", "max.connections")));
+        assert_eq!(parse("listener.name.out.ssl.keystore.location"), Some(("out", "ssl.keystore.location")));
         for other in [
             "max.connections",
             "listener.name.out",
             "listener.name.out.num.partitions",
             "listener.name.max.connections",
         ] {
-            assert_eq!(named(other), None, "{other}");
+            assert_eq!(parse(other), None, "{other}");
         }
     }
 }

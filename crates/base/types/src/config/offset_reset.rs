@@ -16,14 +16,14 @@ pub enum OffsetReset {
 /// The text is not a valid policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} does not say where to start: expected latest, earliest or by_duration:PnDTnHnMn.nS")]
-pub struct NoOffsetReset(pub String);
+pub struct InvalidOffsetReset(pub String);
 
 const BY_DURATION: &str = "by_duration:";
 
 impl FromStr for OffsetReset {
-    type Err = NoOffsetReset;
+    type Err = InvalidOffsetReset;
 
-    fn from_str(text: &str) -> Result<Self, NoOffsetReset> {
+    fn from_str(text: &str) -> Result<Self, InvalidOffsetReset> {
         match text {
             "earliest" => Ok(Self::Earliest),
             "latest" => Ok(Self::Latest),
@@ -31,7 +31,7 @@ impl FromStr for OffsetReset {
                 .strip_prefix(BY_DURATION)
                 .and_then(|duration| duration_ms(&duration.to_ascii_lowercase()))
                 .map(Self::ByDuration)
-                .ok_or_else(|| NoOffsetReset(text.to_owned())),
+                .ok_or_else(|| InvalidOffsetReset(text.to_owned())),
         }
     }
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read() {
+    fn every_form_is_parsed() {
         for (text, expected) in [
             ("latest", OffsetReset::Latest),
             ("earliest", OffsetReset::Earliest),
@@ -126,7 +126,7 @@ mod tests {
             "by_duration:PT1S1H",
             "by_duration:PT99999999999999999999S",
         ] {
-            assert_eq!(text.parse::<OffsetReset>(), Err(NoOffsetReset(text.to_owned())));
+            assert_eq!(text.parse::<OffsetReset>(), Err(InvalidOffsetReset(text.to_owned())));
         }
     }
 }

@@ -15,7 +15,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         "Treatment of old segments: delete removes them by time and size, compact keeps the newest record of each key, and both can be combined. An empty value keeps everything.",
     )
     .one_of(&["delete", "compact"])
-    .or_nothing()
+    .allow_empty()
     .synonym("log.cleanup.policy"),
     ConfigDef::new(
         "compression.gzip.level",
@@ -86,7 +86,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("flush.ms", Long, "9223372036854775807", "Unsynced records are synced to disk after this many milliseconds.")
         .min(0)
         .synonym("log.flush.interval.ms")
-        .coarser(&[("log.flush.scheduler.interval.ms", 1)]),
+        .fallback_synonyms(&[("log.flush.scheduler.interval.ms", 1)]),
     ConfigDef::new(
         "index.interval.bytes",
         Int,
@@ -196,7 +196,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("retention.ms", Long, "604800000", "Retention time in milliseconds; -1 keeps records forever.")
         .min(-1)
         .synonym("log.retention.ms")
-        .coarser(&[("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)]),
+        .fallback_synonyms(&[("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)]),
     ConfigDef::new(
         "segment.bytes",
         Int,
@@ -221,7 +221,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     )
     .min(0)
     .synonym("log.roll.jitter.ms")
-    .coarser(&[("log.roll.jitter.hours", 3_600_000)]),
+    .fallback_synonyms(&[("log.roll.jitter.hours", 3_600_000)]),
     ConfigDef::new(
         "segment.ms",
         Long,
@@ -230,7 +230,7 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     )
     .min(1)
     .synonym("log.roll.ms")
-    .coarser(&[("log.roll.hours", 3_600_000)]),
+    .fallback_synonyms(&[("log.roll.hours", 3_600_000)]),
     ConfigDef::new(
         "unclean.leader.election.enable",
         Boolean,
@@ -297,12 +297,12 @@ impl TopicConfig {
             .ok_or_else(|| ConfigError::UnknownOf { resource: "topic".into(), name: name.to_owned() })
     }
 
-    /// Normalizes the overrides of a topic for storage and responses (see [`ConfigDef::normal`]).
+    /// Normalizes the overrides of a topic for storage and responses (see [`ConfigDef::normalize`]).
     ///
     /// # Errors
     /// Returns an error for the first unknown name or invalid value.
-    pub fn normal(overrides: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigError> {
-        overrides.iter().map(|(name, value)| Ok((name.clone(), Self::definition(name)?.normal(value)?))).collect()
+    pub fn normalize(overrides: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigError> {
+        overrides.iter().map(|(name, value)| Ok((name.clone(), Self::definition(name)?.normalize(value)?))).collect()
     }
 
     /// Parses the overrides of a topic on top of the defaults.
@@ -310,7 +310,7 @@ impl TopicConfig {
     /// # Errors
     /// Returns an error for the first unknown name or invalid value.
     pub fn parse(overrides: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
-        let values = Values(Self::normal(overrides)?);
+        let values = Values(Self::normalize(overrides)?);
         Ok(Self {
             compact: values.text("cleanup.policy")?.split(',').any(|policy| policy == "compact"),
             delete: values.text("cleanup.policy")?.split(',').any(|policy| policy == "delete"),
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn every_default_passes_its_own_check() {
         for def in TOPIC_CONFIGS {
-            assert!(def.normal(def.default).is_ok(), "{}", def.name);
+            assert!(def.normalize(def.default).is_ok(), "{}", def.name);
         }
         assert_eq!(TopicConfig::default().retention_ms, 604_800_000);
     }
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_out_of_range_says_what_was_expected() {
+    fn range_errors_name_the_valid_range() {
         let overrides = BTreeMap::from([("segment.bytes".to_owned(), "3".to_owned())]);
         let error = TopicConfig::parse(&overrides).unwrap_err();
         assert_eq!(
@@ -414,7 +414,7 @@ mod tests {
             ("compression.lz4.level", ["1", "9", "17"], ["0", "18", "-1"]),
             ("compression.zstd.level", ["-131072", "0", "22"], ["-131073", "23", "x"]),
         ] {
-            let check = |level: &str| TopicConfig::definition(name).unwrap().normal(level);
+            let check = |level: &str| TopicConfig::definition(name).unwrap().normalize(level);
             assert!(taken.iter().all(|level| check(level).is_ok()), "{name}");
             assert!(refused.iter().all(|level| check(level).is_err()), "{name}");
         }
@@ -430,12 +430,12 @@ mod tests {
             ("cleanup.policy", "delete , compact,delete", "delete,compact"),
             ("cleanup.policy", " ", ""),
         ] {
-            assert_eq!(TopicConfig::definition(name).unwrap().normal(given).as_deref(), Ok(kept), "{name}");
+            assert_eq!(TopicConfig::definition(name).unwrap().normalize(given).as_deref(), Ok(kept), "{name}");
         }
     }
 
     #[test]
-    fn both_policies_may_be_named_or_none() {
+    fn cleanup_policy_takes_both_values_or_none() {
         let policies = |value: &str| {
             let overrides = BTreeMap::from([("cleanup.policy".to_owned(), value.to_owned())]);
             TopicConfig::parse(&overrides).map(|config| (config.compact, config.delete))

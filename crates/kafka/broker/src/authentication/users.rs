@@ -31,7 +31,7 @@ impl StaticUsers {
             let mut credentials = Vec::with_capacity(2);
             for scram in Scram::ALL {
                 let salt = random::<16>()?.to_vec();
-                credentials.push((scram, Credential::of_password(scram, password, salt, Credential::ITERATIONS_MIN)));
+                credentials.push((scram, Credential::from_password(scram, password, salt, Credential::ITERATIONS_MIN)));
             }
             let credentials = credentials.try_into().map_err(|_| Error::Random)?;
             known.insert(name.clone(), User { tag, credentials });
@@ -49,7 +49,7 @@ impl StaticUsers {
 
     /// Returns a credential that no password matches.
     pub(super) fn decoy_credential(&self, scram: Scram, user: &str) -> Credential {
-        Credential::of_nobody(scram, user, &self.secret)
+        Credential::for_unknown_user(scram, user, &self.secret)
     }
 
     /// Returns whether the user has this password. The duration reveals neither the user's existence nor the password.

@@ -50,7 +50,7 @@ fn failure(error: Error) -> Failure {
     let code = match &error {
         Error::RootLevel => ResponseError::InvalidRequest,
         Error::UnknownLogger { .. } | Error::UnknownLevel { .. } | Error::Filter { .. } => ResponseError::InvalidConfig,
-        Error::NoLog | Error::LogTwice => ResponseError::UnknownServerError,
+        Error::NotInitialized | Error::AlreadyInitialized => ResponseError::UnknownServerError,
     };
     Failure::new(code, error.to_string())
 }

@@ -117,7 +117,7 @@ fn acquired_records_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
         if batch.is_control() {
             continue;
         }
-        let read = batch.each(&Limits::default(), |record| {
+        let read = batch.for_each_record(&Limits::default(), |record| {
             let offset = record.offset.0;
             let mut acquired = partition.acquired_records.iter();
             if let Some(one) = acquired.find(|one| (one.first_offset..=one.last_offset).contains(&offset)) {

@@ -357,7 +357,7 @@ fn commits(batch: &Batch) -> Option<bool> {
     let mut commits = None;
     if batch.is_control() {
         // version i16 | type i16: 0 abort, 1 commit
-        batch.each(&Limits::default(), |record| commits = Some(record.key.unwrap()[3] == 1)).unwrap();
+        batch.for_each_record(&Limits::default(), |record| commits = Some(record.key.unwrap()[3] == 1)).unwrap();
     }
     commits
 }

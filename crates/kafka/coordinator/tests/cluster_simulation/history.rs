@@ -37,7 +37,7 @@ pub fn entries(batches: &[Batch]) -> Vec<Entry> {
         let add = |record: RecordRef<'_>| {
             entries.push((record.offset, String::from_utf8_lossy(record.value.unwrap()).into_owned()))
         };
-        batch.each(&Limits::default(), add).unwrap();
+        batch.for_each_record(&Limits::default(), add).unwrap();
     }
     entries
 }

@@ -67,7 +67,7 @@ pub(super) fn value_of(value: &[u8]) -> Result<StoredReader<'_>, Malformed> {
 pub(super) fn group_value(value: &[u8]) -> Result<GroupEpoch, Malformed> {
     let mut value = value_of(value)?;
     let mut group = GroupEpoch { epoch: value.i32("epoch")?, metadata_hash: 0 };
-    value.each_tag(|tag, mut field| {
+    value.for_each_tag(|tag, mut field| {
         if tag == 0 {
             group.metadata_hash = field.i64("metadata hash")?;
         }
@@ -89,7 +89,7 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
         assignor: value.nullable("assignor")?,
         classic: None,
     };
-    value.each_tag(|tag, mut field| {
+    value.for_each_tag(|tag, mut field| {
         if tag == 0 && field.i8("classic member")? == PRESENT {
             member.classic = Some(classic_member(&mut field)?);
         }
@@ -112,7 +112,7 @@ fn classic_member(field: &mut StoredReader<'_>) -> Result<ClassicMember, Malform
 pub(super) fn target_epoch_value(value: &[u8]) -> Result<TargetEpoch, Malformed> {
     let mut value = value_of(value)?;
     let mut target = TargetEpoch { epoch: value.i32("assignment epoch")?, at: TimestampMs(0) };
-    value.each_tag(|tag, mut field| {
+    value.for_each_tag(|tag, mut field| {
         if tag == 0 {
             target.at = TimestampMs(field.i64("assignment's time")?);
         }
@@ -153,7 +153,7 @@ fn owned(value: &mut StoredReader<'_>, epoch: i32) -> Result<Owned, Malformed> {
         let topic = topic_id(value)?;
         let partitions = value.each("partitions", |value| value.i32("partition"))?;
         let mut epochs = Vec::new();
-        value.each_tag(|tag, mut field| {
+        value.for_each_tag(|tag, mut field| {
             if tag == 0
                 && let Some(count) = field.count_or_null("assignment epochs")?
             {

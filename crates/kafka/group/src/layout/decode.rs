@@ -44,7 +44,7 @@ fn offset_value(value: &[u8]) -> Result<Committed, Malformed> {
         _ => None,
     };
     let mut topic_id = TopicId::ZERO;
-    value.each_tag(|tag, mut field| {
+    value.for_each_tag(|tag, mut field| {
         if tag == TOPIC_ID_TAG {
             topic_id = TopicId(Uuid::from_bytes(field.array("topic id")?));
         }

@@ -111,7 +111,7 @@ fn read_batch(value: &mut StoredReader<'_>) -> Result<StateBatch, Malformed> {
 
 fn read_complete_count(value: &mut StoredReader<'_>) -> Result<i32, Malformed> {
     let mut complete_count = COMPLETE_COUNT_UNKNOWN;
-    value.each_tag(|tag, mut field| {
+    value.for_each_tag(|tag, mut field| {
         if tag == 0 {
             complete_count = field.i32("settled offsets")?;
         }

@@ -31,8 +31,10 @@ impl ColdReader for MemoryColdReader {
 async fn offloaded_records_come_from_the_cold_reader() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
-    let shelf =
-        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
+    let shelf = MemoryColdReader(vec![
+        batch(&["a"]).with_offsets(Offset(0), LeaderEpoch(0), None).concat().into(),
+        Bytes::new(),
+    ]);
     let runtime = Runtime::simulated(7, disk);
     let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
     for value in ["a", "b", "c"] {
@@ -57,8 +59,10 @@ async fn offloaded_records_come_from_the_cold_reader() {
 async fn the_cold_reader_replaces_damaged_local_records() {
     let overrides = [("segment.bytes", "100"), ("remote.storage.enable", "true")];
     let disk = disk();
-    let shelf =
-        MemoryColdReader(vec![batch(&["a"]).placed(Offset(0), LeaderEpoch(0), None).concat().into(), Bytes::new()]);
+    let shelf = MemoryColdReader(vec![
+        batch(&["a"]).with_offsets(Offset(0), LeaderEpoch(0), None).concat().into(),
+        Bytes::new(),
+    ]);
     let runtime = Runtime::simulated(7, disk.clone());
     let node = Node::over(runtime, std::path::Path::new("data"), image(&overrides), Some(Arc::new(shelf))).await;
     for value in ["a", "b", "c"] {

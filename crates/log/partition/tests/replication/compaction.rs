@@ -38,7 +38,7 @@ async fn expire(cluster: &Cluster) {
 async fn has_value(cluster: &Cluster, broker: BrokerId, key: &str) -> Option<bool> {
     let mut found = None;
     for batch in split(content(&cluster.on(broker, T)).await).unwrap() {
-        let read = batch.each(&Limits::default(), |record| {
+        let read = batch.for_each_record(&Limits::default(), |record| {
             if record.key == Some(key.as_bytes()) {
                 found = Some(record.value.is_some());
             }

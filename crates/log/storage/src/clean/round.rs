@@ -107,7 +107,9 @@ mod tests {
         builder.push(TimestampMs(1), key.map(str::as_bytes), value.map(str::as_bytes), []);
         let mut kept = None;
         let batch = builder.build(Offset(offset), LeaderEpoch(0)).unwrap();
-        batch.each(&Limits::default(), |record| kept = Some(round.keeps(&record, horizon.map(TimestampMs)))).unwrap();
+        batch
+            .for_each_record(&Limits::default(), |record| kept = Some(round.keeps(&record, horizon.map(TimestampMs))))
+            .unwrap();
         kept.unwrap()
     }
 

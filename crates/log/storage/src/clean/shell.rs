@@ -9,7 +9,7 @@ use crate::scan::{BatchPosition, Scan};
 use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
 use bytes::Bytes;
-use millstream_record::{BATCH_HEADER_BYTES, Batch, Limits, Retain, RetainedBatch};
+use millstream_record::{BATCH_HEADER_BYTES, Batch, Limits, RetainOptions, RetainedBatch};
 use millstream_types::{Offset, TimestampMs, TopicConfig};
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ impl<'a> Cleaner<'a> {
                 passed.on_control_batch(batch.producer_id(), marker_kind(&batch), batch.last_offset());
             } else if !passed.on_data_batch(batch.producer_id(), batch.is_transactional(), batch.last_offset()) {
                 let mut full_at = None;
-                let each = batch.each(&Limits::default(), |record| {
+                let each = batch.for_each_record(&Limits::default(), |record| {
                     let Some(key) = record.key.filter(|_| full_at.is_none() && record.offset >= from) else { return };
                     if !keys.put(key, record.offset) {
                         full_at = Some(record.offset);
@@ -176,7 +176,7 @@ impl<'a> Cleaner<'a> {
             horizon,
             is_discardable,
         });
-        let how = Retain {
+        let how = RetainOptions {
             horizon: TimestampMs(round.now.0.saturating_add(self.config.delete_retention_ms)),
             needs_horizon: verdict.needs_horizon,
             limits: Limits::default(),
@@ -193,7 +193,7 @@ impl<'a> Cleaner<'a> {
         Ok(match retained.kept {
             RetainedBatch::Whole => Some(batch.clone()),
             RetainedBatch::Rewritten(batch) => Some(batch),
-            RetainedBatch::Nothing => verdict.keeps_header.then(|| batch.emptied()),
+            RetainedBatch::Nothing => verdict.keeps_header.then(|| batch.without_records()),
         })
     }
 
@@ -229,7 +229,7 @@ impl<'a> Cleaner<'a> {
 /// The key of a control record holds a version (2 bytes) and the type: 0 for an abort, 1 for a commit.
 fn marker_kind(batch: &Batch) -> MarkerKind {
     let mut kind = MarkerKind::Empty;
-    let read = batch.each(&Limits::default(), |record| {
+    let read = batch.for_each_record(&Limits::default(), |record| {
         kind = match record.key.and_then(|key| key.get(2..4)) {
             Some([0, 0]) => MarkerKind::Abort,
             Some([0, 1]) => MarkerKind::Commit,

@@ -52,7 +52,7 @@ impl Log {
                 epoch,
             };
             next = place.next;
-            placed.push(PlacedBatch { place, buffers: batch.placed(place.base, epoch, append_time) });
+            placed.push(PlacedBatch { place, buffers: batch.with_offsets(place.base, epoch, append_time) });
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended { base_offset: base, next_offset: next, append_time, rolled })

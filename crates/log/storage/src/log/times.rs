@@ -69,7 +69,7 @@ impl Shared {
                 // Return the damaged batch. A read from there reports the damage.
                 return Ok(Some((place.base.max(start), place.max_timestamp)));
             }
-            if let Some(found) = batch.first_at(start, time) {
+            if let Some(found) = batch.find_by_timestamp(start, time) {
                 return Ok(Some(found));
             }
         }

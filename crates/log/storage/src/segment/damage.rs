@@ -168,7 +168,7 @@ impl Segment {
             let len = usize::try_from(extent.size - at).unwrap_or(usize::MAX).min(RECOVERY_CHUNK_BYTES);
             let chunk = self.log.read_at(at, len).await.map_err(Error::io("read", &self.path))?;
             let starts = chunk.len().saturating_sub(BATCH_HEADER_BYTES - 1);
-            for start in (0..starts).filter(|start| Batch::may_begin(&chunk[*start..])) {
+            for start in (0..starts).filter(|start| Batch::is_plausible_header(&chunk[*start..])) {
                 let is_plausible = Batch::header(&chunk.slice(start..))
                     .is_ok_and(|batch| batch.base_offset() >= floor && batch.next_offset() <= extent.next);
                 if is_plausible

@@ -277,7 +277,7 @@ impl Simulation {
         let is_hidden = is_unstable || batch.is_transactional() && aborted.contains(&batch.producer_id());
         let mut marker = None;
         batch
-            .each(&Limits::default(), |record| {
+            .for_each_record(&Limits::default(), |record| {
                 if batch.is_control() {
                     marker = Some((record.offset.0, record.key.unwrap()[3]));
                     return;
@@ -369,7 +369,7 @@ impl Simulation {
                     continue;
                 }
                 let mut aborts = false;
-                batch.each(&Limits::default(), |record| aborts = record.key.unwrap()[3] == 0).unwrap();
+                batch.for_each_record(&Limits::default(), |record| aborts = record.key.unwrap()[3] == 0).unwrap();
                 let Some(first) = open.remove(&producer.0).filter(|_| aborts) else { continue };
                 let last_offset = batch.base_offset();
                 let last_stable = Offset(open.values().min().copied().unwrap_or(last_offset.0 + 1));

@@ -165,7 +165,7 @@ impl Harness {
 
     fn note(&mut self, made: Vec<(Batch, Vec<i64>)>) {
         for (batch, times) in made {
-            let bytes = Bytes::from(batch.placed(Offset(self.end), LeaderEpoch(self.epoch), None).concat());
+            let bytes = Bytes::from(batch.with_offsets(Offset(self.end), LeaderEpoch(self.epoch), None).concat());
             let next = self.end + i64::from(batch.record_count());
             self.batches.push(Stored { base: self.end, next, epoch: self.epoch, bytes, times });
             self.end = next;

@@ -161,7 +161,7 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
     }
     // The controller takes one credential of a user per command.
     for upsertion in upsertions.into_iter().flatten() {
-        let mechanism = Scram::numbered(upsertion.mechanism).map_or("", Scram::name);
+        let mechanism = Scram::from_number(upsertion.mechanism).map_or("", Scram::name);
         let outcomes = access.ask(AlterCredentials { deletions: Vec::new(), upsertions: vec![upsertion] }).await?;
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?;
         caller.audit_change(&format!("set password {mechanism}"), &format!("user:{name}"));

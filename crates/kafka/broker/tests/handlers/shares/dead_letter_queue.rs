@@ -14,7 +14,7 @@ async fn dead_letters(node: &Node, topic: &str) -> Vec<(Option<String>, Vec<Stri
     let response = node.ask(13, &request).await;
     let mut letters = Vec::new();
     for batch in split(response.responses[0].partitions[0].records.clone().unwrap_or_default()).unwrap() {
-        let read = batch.each(&Limits::default(), |record| {
+        let read = batch.for_each_record(&Limits::default(), |record| {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             let headers = record.headers.map(|(_, value)| text(value.unwrap_or_default())).collect();
             letters.push((record.value.map(text), headers));
