@@ -164,7 +164,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Interval in milliseconds at which closed segments are copied to the object store and expired local copies are deleted.",
     )
     .min(10),
-    ConfigDef::new("tier.store.access.key.id", Text, "", "Access key id for the object store. Defaults to AWS_ACCESS_KEY_ID.")
+    ConfigDef::new("tier.store.access.key.id", Text, "", "Access key id for the object store. Empty uses the EC2 instance role.")
         .secret(),
     ConfigDef::new("tier.store.allow.http", Boolean, "false", "Allows unencrypted connections to the object store."),
     ConfigDef::new(
@@ -178,7 +178,7 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "tier.store.secret.access.key",
         Text,
         "",
-        "Secret access key for the object store. Defaults to AWS_SECRET_ACCESS_KEY. Never logged.",
+        "Secret access key for the object store. Never logged.",
     )
     .secret(),
     ConfigDef::new(
