@@ -1,9 +1,10 @@
-//! A broker that does nothing: it responds immediately to measure.py's probe and to Kafka's Java producer. A run against it
-//! measures only the client, thread wake-ups and loopback. With FOLDER, it writes the produced batches to one file per partition,
-//! which is the minimum work of a broker.
+//! A broker that does nothing: it responds immediately to measure.py's probe and to Kafka's Java
+//! producer. A run against it measures only the client, thread wake-ups and loopback. With FOLDER,
+//! it writes the produced batches to one file per partition, which is the minimum work of a broker.
 //!
-//! `null_server PORT [FOLDER]` listens on 127.0.0.1. Requests: ApiVersions 0 (newer versions get an error with the supported versions), Metadata 4,
-//! CreateTopics 4, InitProducerId 0, Produce 7, Fetch 4 of a topic's only partition.
+//! `null_server PORT [FOLDER]` listens on 127.0.0.1. Requests: ApiVersions 0 (newer versions get an
+//! error with the supported versions), Metadata 4, CreateTopics 4, InitProducerId 0, Produce 7,
+//! Fetch 4 of a topic's only partition.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -20,13 +21,21 @@ const API_VERSIONS: i16 = 18;
 const CREATE_TOPICS: i16 = 19;
 const INIT_PRODUCER_ID: i16 = 22;
 /// Supported API keys, each with its only supported version.
-const APIS: [(i16, i16); 6] =
-    [(PRODUCE, 7), (FETCH, 4), (METADATA, 4), (API_VERSIONS, 0), (CREATE_TOPICS, 4), (INIT_PRODUCER_ID, 0)];
+const APIS: [(i16, i16); 6] = [
+    (PRODUCE, 7),
+    (FETCH, 4),
+    (METADATA, 4),
+    (API_VERSIONS, 0),
+    (CREATE_TOPICS, 4),
+    (INIT_PRODUCER_ID, 0),
+];
 const UNSUPPORTED_VERSION: i16 = 35;
-/// Size of the read buffer. It holds a producer's largest request and the start of the following requests.
+/// Size of the read buffer. It holds a producer's largest request and the start of the following
+/// requests.
 const BUFFER_BYTES: usize = 8 << 20;
 
-/// Batches of a single-partition topic, indexed by offset, and a condition variable for waiting fetches.
+/// Batches of a single-partition topic, indexed by offset, and a condition variable for waiting
+/// fetches.
 #[derive(Default)]
 struct Produced {
     batches: Mutex<Vec<Vec<u8>>>,
@@ -83,13 +92,23 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 fn put_i32s(out: &mut Vec<u8>, values: &[i32]) {
-    values.iter().for_each(|value| out.extend(value.to_be_bytes()));
+    values
+        .iter()
+        .for_each(|value| out.extend(value.to_be_bytes()));
 }
 
 fn api_versions(version: i16) -> Vec<u8> {
-    let mut out = if version == 0 { 0 } else { UNSUPPORTED_VERSION }.to_be_bytes().to_vec();
+    let mut out = if version == 0 { 0 } else { UNSUPPORTED_VERSION }
+        .to_be_bytes()
+        .to_vec();
     put_i32s(&mut out, &[APIS.len() as i32]);
-    APIS.iter().for_each(|(api, only)| out.extend([api, only, only].map(|number| number.to_be_bytes()).concat()));
+    APIS.iter().for_each(|(api, only)| {
+        out.extend(
+            [api, only, only]
+                .map(|number| number.to_be_bytes())
+                .concat(),
+        )
+    });
     out
 }
 
@@ -154,7 +173,9 @@ fn produced(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
             let len = body.i32() as usize;
             let offset = keep(partition, body.take(len), kept);
             out.extend(0i16.to_be_bytes());
-            [offset, -1, 0].iter().for_each(|value| out.extend(value.to_be_bytes()));
+            [offset, -1, 0]
+                .iter()
+                .for_each(|value| out.extend(value.to_be_bytes()));
         }
     }
     put_i32s(&mut out, &[0]);
@@ -164,7 +185,9 @@ fn produced(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
 /// Handles a produced batch and returns the offset for the response.
 fn keep(partition: i32, batch: &[u8], kept: &Produced) -> i64 {
     if kept.folder.is_some() {
-        kept.files.lock().unwrap()[partition as usize].write_all(batch).unwrap();
+        kept.files.lock().unwrap()[partition as usize]
+            .write_all(batch)
+            .unwrap();
         return 0;
     }
     if kept.partitions.load(Ordering::Relaxed) > 1 {
@@ -189,7 +212,10 @@ fn fetched(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
     body.take(8);
     let from = body.i64() as usize;
     let batches = kept.batches.lock().unwrap();
-    let (batches, _) = kept.more.wait_timeout_while(batches, wait, |batches| batches.len() <= from).unwrap();
+    let (batches, _) = kept
+        .more
+        .wait_timeout_while(batches, wait, |batches| batches.len() <= from)
+        .unwrap();
     let records = batches.get(from..).unwrap_or_default().concat();
     let end = batches.len() as i64;
     drop(batches);
@@ -198,7 +224,9 @@ fn fetched(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
     put_text(&mut out, topic);
     put_i32s(&mut out, &[1, 0]);
     out.extend(0i16.to_be_bytes());
-    [end, end].iter().for_each(|value| out.extend(value.to_be_bytes()));
+    [end, end]
+        .iter()
+        .for_each(|value| out.extend(value.to_be_bytes()));
     put_i32s(&mut out, &[0, records.len() as i32]);
     out.extend(records);
     out
@@ -206,7 +234,8 @@ fn fetched(body: &mut Fields<'_>, kept: &Produced) -> Vec<u8> {
 
 fn serve(mut stream: TcpStream, port: u16, kept: &Produced) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut buffer, mut filled) = (vec![0; BUFFER_BYTES], 0);
+    let mut buffer = vec![0; BUFFER_BYTES];
+    let mut filled = 0;
     loop {
         // One read usually returns a whole request, as in a real broker.
         while filled < 4 || filled < 4 + Fields(&buffer).i32() as usize {
@@ -217,7 +246,9 @@ fn serve(mut stream: TcpStream, port: u16, kept: &Produced) -> io::Result<()> {
         }
         let len = 4 + Fields(&buffer).i32() as usize;
         let mut body = Fields(&buffer[4..len]);
-        let (api, version, correlation_id) = (body.i16(), body.i16(), body.i32());
+        let api = body.i16();
+        let version = body.i16();
+        let correlation_id = body.i32();
         body.text();
         let answer = match (api, version) {
             (PRODUCE, 7) => produced(&mut body, kept),
@@ -226,7 +257,11 @@ fn serve(mut stream: TcpStream, port: u16, kept: &Produced) -> io::Result<()> {
             (API_VERSIONS, version) => api_versions(version),
             (CREATE_TOPICS, 4) => created(&mut body, kept),
             (INIT_PRODUCER_ID, 0) => producer_id(),
-            _ => return Err(io::Error::other(format!("API {api} version {version} is not answered here"))),
+            _ => {
+                return Err(io::Error::other(format!(
+                    "API {api} version {version} is not answered here"
+                )));
+            }
         };
         buffer.copy_within(len..filled, 0);
         filled -= len;
@@ -239,11 +274,18 @@ fn serve(mut stream: TcpStream, port: u16, kept: &Produced) -> io::Result<()> {
 
 fn main() -> io::Result<()> {
     let mut args = std::env::args().skip(1);
-    let port: u16 = args.next().and_then(|port| port.parse().ok()).ok_or(io::ErrorKind::InvalidInput)?;
+    let port: u16 = args
+        .next()
+        .and_then(|port| port.parse().ok())
+        .ok_or(io::ErrorKind::InvalidInput)?;
     let listener = TcpListener::bind(("127.0.0.1", port))?;
-    let kept = Arc::new(Produced { folder: args.next().map(PathBuf::from), ..Produced::default() });
+    let kept = Arc::new(Produced {
+        folder: args.next().map(PathBuf::from),
+        ..Produced::default()
+    });
     for stream in listener.incoming() {
-        let (stream, kept) = (stream?, kept.clone());
+        let stream = stream?;
+        let kept = kept.clone();
         std::thread::spawn(move || {
             if let Err(error) = serve(stream, port, &kept) {
                 eprintln!("null_server: {error}");

@@ -1,5 +1,5 @@
-//! Finds rotated files in the folder of a log file: earlier files that were renamed, copied or compressed. These
-//! functions block.
+//! Finds rotated files in the folder of a log file: earlier files that were renamed, copied or
+//! compressed. These functions block.
 
 use crate::position::{Identity, modified_us};
 use crate::settings::Compression;
@@ -10,7 +10,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Extensions of compressed files.
-const COMPRESSED: [&str; 9] = [".gz", ".zst", ".zstd", ".xz", ".bz2", ".lz4", ".lzma", ".Z", ".zip"];
+const COMPRESSED: [&str; 9] = [
+    ".gz", ".zst", ".zstd", ".xz", ".bz2", ".lz4", ".lzma", ".Z", ".zip",
+];
 
 /// Another file in the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,32 +29,40 @@ pub(crate) struct Sibling {
 impl Sibling {
     /// Returns whether the file is uncompressed or has a supported compression.
     pub fn is_readable(&self) -> bool {
-        Compression::of_name(&self.path).is_some() || !COMPRESSED.iter().any(|end| self.name().ends_with(end))
+        Compression::of_name(&self.path).is_some()
+            || !COMPRESSED.iter().any(|end| self.name().ends_with(end))
     }
 
-    /// Sort key for the order in which files were written. If two files have the same modification time, the file with
-    /// the higher number is older.
+    /// Sort key for the order in which files were written. If two files have the same modification
+    /// time, the file with the higher number is older.
     pub fn order(&self) -> (i64, Reverse<&Path>) {
         (self.modified_us, Reverse(&self.path))
     }
 
     pub fn name(&self) -> String {
-        self.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+        self.path
+            .file_name()
+            .map(|name| name.to_string_lossy().into_owned())
+            .unwrap_or_default()
     }
 }
 
-/// Returns the regular files next to `path`, oldest first. If `path` is a symbolic link, the folder of its target is
-/// included.
+/// Returns the regular files next to `path`, oldest first. If `path` is a symbolic link, the folder
+/// of its target is included.
 pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let is_link = path.is_symlink();
     let mut siblings = Vec::new();
     for path in BTreeSet::from([path, &target]) {
-        let (Some(folder), Some(name)) = (path.parent(), path.file_name().map(|name| name.to_string_lossy())) else {
+        let (Some(folder), Some(name)) = (
+            path.parent(),
+            path.file_name().map(|name| name.to_string_lossy()),
+        ) else {
             continue;
         };
         let entries = match std::fs::read_dir(folder) {
-            // The file may be readable although its folder is not. Rotated files then cannot be found.
+            // The file may be readable although its folder is not. Rotated files then cannot be
+            // found.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => continue,
             entries => entries?,
         };
@@ -60,13 +70,16 @@ pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
             let entry = entry?;
             let other = entry.path();
             // Skip files that a rotation removes during the listing.
-            let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) else { continue };
+            let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) else {
+                continue;
+            };
             if other != path && other != target {
                 let other_name = entry.file_name().to_string_lossy().into_owned();
                 siblings.push(Sibling {
                     identity: Identity::of(&metadata),
                     modified_us: modified_us(&metadata),
-                    is_rotated: is_rotated(&name, &other_name) || is_link && has_other_date(&name, &other_name),
+                    is_rotated: is_rotated(&name, &other_name)
+                        || is_link && has_other_date(&name, &other_name),
                     extends_name: other_name.starts_with(&*name),
                     path: other,
                 });
@@ -83,27 +96,39 @@ pub(crate) fn siblings(path: &Path) -> io::Result<Vec<Sibling>> {
     Ok(siblings)
 }
 
-/// Returns whether `other` is a rotated file of `name`: it has an additional number or date, before or after its
-/// extension, and may be compressed.
+/// Returns whether `other` is a rotated file of `name`: it has an additional number or date, before
+/// or after its extension, and may be compressed.
 fn is_rotated(name: &str, other: &str) -> bool {
     let plain = COMPRESSED.iter().find_map(|end| other.strip_suffix(end));
-    let (stem, extension) = name.rfind('.').filter(|at| *at > 0).map_or((name, ""), |at| name.split_at(at));
+    let (stem, extension) = name
+        .rfind('.')
+        .filter(|at| *at > 0)
+        .map_or((name, ""), |at| name.split_at(at));
     let other = match plain {
         Some(plain) if plain == name => return true,
         Some(plain) => plain,
         None => other,
     };
     let behind = other.strip_prefix(name);
-    let within = other.strip_prefix(stem).and_then(|rest| rest.strip_suffix(extension));
-    [behind, within].into_iter().flatten().any(is_rotation_suffix)
+    let within = other
+        .strip_prefix(stem)
+        .and_then(|rest| rest.strip_suffix(extension));
+    [behind, within]
+        .into_iter()
+        .flatten()
+        .any(is_rotation_suffix)
 }
 
-/// Returns whether `name` has a date and `other` differs from it only in digits, like the successive targets of a link
-/// to the current log.
+/// Returns whether `name` has a date and `other` differs from it only in digits, like the
+/// successive targets of a link to the current log.
 fn has_other_date(name: &str, other: &str) -> bool {
     const DATE_DIGITS_MIN: usize = 6;
-    let other = COMPRESSED.iter().find_map(|end| other.strip_suffix(end)).unwrap_or(other);
-    let is_alike = |(one, two): (u8, u8)| one == two || one.is_ascii_digit() && two.is_ascii_digit();
+    let other = COMPRESSED
+        .iter()
+        .find_map(|end| other.strip_suffix(end))
+        .unwrap_or(other);
+    let is_alike =
+        |(one, two): (u8, u8)| one == two || one.is_ascii_digit() && two.is_ascii_digit();
     name.bytes().filter(u8::is_ascii_digit).count() >= DATE_DIGITS_MIN
         && name.len() == other.len()
         && name.bytes().zip(other.bytes()).all(is_alike)
@@ -113,7 +138,9 @@ fn has_other_date(name: &str, other: &str) -> bool {
 fn is_rotation_suffix(text: &str) -> bool {
     text.starts_with(['.', '-', '_'])
         && text.ends_with(|last: char| last.is_ascii_digit())
-        && text.chars().all(|letter| letter.is_ascii_digit() || matches!(letter, '.' | '-' | '_' | ':' | 'T'))
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_digit() || matches!(letter, '.' | '-' | '_' | ':' | 'T'))
 }
 
 #[cfg(test)]
@@ -147,7 +174,9 @@ mod tests {
         ] {
             assert!(!is_rotated("app.log", other), "{other}");
         }
-        assert!(is_rotated("messages", "messages-20260131") && !is_rotated("messages", "messages2"));
+        assert!(
+            is_rotated("messages", "messages-20260131") && !is_rotated("messages", "messages2")
+        );
         assert!(is_rotated(".log", ".log.1") && !is_rotated(".log", "app.1"));
     }
 }

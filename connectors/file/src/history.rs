@@ -1,5 +1,6 @@
-//! Rotated files that were read to their end. Many tools give a log a new inode and a new modification time when they
-//! compress it, so that only its content shows that it is not a later file.
+//! Rotated files that were read to their end. Many tools give a log a new inode and a new
+//! modification time when they compress it, so that only its content shows that it is not a later
+//! file.
 
 use crate::position::{Fingerprint, Position};
 use serde::{Deserialize, Serialize};
@@ -7,12 +8,14 @@ use serde::{Deserialize, Serialize};
 /// Number of finished files that are recognized.
 const FINISHED_MAX: usize = 16;
 
-/// The part of a position that is kept when the source moves to the next file. Stored: fields are only ever added.
+/// The part of a position that is kept when the source moves to the next file. Stored: fields are
+/// only ever added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
     /// Ends of the finished files, newest first.
     finished: Vec<End>,
-    /// Modification time of the original while a copy is read. Unread files can be older than the copy.
+    /// Modification time of the original while a copy is read. Unread files can be older than the
+    /// copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_us: Option<i64>,
 }
@@ -32,7 +35,12 @@ impl History {
 
     /// Adds the file that ends at this position.
     pub fn finish(&mut self, done: &Position) {
-        let end = End { offset: done.offset, line: done.line, head: done.head, tail: done.tail };
+        let end = End {
+            offset: done.offset,
+            line: done.line,
+            head: done.head,
+            tail: done.tail,
+        };
         if end.offset > 0 {
             self.finished.retain(|known| *known != end);
             self.finished.insert(0, end);
@@ -45,14 +53,22 @@ impl History {
         self.original_us = self.original_us.or(original.modified_us);
     }
 
-    /// Returns the end of each finished file, newest first. Fields that do not describe content are copied from `last`.
+    /// Returns the end of each finished file, newest first. Fields that do not describe content are
+    /// copied from `last`.
     pub fn ends(&self, last: &Position) -> impl Iterator<Item = Position> {
-        self.finished.iter().map(|&End { offset, line, head, tail }| Position {
-            offset,
-            line,
-            head,
-            tail,
-            ..last.clone()
-        })
+        self.finished.iter().map(
+            |&End {
+                 offset,
+                 line,
+                 head,
+                 tail,
+             }| Position {
+                offset,
+                line,
+                head,
+                tail,
+                ..last.clone()
+            },
+        )
     }
 }

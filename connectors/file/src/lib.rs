@@ -1,12 +1,13 @@
-//! The file connector: a source that reads CSV, JSON lines or plain text lines from a file. The file can be compressed,
-//! and the source can follow it as it grows.
+//! The file connector: a source that reads CSV, JSON lines or plain text lines from a file. The
+//! file can be compressed, and the source can follow it as it grows.
 //!
 //! ```text
 //! file -> (gzip | zstd) -> blocks -> whole records (may contain quoted line breaks) -> one JSON object per row -> log
 //! ```
 //!
-//! The position is an offset in the uncompressed content, stored with the file's inode and fingerprints of the content.
-//! They identify the file after it was renamed or compressed, and detect that it was truncated or replaced.
+//! The position is an offset in the uncompressed content, stored with the file's inode and
+//! fingerprints of the content. They identify the file after it was renamed or compressed, and
+//! detect that it was truncated or replaced.
 
 mod cell;
 mod folder;

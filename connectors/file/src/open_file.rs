@@ -1,5 +1,5 @@
-//! Reads one open file: splits blocks into whole rows, and rows into batches with their position. These functions
-//! block, so they run on compute threads only.
+//! Reads one open file: splits blocks into whole rows, and rows into batches with their position.
+//! These functions block, so they run on compute threads only.
 
 use crate::history::History;
 use crate::position::{Consumed, Fingerprint, Identity, Position, WINDOW_BYTES, modified_us};
@@ -7,7 +7,9 @@ use crate::rows::{Rows, invalid};
 use crate::settings::{Compression, Format, Settings};
 use crate::splitter::{LineEnd, Splitter};
 use crate::stream::Stream;
-use millstream_connect::{ErrorPolicy, Lag, OperatorError, SourceBatch, SourceFailure, SourceOutput};
+use millstream_connect::{
+    ErrorPolicy, Lag, OperatorError, SourceBatch, SourceFailure, SourceOutput,
+};
 use millstream_types::ErrorKind;
 use std::fs::Metadata;
 use std::io;
@@ -18,8 +20,8 @@ use std::sync::Arc;
 const BLOCK_BYTES: usize = 128 << 10;
 /// Size limit of the dead-letter record for a line that is longer than `row_bytes_max`.
 const RAW_BYTES_MAX: usize = 1024;
-/// Minimum number of NUL bytes at the start of a file that count as a hole and are skipped. A truncated log has such a
-/// hole if its writer does not use append mode.
+/// Minimum number of NUL bytes at the start of a file that count as a hole and are skipped. A
+/// truncated log has such a hole if its writer does not use append mode.
 const HOLE_BYTES_MIN: usize = 4;
 
 /// An open file with a read position.
@@ -52,9 +54,15 @@ pub(crate) struct OpenFile {
 
 impl OpenFile {
     /// Opens a file at its start.
-    pub fn start(settings: &Arc<Settings>, policy: ErrorPolicy, path: &Path) -> Result<Self, OperatorError> {
+    pub fn start(
+        settings: &Arc<Settings>,
+        policy: ErrorPolicy,
+        path: &Path,
+    ) -> Result<Self, OperatorError> {
         let stream = open(settings, path)?;
-        let seen = stream.metadata().map_err(|error| explain(settings, path, &error))?;
+        let seen = stream
+            .metadata()
+            .map_err(|error| explain(settings, path, &error))?;
         if settings.follow && path == settings.path && !stream.is_plain() {
             let message = format!(
                 "{} is compressed, and a compressed file can't be followed: set `follow` to false, or set `path` to the uncompressed file",
@@ -90,10 +98,16 @@ impl OpenFile {
         position: &Position,
     ) -> Result<Option<Self>, OperatorError> {
         let mut stream = open(settings, path)?;
-        let resumed = stream.resume(position).map_err(|error| explain(settings, path, &error))?;
-        let Some(consumed) = resumed else { return Ok(None) };
+        let resumed = stream
+            .resume(position)
+            .map_err(|error| explain(settings, path, &error))?;
+        let Some(consumed) = resumed else {
+            return Ok(None);
+        };
         let mut reading = Self::start(settings, policy, path)?;
-        reading.seen = stream.metadata().map_err(|error| explain(settings, path, &error))?;
+        reading.seen = stream
+            .metadata()
+            .map_err(|error| explain(settings, path, &error))?;
         reading.identity = Identity::of(&reading.seen);
         if consumed.offset == 0 {
             return Ok(Some(reading));
@@ -172,7 +186,9 @@ impl OpenFile {
                 return Ok(None);
             }
             if self.splitter.is_quoted() {
-                return self.fail_row("it has an opening quote without a closing quote".to_owned()).map(Some);
+                return self
+                    .fail_row("it has an opening quote without a closing quote".to_owned())
+                    .map(Some);
             }
             return self.parse_rows(self.buffer.len()).map(Some);
         }
@@ -186,20 +202,32 @@ impl OpenFile {
     /// Returns the position and the number of remaining bytes.
     pub fn position(&mut self) -> Result<(Position, Lag), OperatorError> {
         if !self.overwritten {
-            self.seen = self.stream.metadata().map_err(|error| explain(&self.settings, &self.path, &error))?;
+            self.seen = self
+                .stream
+                .metadata()
+                .map_err(|error| explain(&self.settings, &self.path, &error))?;
         }
-        // If only the header was read, it is read again with the first row. It does not tell files apart.
+        // If only the header was read, it is read again with the first row. It does not tell files
+        // apart.
         let start = Consumed::default();
         let has_rows = !self.rows.needs_header() && self.consumed.offset > self.header_end;
         let consumed = if has_rows { &self.consumed } else { &start };
-        let done = if self.stream.is_plain() { self.consumed.offset } else { self.stream.bytes_read() };
-        let lag = Lag { amount: self.seen.len().saturating_sub(done), unit: "bytes".to_owned() };
+        let done = if self.stream.is_plain() {
+            self.consumed.offset
+        } else {
+            self.stream.bytes_read()
+        };
+        let lag = Lag {
+            amount: self.seen.len().saturating_sub(done),
+            unit: "bytes".to_owned(),
+        };
         let position = Position {
             offset: consumed.offset,
             line: consumed.lines + 1,
             discarding: self.discarding,
             path: Some(self.settings.path.to_string_lossy().into_owned()),
-            file: (self.path != self.settings.path).then(|| self.path.to_string_lossy().into_owned()),
+            file: (self.path != self.settings.path)
+                .then(|| self.path.to_string_lossy().into_owned()),
             identity: self.identity,
             modified_us: Some(modified_us(&self.seen)),
             head: Fingerprint::of(&consumed.head),
@@ -230,8 +258,8 @@ impl OpenFile {
         Ok(read)
     }
 
-    /// Returns whether the file still contains the last bytes before the current block. Call this after reading the
-    /// block, so that a truncation before the read is always detected.
+    /// Returns whether the file still contains the last bytes before the current block. Call this
+    /// after reading the block, so that a truncation before the read is always detected.
     fn is_intact(&self, before: usize) -> io::Result<bool> {
         if !self.stream.is_plain() {
             return Ok(true);
@@ -272,7 +300,8 @@ impl OpenFile {
         Ok(true)
     }
 
-    /// Reads the header from the first row that is not empty. Returns false while that row is incomplete.
+    /// Reads the header from the first row that is not empty. Returns false while that row is
+    /// incomplete.
     fn read_header(&mut self) -> Result<bool, OperatorError> {
         loop {
             let end = Splitter::first(self.settings.delimiter(), &self.buffer);
@@ -311,15 +340,26 @@ impl OpenFile {
 
     /// Parses whole rows up to `end`.
     fn parse_rows(&mut self, end: usize) -> Result<SourceBatch, OperatorError> {
-        let parsed = self.rows.parse(&self.buffer[..end], self.consumed.lines + 1, self.splitter.line_end());
+        let parsed = self.rows.parse(
+            &self.buffer[..end],
+            self.consumed.lines + 1,
+            self.splitter.line_end(),
+        );
         self.advance(parsed.stopped_at.unwrap_or(end));
-        let outputs = vec![SourceOutput { topic: 0, records: parsed.records }];
+        let outputs = vec![SourceOutput {
+            topic: 0,
+            records: parsed.records,
+        }];
         self.batch(outputs, parsed.failures)
     }
 
     /// Reports the row at the start of the buffer as a failure and skips its first line.
     fn fail_row(&mut self, mut message: String) -> Result<SourceBatch, OperatorError> {
-        let line_len = self.splitter.line_end().first(&self.buffer).unwrap_or(self.buffer.len());
+        let line_len = self
+            .splitter
+            .line_end()
+            .first(&self.buffer)
+            .unwrap_or(self.buffer.len());
         let is_cut = line_len >= self.settings.row_bytes_max.max(RAW_BYTES_MAX);
         if is_cut && self.policy == ErrorPolicy::DeadLetter {
             message += &format!(" The dead letter has only its first {RAW_BYTES_MAX} bytes");
@@ -344,9 +384,11 @@ impl OpenFile {
     }
 
     fn advance(&mut self, len: usize) {
-        self.consumed.advance(&self.buffer[..len], self.splitter.line_end());
+        self.consumed
+            .advance(&self.buffer[..len], self.splitter.line_end());
         self.buffer.drain(..len);
-        // The next scan starts at the start of a row again. Only the start of a row is scanned twice.
+        // The next scan starts at the start of a row again. Only the start of a row is scanned
+        // twice.
         self.splitter.restart();
     }
 
@@ -368,7 +410,11 @@ impl OpenFile {
 }
 
 fn open(settings: &Settings, path: &Path) -> Result<Stream, OperatorError> {
-    let compression = if path == settings.path { settings.compression } else { Compression::Auto };
+    let compression = if path == settings.path {
+        settings.compression
+    } else {
+        Compression::Auto
+    };
     Stream::open(path, compression).map_err(|error| explain(settings, path, &error))
 }
 
@@ -377,7 +423,8 @@ fn splitter(settings: &Settings, head: &[u8]) -> Splitter {
     match settings.format {
         Format::Csv => Splitter::rows(settings.delimiter()),
         Format::JsonLines => Splitter::lines(LineEnd::Any),
-        // A CR within a line is common in logs (progress bars), while text with CR as its only line end is rare.
+        // A CR within a line is common in logs (progress bars), while text with CR as its only line
+        // end is rare.
         Format::Lines if !settings.follow && head.contains(&b'\r') && !head.contains(&b'\n') => {
             Splitter::lines(LineEnd::Any)
         }
@@ -394,8 +441,12 @@ fn is_utf16(head: &[u8]) -> bool {
 }
 
 pub(crate) fn stored(position: &Position) -> Result<serde_json::Value, OperatorError> {
-    serde_json::to_value(position)
-        .map_err(|error| OperatorError::new(ErrorKind::Internal, format!("a position is not JSON: {error}")))
+    serde_json::to_value(position).map_err(|error| {
+        OperatorError::new(
+            ErrorKind::Internal,
+            format!("a position is not JSON: {error}"),
+        )
+    })
 }
 
 pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> OperatorError {
@@ -407,16 +458,20 @@ pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> Op
             } else {
                 ""
             };
-            let message =
-                format!("{shown} does not exist on this node: the connector reads it as soon as it exists{pattern}");
+            let message = format!(
+                "{shown} does not exist on this node: the connector reads it as soon as it exists{pattern}"
+            );
             OperatorError::new(ErrorKind::Unavailable, message)
         }
         io::ErrorKind::PermissionDenied => {
-            let message =
-                format!("the node has no permission to read {shown}: change the permissions and resume ({error})");
+            let message = format!(
+                "the node has no permission to read {shown}: change the permissions and resume ({error})"
+            );
             OperatorError::new(ErrorKind::Unauthorized, message)
         }
-        io::ErrorKind::Unsupported => invalid(format!("{shown} can't be read: {error}; set `path` to a regular file")),
+        io::ErrorKind::Unsupported => invalid(format!(
+            "{shown} can't be read: {error}; set `path` to a regular file"
+        )),
         io::ErrorKind::InvalidInput
         | io::ErrorKind::InvalidData
         | io::ErrorKind::UnexpectedEof
@@ -431,6 +486,9 @@ pub(crate) fn explain(settings: &Settings, path: &Path, error: &io::Error) -> Op
             );
             OperatorError::new(ErrorKind::Corrupt, message)
         }
-        _ => OperatorError::new(ErrorKind::Unavailable, format!("{shown} could not be read: {error}")),
+        _ => OperatorError::new(
+            ErrorKind::Unavailable,
+            format!("{shown} could not be read: {error}"),
+        ),
     }
 }

@@ -23,7 +23,8 @@ pub(crate) struct Position {
     /// Configured path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Name of the rotated file that is being read, if it is not the one at the path. Only for display.
+    /// Name of the rotated file that is being read, if it is not the one at the path. Only for
+    /// display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
     #[serde(flatten)]
@@ -33,11 +34,12 @@ pub(crate) struct Position {
     pub modified_us: Option<i64>,
     /// Fingerprint of the start of the content.
     pub head: Fingerprint,
-    /// Fingerprint of the content before the offset. Older versions did not store it, and their `head` covers the file
-    /// as it is on disk.
+    /// Fingerprint of the content before the offset. Older versions did not store it, and their
+    /// `head` covers the file as it is on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail: Option<Fingerprint>,
-    /// Set if a row at this position stopped the connector. The user is expected to correct the file.
+    /// Set if a row at this position stopped the connector. The user is expected to correct the
+    /// file.
     #[serde(default, skip_serializing_if = "is_false")]
     pub blocked: bool,
     /// Set at the end of a file that is not followed.
@@ -51,8 +53,8 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Identity of a file in its file system. The birth time distinguishes a new file from a deleted one with the same
-/// inode.
+/// Identity of a file in its file system. The birth time distinguishes a new file from a deleted
+/// one with the same inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub inode: u64,
@@ -62,8 +64,14 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub fn of(file: &Metadata) -> Self {
-        let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        Self { inode: file.ino(), born_us: born.and_then(|born| i64::try_from(born.as_micros()).ok()) }
+        let born = file
+            .created()
+            .ok()
+            .and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+        Self {
+            inode: file.ino(),
+            born_us: born.and_then(|born| i64::try_from(born.as_micros()).ok()),
+        }
     }
 
     /// Returns whether both identify the same file. Unknown parts are ignored.
@@ -75,7 +83,9 @@ impl Identity {
 
 /// Returns the modification time of a file in microseconds since the Unix epoch.
 pub(crate) fn modified_us(file: &Metadata) -> i64 {
-    file.mtime().saturating_mul(1_000_000).saturating_add(file.mtime_nsec() / 1_000)
+    file.mtime()
+        .saturating_mul(1_000_000)
+        .saturating_add(file.mtime_nsec() / 1_000)
 }
 
 /// Length and hash of a part of a file. Stored.
@@ -87,13 +97,18 @@ pub(crate) struct Fingerprint {
 
 impl Fingerprint {
     pub fn of(bytes: &[u8]) -> Self {
-        Self { bytes: bytes.len(), hash: fnv1a(bytes) }
+        Self {
+            bytes: bytes.len(),
+            hash: fnv1a(bytes),
+        }
     }
 }
 
 /// 64-bit FNV-1a. The hash distinguishes files but does not protect against forgery.
 fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 /// Length and identifying bytes of the content that was read.
@@ -121,7 +136,9 @@ impl Consumed {
     /// Returns the last bytes if `more` were appended.
     pub fn tail_with(&self, more: &[u8]) -> Vec<u8> {
         let new = &more[more.len().saturating_sub(WINDOW_BYTES)..];
-        let old = &self.tail[(self.tail.len() + new.len()).saturating_sub(WINDOW_BYTES).min(self.tail.len())..];
+        let old = &self.tail[(self.tail.len() + new.len())
+            .saturating_sub(WINDOW_BYTES)
+            .min(self.tail.len())..];
         [old, new].concat()
     }
 }
@@ -145,7 +162,15 @@ mod tests {
     fn positions_of_the_first_version_are_read() {
         let stored = r#"{"offset": 7, "line": 2, "inode": 5, "head": {"bytes": 9, "hash": 3}}"#;
         let position: Position = serde_json::from_str(stored).unwrap();
-        assert_eq!((position.offset, position.identity.inode, position.tail, position.finished), (7, 5, None, false));
+        assert_eq!(
+            (
+                position.offset,
+                position.identity.inode,
+                position.tail,
+                position.finished
+            ),
+            (7, 5, None, false)
+        );
     }
 
     #[test]

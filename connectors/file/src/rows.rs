@@ -11,11 +11,10 @@ use millstream_types::{ErrorKind, TimestampMs};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Size of records and error messages at which a batch ends. Each of them repeats the column names, so short rows
-/// under a long header can grow by a factor of thousands.
+/// Size of records and error messages at which a batch ends. Each of them repeats the column names,
+/// so short rows under a long header can grow by a factor of thousands.
 const BATCH_BYTES: usize = 4 << 20;
-const STRAY_QUOTE: &str =
-    "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
+const STRAY_QUOTE: &str = "text follows a closing quote; is an earlier quote not closed, or a quote within a value not doubled?";
 
 /// Parser of rows.
 pub(crate) struct Rows {
@@ -49,7 +48,11 @@ type Row = Result<(), String>;
 
 impl Rows {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy) -> Result<Self, OperatorError> {
-        let mut rows = Self { settings, stops_at_failure: policy == ErrorPolicy::Fail, columns: None };
+        let mut rows = Self {
+            settings,
+            stops_at_failure: policy == ErrorPolicy::Fail,
+            columns: None,
+        };
         if rows.settings.format == Format::Csv && !rows.settings.header {
             let names = rows.settings.columns.clone();
             rows.columns = Some(rows.columns_of(names)?);
@@ -68,10 +71,14 @@ impl Rows {
         let mut names = csv::StringRecord::new();
         let path = self.settings.path.display();
         if row.starts_with(b"{") || row.starts_with(b"[{") {
-            return Err(invalid(format!("{path} contains JSON, expected CSV: set `format` to json-lines and resume")));
+            return Err(invalid(format!(
+                "{path} contains JSON, expected CSV: set `format` to json-lines and resume"
+            )));
         }
         if Splitter::has_text_after_quote(self.settings.delimiter(), row) {
-            return Err(invalid(format!("in the header of {path}, {STRAY_QUOTE} Correct it and resume")));
+            return Err(invalid(format!(
+                "in the header of {path}, {STRAY_QUOTE} Correct it and resume"
+            )));
         }
         let is_there = reader
             .read_record(&mut names)
@@ -85,7 +92,11 @@ impl Rows {
     fn columns_of(&self, names: Vec<String>) -> Result<CsvColumns, OperatorError> {
         let settings = &self.settings;
         let path = settings.path.display();
-        if let Some((at, twice)) = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
+        if let Some((at, twice)) = names
+            .iter()
+            .enumerate()
+            .find(|(at, name)| names[..*at].contains(name))
+        {
             return Err(invalid(format!(
                 "column {} of {path} has the name {twice:?}, which an earlier column has: set `header` to false and name the columns in `columns`",
                 at + 1
@@ -93,14 +104,24 @@ impl Rows {
         }
         let place = |setting: &str, name: &String| {
             let unknown = || {
-                invalid(format!("settings.{setting} names the column {name:?}, but {path} has {}", names.join(", ")))
+                invalid(format!(
+                    "settings.{setting} names the column {name:?}, but {path} has {}",
+                    names.join(", ")
+                ))
             };
-            names.iter().position(|known| known == name).ok_or_else(unknown)
+            names
+                .iter()
+                .position(|known| known == name)
+                .ok_or_else(unknown)
         };
         for name in settings.types.keys() {
             place("types", name)?;
         }
-        let key = settings.key.as_ref().map(|name| place("key", name)).transpose()?;
+        let key = settings
+            .key
+            .as_ref()
+            .map(|name| place("key", name))
+            .transpose()?;
         let time = settings
             .timestamp
             .as_ref()
@@ -114,7 +135,10 @@ impl Rows {
         };
         Ok(CsvColumns {
             prefixes: names.iter().enumerate().map(lead).collect(),
-            types: names.iter().map(|name| settings.types.get(name).copied()).collect(),
+            types: names
+                .iter()
+                .map(|name| settings.types.get(name).copied())
+                .collect(),
             key,
             timestamp: time,
             names,
@@ -139,25 +163,43 @@ impl Rows {
 
     fn parse_csv(&self, rows: &[u8], mut line: u64) -> Parsed {
         let mut parsed = Parsed::default();
-        let Some(columns) = &self.columns else { return parsed };
+        let Some(columns) = &self.columns else {
+            return parsed;
+        };
         let mut reader = self.reader(rows);
-        let (mut row, mut json, mut counted) = (csv::ByteRecord::new(), Vec::new(), 0);
-        let (delimiter, mut message_bytes) = (self.settings.delimiter(), 0);
+        let mut row = csv::ByteRecord::new();
+        let mut json = Vec::new();
+        let mut counted = 0;
+        let delimiter = self.settings.delimiter();
+        let mut message_bytes = 0;
         loop {
-            let before = usize::try_from(reader.position().byte()).unwrap_or(rows.len()).min(rows.len());
-            // The reader returns no errors, because it reads from memory and accepts any bytes and any number of values.
+            let before = usize::try_from(reader.position().byte())
+                .unwrap_or(rows.len())
+                .min(rows.len());
+            // The reader returns no errors, because it reads from memory and accepts any bytes and
+            // any number of values.
             let read = reader.read_byte_record(&mut row);
             // The reader has not consumed the LF of a CRLF and empty lines yet.
-            let blank = rows[before..].iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+            let blank = rows[before..]
+                .iter()
+                .take_while(|byte| matches!(byte, b'\r' | b'\n'))
+                .count();
             let begin = before + blank;
-            let end = usize::try_from(reader.position().byte()).unwrap_or(rows.len()).clamp(begin, rows.len());
+            let end = usize::try_from(reader.position().byte())
+                .unwrap_or(rows.len())
+                .clamp(begin, rows.len());
             let outcome = match read {
                 Ok(false) => return parsed,
                 Ok(true) if parsed.records.payload_bytes() + message_bytes >= BATCH_BYTES => {
-                    return Parsed { stopped_at: Some(begin), ..parsed };
+                    return Parsed {
+                        stopped_at: Some(begin),
+                        ..parsed
+                    };
                 }
                 Ok(true) if end - begin > self.settings.row_bytes_max => Err(self.too_long()),
-                Ok(true) if Splitter::has_text_after_quote(delimiter, &rows[begin..end]) => Err(STRAY_QUOTE.to_owned()),
+                Ok(true) if Splitter::has_text_after_quote(delimiter, &rows[begin..end]) => {
+                    Err(STRAY_QUOTE.to_owned())
+                }
                 Ok(true) => self.push_csv(columns, &row, &mut json, &mut parsed.records),
                 Err(error) => Err(error.to_string()),
             };
@@ -165,7 +207,11 @@ impl Rows {
                 line += LineEnd::Any.count(&rows[counted..begin]);
                 counted = begin;
                 message_bytes += message.len();
-                parsed.failures.push(self.failure(line, message, rows[begin..end].trim_ascii_end()));
+                parsed.failures.push(self.failure(
+                    line,
+                    message,
+                    rows[begin..end].trim_ascii_end(),
+                ));
                 if self.stops_at_failure {
                     parsed.stopped_at = Some(begin);
                     return parsed;
@@ -174,7 +220,13 @@ impl Rows {
         }
     }
 
-    fn push_csv(&self, columns: &CsvColumns, row: &csv::ByteRecord, json: &mut Vec<u8>, records: &mut Columns) -> Row {
+    fn push_csv(
+        &self,
+        columns: &CsvColumns,
+        row: &csv::ByteRecord,
+        json: &mut Vec<u8>,
+        records: &mut Columns,
+    ) -> Row {
         if row.len() != columns.names.len() {
             return Err(format!(
                 "it has {} values, expected {} ({})",
@@ -184,23 +236,27 @@ impl Rows {
             ));
         }
         json.clear();
-        let (mut key, mut time) = (None, -1);
+        let mut key = None;
+        let mut time = -1;
         for (at, bytes) in row.iter().enumerate() {
             let name = &columns.names[at];
-            let text = std::str::from_utf8(bytes).map_err(|_| format!("column {name:?} is not UTF-8"))?;
+            let text =
+                std::str::from_utf8(bytes).map_err(|_| format!("column {name:?} is not UTF-8"))?;
             json.extend_from_slice(&columns.prefixes[at]);
             if self.settings.null_values.iter().any(|null| null == text) {
                 json.extend_from_slice(b"null");
                 continue;
             }
             let pushed = cell::push_json(json, text, columns.types[at], self.settings.infer);
-            pushed.map_err(|expected| format!("column {name:?} is {text:?}, expected {expected}"))?;
+            pushed
+                .map_err(|expected| format!("column {name:?} is {text:?}, expected {expected}"))?;
             if columns.key == Some(at) {
                 key = Some(bytes);
             }
             if let Some((_, format)) = columns.timestamp.filter(|(place, _)| *place == at) {
-                time = timestamp::parse(text, format)
-                    .map_err(|expected| format!("column {name:?} is {text:?}, expected {expected}"))?;
+                time = timestamp::parse(text, format).map_err(|expected| {
+                    format!("column {name:?} is {text:?}, expected {expected}")
+                })?;
             }
         }
         json.push(b'}');
@@ -249,13 +305,22 @@ impl Rows {
             records.push(-1, None, Some(text), []);
             return Ok(());
         }
-        let value: Value = serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
-        let key = settings.key.as_ref().and_then(|name| field_text(&value, text, name));
+        let value: Value =
+            serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let key = settings
+            .key
+            .as_ref()
+            .and_then(|name| field_text(&value, text, name));
         let mut time = TimestampMs::NONE.0;
         if let Some(setting) = &settings.timestamp
             && let Some(text) = value.get(&setting.column).and_then(plain)
         {
-            let wrong = |expected| format!("field {:?} is {text:?}, expected {expected}", setting.column);
+            let wrong = |expected| {
+                format!(
+                    "field {:?} is {text:?}, expected {expected}",
+                    setting.column
+                )
+            };
             time = timestamp::parse(&text, setting.format).map_err(wrong)?;
         }
         records.push(time, key.as_deref().map(str::as_bytes), Some(text), []);
@@ -264,13 +329,20 @@ impl Rows {
 
     /// Error message for a row above the size limit.
     pub fn too_long(&self) -> String {
-        format!("it has more than {} bytes (row_bytes_max); is a quote not closed?", self.settings.row_bytes_max)
+        format!(
+            "it has more than {} bytes (row_bytes_max); is a quote not closed?",
+            self.settings.row_bytes_max
+        )
     }
 
     /// Creates the failure of the row on the given line.
     pub fn failure(&self, line: u64, message: String, raw: &[u8]) -> SourceFailure {
         let raw = Bytes::copy_from_slice(raw);
-        SourceFailure { place: format!("line {line} of {}", self.settings.path.display()), message, raw }
+        SourceFailure {
+            place: format!("line {line} of {}", self.settings.path.display()),
+            message,
+            raw,
+        }
     }
 }
 
@@ -298,7 +370,13 @@ mod tests {
         rows.take_header(&vec![b'a'; BATCH_BYTES / 4]).unwrap();
         for row in ["1\r\n", "1,2\n"] {
             let parsed = rows.parse(row.repeat(9).as_bytes(), 2, LineEnd::Any);
-            assert_eq!((parsed.records.len() + parsed.failures.len(), parsed.stopped_at), (4, Some(4 * row.len())));
+            assert_eq!(
+                (
+                    parsed.records.len() + parsed.failures.len(),
+                    parsed.stopped_at
+                ),
+                (4, Some(4 * row.len()))
+            );
         }
     }
 }

@@ -27,7 +27,8 @@ pub struct Settings {
     /// Types of CSV columns by name. A value that does not match is an error of its row.
     #[serde(default)]
     pub types: BTreeMap<String, ColumnType>,
-    /// Convert values of other CSV columns to numbers and booleans if they look like one. Otherwise they are strings.
+    /// Convert values of other CSV columns to numbers and booleans if they look like one. Otherwise
+    /// they are strings.
     #[serde(default = "yes")]
     pub infer: bool,
     /// CSV values that mean null.
@@ -43,16 +44,18 @@ pub struct Settings {
     /// Column or field that contains the record timestamp; by default the time of reading.
     #[serde(default)]
     pub timestamp: Option<TimestampColumn>,
-    /// Wait for new data at the end of the file, like `tail -F`. After a rotation, rotated files in the same folder are
-    /// read to their end first (app.log.1, app.log-20260131, app.log.1.gz), including those that were rotated while the
-    /// node was stopped. The file at the path itself cannot be compressed.
+    /// Wait for new data at the end of the file, like `tail -F`. After a rotation, rotated files in
+    /// the same folder are read to their end first (app.log.1, app.log-20260131, app.log.1.gz),
+    /// including those that were rotated while the node was stopped. The file at the path itself
+    /// cannot be compressed.
     #[serde(default)]
     pub follow: bool,
     /// Milliseconds between checks for new data in a followed file.
     #[serde(default = "half_a_second")]
     #[schemars(range(min = 10, max = 3_600_000))]
     pub poll_interval_ms: u64,
-    /// Maximum size of a row in bytes. A longer row, or one with an unclosed quote, is an error of its line.
+    /// Maximum size of a row in bytes. A longer row, or one with an unclosed quote, is an error of
+    /// its line.
     #[serde(default = "one_mebibyte")]
     #[schemars(range(min = 64, max = 67_108_864))]
     pub row_bytes_max: usize,
@@ -115,7 +118,8 @@ pub struct TimestampColumn {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TimestampFormat {
-    /// RFC 3339 ("2013-01-01T10:00:00Z"). A time without a zone is in UTC, and a date without a time is its midnight.
+    /// RFC 3339 ("2013-01-01T10:00:00Z"). A time without a zone is in UTC, and a date without a
+    /// time is its midnight.
     #[default]
     Rfc3339,
     /// Seconds since the Unix epoch.
@@ -172,7 +176,11 @@ impl Settings {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let mut problems = Vec::new();
         let mut wrong = |field: &str, value: Option<String>, expected: &str| {
-            problems.push(Problem { field: format!("settings.{field}"), value, expected: expected.to_owned() });
+            problems.push(Problem {
+                field: format!("settings.{field}"),
+                value,
+                expected: expected.to_owned(),
+            });
         };
         if !self.path.is_absolute() {
             wrong(
@@ -212,6 +220,10 @@ impl Settings {
                 "csv or json-lines, because a key or a timestamp is taken from a column",
             );
         }
-        if problems.is_empty() { Ok(()) } else { Err(Error::Spec(problems)) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
+        }
     }
 }

@@ -5,7 +5,8 @@ use crate::settings::Settings;
 use crate::tracker::{Step, Tracker};
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext, SourceWorker,
+    About, Connector, Error, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
+    SourceWorker,
 };
 use millstream_types::ErrorKind;
 use std::sync::Arc;
@@ -29,7 +30,10 @@ impl Connector for FileSource {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        vec![LocalPath { field: "path", path: settings.path.clone() }]
+        vec![LocalPath {
+            field: "path",
+            path: settings.path.clone(),
+        }]
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
@@ -38,13 +42,25 @@ impl Connector for FileSource {
 }
 
 impl Source for FileSource {
-    fn worker(&self, settings: &Arc<Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error> {
         let position = context.position.clone().map(serde_json::from_value::<Position>).transpose().map_err(|error| {
             let message = format!("the stored position of connector {:?} is not a position in a file ({error}): reset it to read the file from its start", context.connector);
             Error::external(ErrorKind::Invalid, message)
         })?;
-        let tracker = Some(Box::new(Tracker::new(settings.clone(), context.policy, position)));
-        Ok(Box::new(FileWorker { poll_interval: Duration::from_millis(settings.poll_interval_ms), context, tracker }))
+        let tracker = Some(Box::new(Tracker::new(
+            settings.clone(),
+            context.policy,
+            position,
+        )));
+        Ok(Box::new(FileWorker {
+            poll_interval: Duration::from_millis(settings.poll_interval_ms),
+            context,
+            tracker,
+        }))
     }
 }
 
@@ -59,15 +75,16 @@ struct FileWorker {
 impl SourceWorker for FileWorker {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         loop {
-            let lost = || OperatorError::new(ErrorKind::Unavailable, "reading the file was interrupted");
+            let lost =
+                || OperatorError::new(ErrorKind::Unavailable, "reading the file was interrupted");
             let mut tracker = self.tracker.take().ok_or_else(lost)?;
             let work = async move {
                 let step = tracker.step();
                 (tracker, step)
             };
             let done = self.context.runtime.compute.run(work).await;
-            let (tracker, step) =
-                done.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
+            let (tracker, step) = done
+                .map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
             self.tracker = Some(tracker);
             match step? {
                 Step::Batch(batch) => return Ok(batch),

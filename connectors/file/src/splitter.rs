@@ -1,5 +1,5 @@
-//! Finds the ends of whole records in bytes that arrive in blocks. Quotes and line ends have the same meaning as in the
-//! csv crate.
+//! Finds the ends of whole records in bytes that arrive in blocks. Quotes and line ends have the
+//! same meaning as in the csv crate.
 //!
 //! ```text
 //! row start --quote--> quoted --quote--> quote in quoted --quote--> quoted
@@ -17,10 +17,12 @@ pub(crate) enum LineEnd {
 }
 
 impl LineEnd {
-    /// Returns the end of the first line, including its line end. Returns `None` if there is no line end, or if a CR at
-    /// the end may become a CRLF.
+    /// Returns the end of the first line, including its line end. Returns `None` if there is no
+    /// line end, or if a CR at the end may become a CRLF.
     pub fn first(self, bytes: &[u8]) -> Option<usize> {
-        let at = bytes.iter().position(|byte| *byte == b'\n' || *byte == b'\r' && self == Self::Any)?;
+        let at = bytes
+            .iter()
+            .position(|byte| *byte == b'\n' || *byte == b'\r' && self == Self::Any)?;
         match (bytes[at], bytes.get(at + 1)) {
             (b'\r', None) => None,
             (b'\r', Some(b'\n')) => Some(at + 2),
@@ -72,7 +74,13 @@ impl Splitter {
     }
 
     fn new(delimiter: Option<u8>, line_end: LineEnd) -> Self {
-        Self { delimiter, line_end, state: State::FieldStart, scanned: 0, end: 0 }
+        Self {
+            delimiter,
+            line_end,
+            state: State::FieldStart,
+            scanned: 0,
+            end: 0,
+        }
     }
 
     pub const fn line_end(&self) -> LineEnd {
@@ -81,7 +89,9 @@ impl Splitter {
 
     /// Scans the new bytes of the buffer and returns the end of its last whole record, or 0.
     pub fn scan(&mut self, buffer: &[u8]) -> usize {
-        let Some(delimiter) = self.delimiter else { return self.scan_lines(buffer) };
+        let Some(delimiter) = self.delimiter else {
+            return self.scan_lines(buffer);
+        };
         for (at, byte) in buffer.iter().enumerate().skip(self.scanned) {
             self.step(at, *byte, delimiter);
         }
@@ -122,8 +132,9 @@ impl Splitter {
         })
     }
 
-    /// Returns whether text follows a closing quote within a value. The csv crate would drop the quotes of such a value,
-    /// and a quote that was never closed would take in all rows up to the next quote.
+    /// Returns whether text follows a closing quote within a value. The csv crate would drop the
+    /// quotes of such a value, and a quote that was never closed would take in all rows up to the
+    /// next quote.
     pub fn has_text_after_quote(delimiter: u8, row: &[u8]) -> bool {
         let mut state = State::FieldStart;
         row.contains(&b'"')
@@ -134,7 +145,8 @@ impl Splitter {
             })
     }
 
-    /// Restarts the scan at the start of a record, after bytes were removed from the start of the buffer.
+    /// Restarts the scan at the start of a record, after bytes were removed from the start of the
+    /// buffer.
     pub fn restart(&mut self) {
         *self = Self::new(self.delimiter, self.line_end);
     }
@@ -165,7 +177,11 @@ mod tests {
 
     fn ends(mut splitter: Splitter, text: &str, block: usize) -> Vec<usize> {
         let bytes = text.as_bytes();
-        (0..=bytes.len()).step_by(block.max(1)).chain([bytes.len()]).map(|to| splitter.scan(&bytes[..to])).collect()
+        (0..=bytes.len())
+            .step_by(block.max(1))
+            .chain([bytes.len()])
+            .map(|to| splitter.scan(&bytes[..to]))
+            .collect()
     }
 
     #[test]
@@ -173,7 +189,11 @@ mod tests {
         assert_eq!(Splitter::first(b',', b"a,\"b\nc\"\nd"), Some(8));
         assert_eq!(Splitter::first(b',', b"a,\"b\rc\"\rd"), Some(8));
         assert_eq!(Splitter::first(b',', b"a,\"b\"\"\nc\"\n"), Some(10));
-        assert_eq!(Splitter::first(b',', b"a,b\"\n\"c\n"), Some(5), "a quote within a field is text");
+        assert_eq!(
+            Splitter::first(b',', b"a,b\"\n\"c\n"),
+            Some(5),
+            "a quote within a field is text"
+        );
         assert_eq!(Splitter::first(b',', b"\"a\nb"), None);
     }
 
@@ -183,7 +203,13 @@ mod tests {
         assert_eq!(LineEnd::Any.first(b"a\r\nb"), Some(3));
         assert_eq!(LineEnd::Any.first(b"a\r"), None, "an LF may follow");
         assert_eq!(LineEnd::LineFeed.first(b"a\rb\n"), Some(4));
-        assert_eq!((LineEnd::Any.count(b"a\r\nb\rc\n\n"), LineEnd::LineFeed.count(b"a\r\nb\rc\n\n")), (4, 3));
+        assert_eq!(
+            (
+                LineEnd::Any.count(b"a\r\nb\rc\n\n"),
+                LineEnd::LineFeed.count(b"a\r\nb\rc\n\n")
+            ),
+            (4, 3)
+        );
         assert_eq!(Splitter::lines(LineEnd::Any).scan(b"a\rb\r"), 2);
         assert_eq!(Splitter::lines(LineEnd::LineFeed).scan(b"a\rb\r"), 0);
     }

@@ -1,4 +1,5 @@
-//! A file as a stream of uncompressed bytes. These functions block, so they run on compute threads only.
+//! A file as a stream of uncompressed bytes. These functions block, so they run on compute threads
+//! only.
 
 use crate::position::{Consumed, Fingerprint, Position, WINDOW_BYTES};
 use crate::settings::Compression;
@@ -36,34 +37,53 @@ impl Read for CountingReader {
 }
 
 impl Stream {
-    /// Opens a regular file. Other types are rejected, because reading a pipe or device could block forever.
+    /// Opens a regular file. Other types are rejected, because reading a pipe or device could block
+    /// forever.
     pub fn open(path: &Path, compression: Compression) -> io::Result<Self> {
         if !std::fs::metadata(path)?.is_file() {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "it is not a regular file"));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "it is not a regular file",
+            ));
         }
         let file = File::open(path)?;
         let compression = match compression {
-            Compression::Auto => Compression::of_name(path).map_or_else(|| of_content(&file), Ok)?,
+            Compression::Auto => {
+                Compression::of_name(path).map_or_else(|| of_content(&file), Ok)?
+            }
             given => given,
         };
         let bytes_read = Arc::new(AtomicU64::new(0));
-        let counted = CountingReader { file: file.try_clone()?, bytes_read: bytes_read.clone() };
+        let counted = CountingReader {
+            file: file.try_clone()?,
+            bytes_read: bytes_read.clone(),
+        };
         let bytes: Box<dyn Read + Send> = match compression {
             Compression::Auto | Compression::None => Box::new(counted),
-            Compression::Gzip => Box::new(MultiGzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, counted))),
+            Compression::Gzip => Box::new(MultiGzDecoder::new(BufReader::with_capacity(
+                BUFFER_BYTES,
+                counted,
+            ))),
             Compression::Zstd => Box::new(zstd::stream::read::Decoder::new(counted)?),
         };
-        Ok(Self { file, bytes, bytes_read, compression })
+        Ok(Self {
+            file,
+            bytes,
+            bytes_read,
+            compression,
+        })
     }
 
-    /// Seeks to a position of this file or a copy of it. Returns `None` if the content before the position differs; the
-    /// stream must not be used then.
+    /// Seeks to a position of this file or a copy of it. Returns `None` if the content before the
+    /// position differs; the stream must not be used then.
     pub fn resume(&mut self, position: &Position) -> io::Result<Option<Consumed>> {
         let fits = |stored: Fingerprint, bytes: &[u8]| stored == Fingerprint::of(bytes);
         if position.tail.is_none() && !fits(position.head, &self.read_at(0, position.head.bytes)?) {
             return Ok(None);
         }
-        let window = usize::try_from(position.offset).unwrap_or(usize::MAX).min(WINDOW_BYTES);
+        let window = usize::try_from(position.offset)
+            .unwrap_or(usize::MAX)
+            .min(WINDOW_BYTES);
         let head = self.take(window as u64)?;
         if head.len() < window || position.tail.is_some() && !fits(position.head, &head) {
             return Ok(None);
@@ -72,12 +92,22 @@ impl Stream {
         let gap = rest.saturating_sub(WINDOW_BYTES as u64);
         self.skip(gap)?;
         let last = self.take(rest - gap)?;
-        let before = Consumed { tail: if gap == 0 { head.clone() } else { Vec::new() }, ..Consumed::default() };
+        let before = Consumed {
+            tail: if gap == 0 { head.clone() } else { Vec::new() },
+            ..Consumed::default()
+        };
         let tail = before.tail_with(&last);
-        if (last.len() as u64) < rest - gap || position.tail.is_some_and(|stored| !fits(stored, &tail)) {
+        if (last.len() as u64) < rest - gap
+            || position.tail.is_some_and(|stored| !fits(stored, &tail))
+        {
             return Ok(None);
         }
-        Ok(Some(Consumed { offset: position.offset, lines: position.line.saturating_sub(1), head, tail }))
+        Ok(Some(Consumed {
+            offset: position.offset,
+            lines: position.line.saturating_sub(1),
+            head,
+            tail,
+        }))
     }
 
     fn take(&mut self, bytes: u64) -> io::Result<Vec<u8>> {
@@ -90,7 +120,9 @@ impl Stream {
     fn skip(&mut self, bytes: u64) -> io::Result<()> {
         if self.is_plain() {
             // Both file handles share one cursor.
-            let place = self.file.seek(SeekFrom::Current(i64::try_from(bytes).unwrap_or(i64::MAX)))?;
+            let place = self
+                .file
+                .seek(SeekFrom::Current(i64::try_from(bytes).unwrap_or(i64::MAX)))?;
             self.bytes_read.store(place, Ordering::Relaxed);
         } else {
             io::copy(&mut (&mut self.bytes).take(bytes), &mut io::sink())?;
@@ -101,7 +133,9 @@ impl Stream {
     /// Appends the next block to `buffer`. Returns 0 at the end of the file.
     pub fn read_block_into(&mut self, buffer: &mut Vec<u8>, bytes_max: usize) -> io::Result<usize> {
         let before = buffer.len();
-        (&mut self.bytes).take(bytes_max as u64).read_to_end(buffer)?;
+        (&mut self.bytes)
+            .take(bytes_max as u64)
+            .read_to_end(buffer)?;
         Ok(buffer.len() - before)
     }
 

@@ -9,7 +9,9 @@ const WITHOUT_ZONE: [&str; 2] = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M:%S%.f"]
 /// Returns milliseconds since the Unix epoch. The error says what was expected.
 pub(crate) fn parse(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
     // A record can't have a negative timestamp: it would get the time of reading instead.
-    Some(signed(text, format)?).filter(|time| *time >= 0).ok_or("a time in 1970 or later")
+    Some(signed(text, format)?)
+        .filter(|time| *time >= 0)
+        .ok_or("a time in 1970 or later")
 }
 
 fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
@@ -25,7 +27,9 @@ fn signed(text: &str, format: TimestampFormat) -> Result<i64, &'static str> {
                 Err("seconds since the Unix epoch")
             }
         }
-        TimestampFormat::Milliseconds => text.parse().map_err(|_| "milliseconds since the Unix epoch"),
+        TimestampFormat::Milliseconds => text
+            .parse()
+            .map_err(|_| "milliseconds since the Unix epoch"),
     }
 }
 
@@ -33,9 +37,16 @@ fn rfc3339(text: &str) -> Option<i64> {
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {
         return Some(time.timestamp_millis());
     }
-    let time = WITHOUT_ZONE.iter().find_map(|form| NaiveDateTime::parse_from_str(text, form).ok());
-    let day = || NaiveDate::parse_from_str(text, "%Y-%m-%d").ok().map(|day| day.and_time(NaiveTime::MIN));
-    time.or_else(day).map(|time| time.and_utc().timestamp_millis())
+    let time = WITHOUT_ZONE
+        .iter()
+        .find_map(|form| NaiveDateTime::parse_from_str(text, form).ok());
+    let day = || {
+        NaiveDate::parse_from_str(text, "%Y-%m-%d")
+            .ok()
+            .map(|day| day.and_time(NaiveTime::MIN))
+    };
+    time.or_else(day)
+        .map(|time| time.and_utc().timestamp_millis())
 }
 
 #[cfg(test)]
@@ -51,9 +62,16 @@ mod tests {
             ("2013-01-01", 1_356_998_400_000),
         ];
         for (text, expected) in cases {
-            assert_eq!(parse(text, TimestampFormat::Rfc3339), Ok(expected), "{text}");
+            assert_eq!(
+                parse(text, TimestampFormat::Rfc3339),
+                Ok(expected),
+                "{text}"
+            );
         }
-        assert_eq!(parse("1969-07-20", TimestampFormat::Rfc3339), Err("a time in 1970 or later"));
+        assert_eq!(
+            parse("1969-07-20", TimestampFormat::Rfc3339),
+            Err("a time in 1970 or later")
+        );
         assert!(parse("01/02/2013", TimestampFormat::Rfc3339).is_err());
     }
 

@@ -1,8 +1,9 @@
-//! Finds the file to read after restarts and rotations. These functions block, so they run on compute threads only.
+//! Finds the file to read after restarts and rotations. These functions block, so they run on
+//! compute threads only.
 //!
-//! The inode, the birth time and the content (the first bytes and those before the position) identify a file. A
-//! renamed, copied or compressed file is therefore read to its end, and a truncated or replaced one is read from its
-//! start.
+//! The inode, the birth time and the content (the first bytes and those before the position)
+//! identify a file. A renamed, copied or compressed file is therefore read to its end, and a
+//! truncated or replaced one is read from its start.
 
 use crate::folder::{Sibling, siblings};
 use crate::history::History;
@@ -15,10 +16,11 @@ use std::fs::Metadata;
 use std::io;
 use std::sync::Arc;
 
-/// Number of checks without new data before the source switches from a renamed file to the next one. The writer may
-/// still have the renamed file open.
+/// Number of checks without new data before the source switches from a renamed file to the next
+/// one. The writer may still have the renamed file open.
 const IDLE_POLLS_MIN: u32 = 4;
-/// Tolerance for modification times, because some rotation tools preserve them in whole seconds only.
+/// Tolerance for modification times, because some rotation tools preserve them in whole seconds
+/// only.
 const MODIFIED_SLACK_US: i64 = 2_000_000;
 
 /// Result of one step.
@@ -37,8 +39,9 @@ pub(crate) struct Tracker {
     reading: Option<OpenFile>,
     idle_polls: u32,
     history: History,
-    /// Position at which a followed file was opened, until its first row is read. No content identifies the file until
-    /// then, so only its copy shows that it was filled, copied and truncated.
+    /// Position at which a followed file was opened, until its first row is read. No content
+    /// identifies the file until then, so only its copy shows that it was filled, copied and
+    /// truncated.
     opened: Option<Position>,
     /// Rotated files that had no unread records at the last look.
     examined: Vec<Sibling>,
@@ -60,17 +63,32 @@ enum Unread {
 
 impl Tracker {
     pub fn new(settings: Arc<Settings>, policy: ErrorPolicy, position: Option<Position>) -> Self {
-        let history = position.as_ref().map(|position| position.history.clone()).unwrap_or_default();
-        Self { settings, policy, position, reading: None, idle_polls: 0, history, opened: None, examined: Vec::new() }
+        let history = position
+            .as_ref()
+            .map(|position| position.history.clone())
+            .unwrap_or_default();
+        Self {
+            settings,
+            policy,
+            position,
+            reading: None,
+            idle_polls: 0,
+            history,
+            opened: None,
+            examined: Vec::new(),
+        }
     }
 
     /// Reads the next batch, or switches to the next file.
     pub fn step(&mut self) -> Result<Step, OperatorError> {
         loop {
-            let Some(reading) = &mut self.reading else { return self.open().map(Step::Batch) };
+            let Some(reading) = &mut self.reading else {
+                return self.open().map(Step::Batch);
+            };
             let batch = reading.step()?;
-            let ((position, lag), has_ended, is_overwritten) =
-                (reading.position()?, reading.has_ended(), reading.is_overwritten());
+            let (position, lag) = reading.position()?;
+            let has_ended = reading.has_ended();
+            let is_overwritten = reading.is_overwritten();
             if let Some(opened) = self.missed_copy(&position)? {
                 return self.open_next(&opened, None).map(Step::Batch);
             }
@@ -85,7 +103,9 @@ impl Tracker {
             }
             if is_overwritten {
                 match self.search(&position)? {
-                    Search::Found(rest) => return self.continue_in(*rest, &position).map(Step::Batch),
+                    Search::Found(rest) => {
+                        return self.continue_in(*rest, &position).map(Step::Batch);
+                    }
                     Search::Lost(_) => self.end(),
                 }
             } else if self.is_done(&position)? {
@@ -93,7 +113,10 @@ impl Tracker {
             } else if self.settings.follow {
                 return Ok(Step::Wait);
             } else {
-                let position = Position { finished: true, ..position };
+                let position = Position {
+                    finished: true,
+                    ..position
+                };
                 let position = Some(stored(&position)?);
                 return Ok(Step::Batch(SourceBatch {
                     position,
@@ -114,36 +137,56 @@ impl Tracker {
 
     /// Returns whether the open file was replaced at its path and no longer grows.
     fn is_done(&mut self, position: &Position) -> Result<bool, OperatorError> {
-        let (Some(reading), Some(now)) = (&self.reading, self.at_path()?) else { return Ok(false) };
+        let (Some(reading), Some(now)) = (&self.reading, self.at_path()?) else {
+            return Ok(false);
+        };
         if Identity::of(&now).is(reading.identity()) {
             return Ok(false);
         }
         let was_at_path = reading.path() == self.settings.path;
-        let has_successor = !self.settings.follow || now.len() > 0 || self.has_unread_after(position, position)?;
+        let has_successor =
+            !self.settings.follow || now.len() > 0 || self.has_unread_after(position, position)?;
         if !self.settings.follow || !was_at_path {
             return Ok(has_successor);
         }
-        // A writer uses the new file only after it has opened its log again. Until then it appends to the renamed one.
+        // A writer uses the new file only after it has opened its log again. Until then it appends
+        // to the renamed one.
         self.idle_polls += u32::from(has_successor);
         Ok(self.idle_polls > IDLE_POLLS_MIN)
     }
 
-    /// Returns the position at which the file was opened, if it was copied and truncated before its first row was read.
+    /// Returns the position at which the file was opened, if it was copied and truncated before its
+    /// first row was read.
     fn missed_copy(&mut self, position: &Position) -> Result<Option<Position>, OperatorError> {
-        let Some(opened) = self.opened.clone() else { return Ok(None) };
-        let is_at_path = self.at_path()?.is_some_and(|here| Identity::of(&here).is(opened.identity));
+        let Some(opened) = self.opened.clone() else {
+            return Ok(None);
+        };
+        let is_at_path = self
+            .at_path()?
+            .is_some_and(|here| Identity::of(&here).is(opened.identity));
         Ok((is_at_path && self.has_unread_after(&opened, position)?).then_some(opened))
     }
 
-    /// Returns whether a file that was rotated after `done` has unread records. A copy of the open file, which is at
-    /// `position`, does not count.
-    fn has_unread_after(&mut self, done: &Position, position: &Position) -> Result<bool, OperatorError> {
+    /// Returns whether a file that was rotated after `done` has unread records. A copy of the open
+    /// file, which is at `position`, does not count.
+    fn has_unread_after(
+        &mut self,
+        done: &Position,
+        position: &Position,
+    ) -> Result<bool, OperatorError> {
         let (rotated, _) = self.rotated_after(done)?;
-        for other in rotated.iter().filter(|other| other.is_readable() && !self.examined.contains(other)) {
+        for other in rotated
+            .iter()
+            .filter(|other| other.is_readable() && !self.examined.contains(other))
+        {
             let copy = OpenFile::resume(&self.settings, self.policy, &other.path, position);
             let is_copy = position.offset > 0 && copy.is_ok_and(|copy| copy.is_some());
             if !is_copy
-                && !matches!(self.unread(other, done).map_err(|error| unread_file_error(&error))?, Unread::Nothing)
+                && !matches!(
+                    self.unread(other, done)
+                        .map_err(|error| unread_file_error(&error))?,
+                    Unread::Nothing
+                )
             {
                 return Ok(true);
             }
@@ -162,7 +205,10 @@ impl Tracker {
 
     fn siblings(&self) -> Result<Vec<Sibling>, OperatorError> {
         siblings(&self.settings.path).map_err(|error| {
-            let message = format!("could not look for rotated files of {}: {error}", self.settings.path.display());
+            let message = format!(
+                "could not look for rotated files of {}: {error}",
+                self.settings.path.display()
+            );
             OperatorError::new(ErrorKind::Unavailable, message)
         })
     }
@@ -173,22 +219,41 @@ impl Tracker {
             let reading = OpenFile::start(&self.settings, self.policy, &self.settings.path)?;
             return self.begin(reading, None);
         };
-        let (path, here) = (&self.settings.path, self.at_path()?.map(|here| Identity::of(&here)));
-        if position.path.as_deref().is_some_and(|stored| *path != *stored) {
-            // The configured path has changed. Continue only if the new path leads to the same file.
-            let known = here.is_some_and(|here| here.is(position.identity)) || position.offset >= WINDOW_BYTES as u64;
-            let same = if known { OpenFile::resume(&self.settings, self.policy, path, &position)? } else { None };
-            let reading = same.map_or_else(|| OpenFile::start(&self.settings, self.policy, path), Ok)?;
+        let path = &self.settings.path;
+        let here = self.at_path()?.map(|here| Identity::of(&here));
+        if position
+            .path
+            .as_deref()
+            .is_some_and(|stored| *path != *stored)
+        {
+            // The configured path has changed. Continue only if the new path leads to the same
+            // file.
+            let known = here.is_some_and(|here| here.is(position.identity))
+                || position.offset >= WINDOW_BYTES as u64;
+            let same = if known {
+                OpenFile::resume(&self.settings, self.policy, path, &position)?
+            } else {
+                None
+            };
+            let reading =
+                same.map_or_else(|| OpenFile::start(&self.settings, self.policy, path), Ok)?;
             return self.begin(reading, None);
         }
         if position.finished && !self.settings.follow && here.is_none() {
-            return Ok(SourceBatch { position: Some(stored(&position)?), finished: true, ..SourceBatch::default() });
+            return Ok(SourceBatch {
+                position: Some(stored(&position)?),
+                finished: true,
+                ..SourceBatch::default()
+            });
         }
         match self.search(&position)? {
             Search::Found(mut reading) => {
-                let notice =
-                    (position.finished && reading.is_within_line()?).then(|| self.split_line_notice(&position));
-                Ok(SourceBatch { notice, ..self.continue_in(*reading, &position)? })
+                let notice = (position.finished && reading.is_within_line()?)
+                    .then(|| self.split_line_notice(&position));
+                Ok(SourceBatch {
+                    notice,
+                    ..self.continue_in(*reading, &position)?
+                })
             }
             Search::Lost(candidates) => {
                 let expected = position.finished || position.blocked && !self.settings.follow;
@@ -203,7 +268,11 @@ impl Tracker {
     }
 
     /// Continues in the file in which a position was found.
-    fn continue_in(&mut self, found: OpenFile, position: &Position) -> Result<SourceBatch, OperatorError> {
+    fn continue_in(
+        &mut self,
+        found: OpenFile,
+        position: &Position,
+    ) -> Result<SourceBatch, OperatorError> {
         if found.path() != self.settings.path && !found.identity().is(position.identity) {
             self.history.continue_in_copy(position);
         }
@@ -213,13 +282,21 @@ impl Tracker {
         self.begin(found, None)
     }
 
-    /// Starts to read an open file. Returns its position before the first record, so that the file is found again if it
-    /// is renamed now.
-    fn begin(&mut self, mut reading: OpenFile, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
+    /// Starts to read an open file. Returns its position before the first record, so that the file
+    /// is found again if it is renamed now.
+    fn begin(
+        &mut self,
+        mut reading: OpenFile,
+        notice: Option<String>,
+    ) -> Result<SourceBatch, OperatorError> {
         reading.history = self.history.clone();
         let (mut position, lag) = reading.position()?;
-        let is_unknown = self.settings.follow && position.offset == 0 && reading.path() == self.settings.path;
-        if let Some(earlier) = self.opened.take().filter(|earlier| is_unknown && earlier.identity.is(position.identity))
+        let is_unknown =
+            self.settings.follow && position.offset == 0 && reading.path() == self.settings.path;
+        if let Some(earlier) = self
+            .opened
+            .take()
+            .filter(|earlier| is_unknown && earlier.identity.is(position.identity))
         {
             position.modified_us = earlier.modified_us;
         }
@@ -227,16 +304,23 @@ impl Tracker {
         tracing::info!(path = %reading.path().display(), offset = position.offset, "a file source has a path");
         self.reading = Some(reading);
         self.idle_polls = 0;
-        Ok(SourceBatch { position: Some(stored(&position)?), lag: Some(lag), notice, ..SourceBatch::default() })
+        Ok(SourceBatch {
+            position: Some(stored(&position)?),
+            lag: Some(lag),
+            notice,
+            ..SourceBatch::default()
+        })
     }
 
-    /// Searches for the content at a position: in the file at the path, and in renamed, copied or compressed files.
+    /// Searches for the content at a position: in the file at the path, and in renamed, copied or
+    /// compressed files.
     fn search(&self, position: &Position) -> Result<Search, OperatorError> {
-        let (path, follow) = (&self.settings.path, self.settings.follow);
+        let path = &self.settings.path;
+        let follow = self.settings.follow;
         let here = self.at_path()?.map(|here| Identity::of(&here));
         let is_same = here.is_some_and(|here| here.is(position.identity));
-        // A user may correct a file by replacing it. Without `follow`, the source therefore continues in any file with
-        // the same start.
+        // A user may correct a file by replacing it. Without `follow`, the source therefore
+        // continues in any file with the same start.
         if here.is_some()
             && (is_same || !follow)
             && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
@@ -262,7 +346,8 @@ impl Tracker {
                 }
             }
         }
-        // After a restore from a backup, the same content has other inodes. A short match may be a coincidence.
+        // After a restore from a backup, the same content has other inodes. A short match may be a
+        // coincidence.
         if here.is_some()
             && !is_same
             && position.offset >= WINDOW_BYTES as u64
@@ -274,8 +359,13 @@ impl Tracker {
     }
 
     /// Opens the file after a finished one: the next rotated file, or else the file at the path.
-    fn open_next(&mut self, done: &Position, notice: Option<String>) -> Result<SourceBatch, OperatorError> {
-        let (settings, policy) = (self.settings.clone(), self.policy);
+    fn open_next(
+        &mut self,
+        done: &Position,
+        notice: Option<String>,
+    ) -> Result<SourceBatch, OperatorError> {
+        let settings = self.settings.clone();
+        let policy = self.policy;
         let mut unreadable = Vec::new();
         self.opened = None;
         if settings.follow {
@@ -287,7 +377,10 @@ impl Tracker {
                 unreadable.push(other.name());
                 continue;
             }
-            match self.unread(&other, done).map_err(|error| unread_file_error(&error))? {
+            match self
+                .unread(&other, done)
+                .map_err(|error| unread_file_error(&error))?
+            {
                 Unread::Nothing => {}
                 Unread::Rest(copy) => {
                     self.history.continue_in_copy(done);
@@ -300,11 +393,18 @@ impl Tracker {
             }
         }
         let may_continue = !settings.follow || self.was_replaced(done)?;
-        let mut same = if may_continue { OpenFile::resume(&settings, policy, &settings.path, done)? } else { None };
+        let mut same = if may_continue {
+            OpenFile::resume(&settings, policy, &settings.path, done)?
+        } else {
+            None
+        };
         // A short match may be a coincidence.
-        let is_doubtful = same.take_if(|_| settings.follow && done.offset < WINDOW_BYTES as u64).is_some();
+        let is_doubtful = same
+            .take_if(|_| settings.follow && done.offset < WINDOW_BYTES as u64)
+            .is_some();
         let notice = notice.or_else(|| self.reread_notice(done).filter(|_| is_doubtful));
-        let reading = same.map_or_else(|| OpenFile::start(&settings, policy, &settings.path), Ok)?;
+        let reading =
+            same.map_or_else(|| OpenFile::start(&settings, policy, &settings.path), Ok)?;
         self.history.original_us = None;
         let skipped = (!unreadable.is_empty() && notice.is_none()).then(|| {
             let names = unreadable.join(", ");
@@ -316,17 +416,22 @@ impl Tracker {
         self.begin(reading, notice.or(skipped).or(foreign))
     }
 
-    /// Returns whether a finished file has left its path without a rotation, as when rsync or an editor writes a new
-    /// version of it.
+    /// Returns whether a finished file has left its path without a rotation, as when rsync or an
+    /// editor writes a new version of it.
     fn was_replaced(&self, done: &Position) -> Result<bool, OperatorError> {
-        let is_rotation = |other: &Sibling| other.identity.is(done.identity) || may_be_copy(other, done);
+        let is_rotation =
+            |other: &Sibling| other.identity.is(done.identity) || may_be_copy(other, done);
         Ok(done.file.is_none() && done.offset > 0 && !self.siblings()?.iter().any(is_rotation))
     }
 
-    /// Compares a rotated file with the finished files, because it may be a compressed copy of one of them.
+    /// Compares a rotated file with the finished files, because it may be a compressed copy of one
+    /// of them.
     fn unread(&self, other: &Sibling, done: &Position) -> Result<Unread, OperatorError> {
         for end in self.history.ends(done) {
-            let Some(mut copy) = OpenFile::resume(&self.settings, self.policy, &other.path, &end)? else { continue };
+            let Some(mut copy) = OpenFile::resume(&self.settings, self.policy, &other.path, &end)?
+            else {
+                continue;
+            };
             if !copy.has_more()? {
                 return Ok(Unread::Nothing);
             }
@@ -336,24 +441,44 @@ impl Tracker {
             }
         }
         let mut all = OpenFile::start(&self.settings, self.policy, &other.path)?;
-        Ok(if all.has_more()? { Unread::All(all) } else { Unread::Nothing })
+        Ok(if all.has_more()? {
+            Unread::All(all)
+        } else {
+            Unread::Nothing
+        })
     }
 
-    /// Returns the rotated files of a followed file that were written after the finished one, and apart from them
-    /// the files that only look so: if `worker.log` becomes `worker.log.1`, then `worker-2.log` is another log.
-    fn rotated_after(&self, done: &Position) -> Result<(Vec<Sibling>, Vec<Sibling>), OperatorError> {
-        let (true, Some(after)) = (self.settings.follow, done.modified_us) else { return Ok((Vec::new(), Vec::new())) };
+    /// Returns the rotated files of a followed file that were written after the finished one, and
+    /// apart from them the files that only look so: if `worker.log` becomes `worker.log.1`, then
+    /// `worker-2.log` is another log.
+    fn rotated_after(
+        &self,
+        done: &Position,
+    ) -> Result<(Vec<Sibling>, Vec<Sibling>), OperatorError> {
+        let (true, Some(after)) = (self.settings.follow, done.modified_us) else {
+            return Ok((Vec::new(), Vec::new()));
+        };
         let here = self.at_path()?.map(|here| Identity::of(&here));
         let mut siblings = self.siblings()?;
-        let own = siblings.iter().find(|other| other.identity.is(done.identity)).cloned();
+        let own = siblings
+            .iter()
+            .find(|other| other.identity.is(done.identity))
+            .cloned();
         siblings.retain(|other| {
-            let is_later = own.as_ref().map_or(other.modified_us > after, |own| other.order() > own.order());
-            let follows_original = self.history.original_us.is_some_and(|original| other.modified_us > original);
+            let is_later = own
+                .as_ref()
+                .map_or(other.modified_us > after, |own| other.order() > own.order());
+            let follows_original = self
+                .history
+                .original_us
+                .is_some_and(|original| other.modified_us > original);
             let is_later = is_later || follows_original && !other.identity.is(done.identity);
             other.is_rotated && is_later && here.is_none_or(|here| !other.identity.is(here))
         });
         let extends_name = own.is_some_and(|own| own.extends_name);
-        Ok(siblings.into_iter().partition(|other| other.extends_name || !extends_name))
+        Ok(siblings
+            .into_iter()
+            .partition(|other| other.extends_name || !extends_name))
     }
 
     /// Creates the notice that a file is read from its start again, if a part of it was read.
@@ -382,7 +507,10 @@ impl Tracker {
         let hint = if candidates.is_empty() {
             String::new()
         } else {
-            format!(" {} may have it, but only plain, .gz and .zst files can be read.", candidates.join(", "))
+            format!(
+                " {} may have it, but only plain, .gz and .zst files can be read.",
+                candidates.join(", ")
+            )
         };
         format!(
             "{path} was truncated or replaced after line {} (byte {}) was read, and no file in its folder has the rest: lines that were added in between were not read.{hint} The connector continues with the new file",
@@ -392,18 +520,27 @@ impl Tracker {
     }
 }
 
-/// Converts the error of a rotated file with unread records. The error may be temporary, because the file may be in the
-/// middle of its compression.
+/// Converts the error of a rotated file with unread records. The error may be temporary, because
+/// the file may be in the middle of its compression.
 fn unread_file_error(error: &OperatorError) -> OperatorError {
-    let kind = if error.kind == ErrorKind::Corrupt { ErrorKind::Unavailable } else { error.kind };
+    let kind = if error.kind == ErrorKind::Corrupt {
+        ErrorKind::Unavailable
+    } else {
+        error.kind
+    };
     OperatorError::new(
         kind,
-        format!("{error}. It has records that were not read yet; move it to another folder to skip them"),
+        format!(
+            "{error}. It has records that were not read yet; move it to another folder to skip them"
+        ),
     )
 }
 
-/// Returns whether a rotated file can be a copy of the file at a position. A copy cannot be older than the position.
+/// Returns whether a rotated file can be a copy of the file at a position. A copy cannot be older
+/// than the position.
 fn may_be_copy(other: &Sibling, position: &Position) -> bool {
-    let written = position.modified_us.is_some_and(|at| other.modified_us.saturating_add(MODIFIED_SLACK_US) >= at);
+    let written = position
+        .modified_us
+        .is_some_and(|at| other.modified_us.saturating_add(MODIFIED_SLACK_US) >= at);
     other.is_rotated && written && position.offset > 0
 }

@@ -1,7 +1,7 @@
 //! The generator connector: a source of synthetic events at a configurable rate.
 //!
-//! An event depends only on the seed and its number. A restarted source therefore continues with the next event, and
-//! two runs produce the same events.
+//! An event depends only on the seed and its number. A restarted source therefore continues with
+//! the next event, and two runs produce the same events.
 
 mod event;
 mod rng;

@@ -53,7 +53,10 @@ mod tests {
     fn draws_spread_evenly_over_events() {
         let mut counts = [0u32; 10];
         (0..10_000).for_each(|event| counts[EventRng::new(1, event).below(10) as usize] += 1);
-        assert!(counts.iter().all(|count| (850..1150).contains(count)), "{counts:?}");
+        assert!(
+            counts.iter().all(|count| (850..1150).contains(count)),
+            "{counts:?}"
+        );
     }
 
     #[test]

@@ -29,8 +29,8 @@ pub struct Settings {
     /// Field whose value is the record key.
     #[serde(default)]
     pub key: Option<String>,
-    /// Timestamp of the first event, in milliseconds since the Unix epoch. Without it, each event has the time of its
-    /// creation.
+    /// Timestamp of the first event, in milliseconds since the Unix epoch. Without it, each event
+    /// has the time of its creation.
     #[serde(default)]
     #[schemars(range(min = 0))]
     pub start_ms: Option<i64>,
@@ -146,8 +146,16 @@ const fn one_thousand() -> u64 {
 impl Settings {
     /// Checks rules that the JSON schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let mut problems: Vec<Problem> = self.fields.iter().filter_map(|(name, field)| field.problem(name)).collect();
-        if let Some(key) = self.key.as_ref().filter(|key| !self.fields.contains_key(*key)) {
+        let mut problems: Vec<Problem> = self
+            .fields
+            .iter()
+            .filter_map(|(name, field)| field.problem(name))
+            .collect();
+        if let Some(key) = self
+            .key
+            .as_ref()
+            .filter(|key| !self.fields.contains_key(*key))
+        {
             let names: Vec<&str> = self.fields.keys().map(String::as_str).collect();
             problems.push(Problem {
                 field: "settings.key".to_owned(),
@@ -155,8 +163,18 @@ impl Settings {
                 expected: format!("one of the fields: {}", names.join(", ")),
             });
         }
-        let length = |field: &Field| if let Field::Text { length } = field { *length } else { 0 };
-        let letters = self.fields.values().map(length).fold(0, usize::saturating_add);
+        let length = |field: &Field| {
+            if let Field::Text { length } = field {
+                *length
+            } else {
+                0
+            }
+        };
+        let letters = self
+            .fields
+            .values()
+            .map(length)
+            .fold(0, usize::saturating_add);
         if letters > LETTERS_MAX {
             problems.push(Problem {
                 field: "settings.fields".to_owned(),
@@ -164,7 +182,11 @@ impl Settings {
                 expected: format!("at most {LETTERS_MAX} letters in all text fields together"),
             });
         }
-        if problems.is_empty() { Ok(()) } else { Err(Error::Spec(problems)) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
+        }
     }
 }
 
@@ -178,14 +200,24 @@ impl Field {
             })
         };
         match self {
-            Self::Integer { min, max } if min > max => wrong("min", min.to_string(), "no more than max"),
+            Self::Integer { min, max } if min > max => {
+                wrong("min", min.to_string(), "no more than max")
+            }
             Self::Number { min, max, .. } if !(min <= max && (max - min).is_finite()) => {
                 wrong("min", min.to_string(), "no more than max")
             }
-            Self::Choice { values, weights } if !weights.is_empty() && weights.len() != values.len() => {
-                wrong("weights", format!("{} weights", weights.len()), "one weight for each value")
+            Self::Choice { values, weights }
+                if !weights.is_empty() && weights.len() != values.len() =>
+            {
+                wrong(
+                    "weights",
+                    format!("{} weights", weights.len()),
+                    "one weight for each value",
+                )
             }
-            Self::Choice { weights, .. } if !weights.is_empty() && weights.iter().all(|weight| *weight == 0) => {
+            Self::Choice { weights, .. }
+                if !weights.is_empty() && weights.iter().all(|weight| *weight == 0) =>
+            {
                 wrong("weights", "all 0".to_owned(), "at least one weight above 0")
             }
             _ => None,

@@ -4,8 +4,8 @@ use crate::event;
 use crate::settings::Settings;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, Lag, LocalPath, OperatorError, Source, SourceBatch, SourceContext, SourceOutput,
-    SourceWorker,
+    About, Connector, Error, Lag, LocalPath, OperatorError, Source, SourceBatch, SourceContext,
+    SourceOutput, SourceWorker,
 };
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -44,7 +44,11 @@ impl Connector for GeneratorSource {
 }
 
 impl Source for GeneratorSource {
-    fn worker(&self, settings: &Arc<Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error> {
         let next = match &context.position {
             None => 0,
             Some(position) => position.get("next").and_then(Value::as_u64).ok_or_else(|| {
@@ -56,7 +60,13 @@ impl Source for GeneratorSource {
             })?,
         };
         let since = context.runtime.clock.elapsed();
-        Ok(Box::new(GeneratorWorker { settings: settings.clone(), context, next, generated: 0, since }))
+        Ok(Box::new(GeneratorWorker {
+            settings: settings.clone(),
+            context,
+            next,
+            generated: 0,
+            since,
+        }))
     }
 }
 
@@ -73,7 +83,10 @@ struct GeneratorWorker {
 #[async_trait]
 impl SourceWorker for GeneratorWorker {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
-        let left = self.settings.count.map(|count| count.saturating_sub(self.next));
+        let left = self
+            .settings
+            .count
+            .map(|count| count.saturating_sub(self.next));
         if left == Some(0) {
             return Ok(SourceBatch {
                 finished: true,
@@ -82,13 +95,22 @@ impl SourceWorker for GeneratorWorker {
                 ..SourceBatch::default()
             });
         }
-        let due = self.wait_until_due().await.min(self.settings.batch_max).min(left.unwrap_or(u64::MAX));
+        let due = self
+            .wait_until_due()
+            .await
+            .min(self.settings.batch_max)
+            .min(left.unwrap_or(u64::MAX));
         let now = self.context.runtime.clock.now().0;
         let mut output = SourceOutput::default();
         for n in self.next..self.next + due {
             let event = event::generate(&self.settings, n, now);
             let value = event.value.to_string();
-            output.records.push(event.time, event.key.as_deref().map(str::as_bytes), Some(value.as_bytes()), []);
+            output.records.push(
+                event.time,
+                event.key.as_deref().map(str::as_bytes),
+                Some(value.as_bytes()),
+                [],
+            );
             if output.records.payload_bytes() >= BATCH_BYTES {
                 break;
             }
@@ -114,7 +136,9 @@ impl GeneratorWorker {
 
     /// Waits until an event is due, and returns the number of due events.
     async fn wait_until_due(&self) -> u64 {
-        let Some(rate) = self.settings.rate else { return u64::MAX };
+        let Some(rate) = self.settings.rate else {
+            return u64::MAX;
+        };
         let clock = &self.context.runtime.clock;
         loop {
             let elapsed = clock.elapsed().saturating_sub(self.since).as_secs_f64();
@@ -124,11 +148,16 @@ impl GeneratorWorker {
                 return due;
             }
             let wait = (self.generated as f64 / rate - elapsed).max(0.0);
-            clock.sleep(Duration::try_from_secs_f64(wait).unwrap_or(TICK).max(TICK)).await;
+            clock
+                .sleep(Duration::try_from_secs_f64(wait).unwrap_or(TICK).max(TICK))
+                .await;
         }
     }
 }
 
 fn lag(left: Option<u64>) -> Option<Lag> {
-    left.map(|amount| Lag { amount, unit: "events".to_owned() })
+    left.map(|amount| Lag {
+        amount,
+        unit: "events".to_owned(),
+    })
 }

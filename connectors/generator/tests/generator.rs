@@ -27,10 +27,15 @@ async fn a_rate_is_kept() {
     let node = new_node();
     let host = node.start();
     let started = Instant::now();
-    host.deploy(key(), spec(json!({"rate": 200.0, "count": 1000}))).await.unwrap();
+    host.deploy(key(), spec(json!({"rate": 200.0, "count": 1000})))
+        .await
+        .unwrap();
     until_state(&host, State::Finished).await;
     let took = started.elapsed().as_secs_f64();
-    assert!((4.9..5.2).contains(&took), "1,000 events at 200/s took {took} s");
+    assert!(
+        (4.9..5.2).contains(&took),
+        "1,000 events at 200/s took {took} s"
+    );
     assert_eq!(node.values().len(), 1000);
 }
 
@@ -38,12 +43,19 @@ async fn a_rate_is_kept() {
 async fn events_are_the_same_with_and_without_restarts() {
     let whole = new_node();
     let host = whole.start();
-    host.deploy(key(), spec(json!({"count": 5000, "batch_max": 64}))).await.unwrap();
+    host.deploy(key(), spec(json!({"count": 5000, "batch_max": 64})))
+        .await
+        .unwrap();
     until_state(&host, State::Finished).await;
     assert_eq!(whole.values().len(), 5000);
     let node = new_node();
     let mut host = node.start();
-    host.deploy(key(), spec(json!({"count": 5000, "batch_max": 64, "rate": 1000.0}))).await.unwrap();
+    host.deploy(
+        key(),
+        spec(json!({"count": 5000, "batch_max": 64, "rate": 1000.0})),
+    )
+    .await
+    .unwrap();
     for stop in [100, 2000, 3000] {
         until("some are made", || node.values().len() > stop).await;
         assert!(host.stop().await);
@@ -59,18 +71,34 @@ async fn invalid_settings_are_refused_by_name() {
     let node = new_node();
     let host = node.start();
     let cases = [
-        (json!({"key": "x"}), "settings.key is \"x\": expected one of the fields: id, n, u"),
+        (
+            json!({"key": "x"}),
+            "settings.key is \"x\": expected one of the fields: id, n, u",
+        ),
         (
             json!({"fields": {"id": {"type": "integer", "min": 2, "max": 1}}}),
             "settings.fields.id.min is 2: expected no more than max",
         ),
-        (json!({"rate": "fast"}), "settings.rate is \"fast\": expected a value of type"),
-        (json!({"rate": 0}), "settings.rate is 0: expected at least 0.001"),
-        (json!({"fields": {"id": {"type": "dice"}}}), "settings: expected settings that fit (unknown variant `dice`"),
+        (
+            json!({"rate": "fast"}),
+            "settings.rate is \"fast\": expected a value of type",
+        ),
+        (
+            json!({"rate": 0}),
+            "settings.rate is 0: expected at least 0.001",
+        ),
+        (
+            json!({"fields": {"id": {"type": "dice"}}}),
+            "settings: expected settings that fit (unknown variant `dice`",
+        ),
     ];
     for (settings, expected) in cases {
         let error = host.deploy(key(), spec(settings)).await.unwrap_err();
-        assert!(error.kind == ErrorKind::Invalid && error.message.starts_with(expected), "{}", error.message);
+        assert!(
+            error.kind == ErrorKind::Invalid && error.message.starts_with(expected),
+            "{}",
+            error.message
+        );
     }
 }
 
@@ -80,7 +108,10 @@ async fn events_and_batches_have_a_limited_size() {
     let host = node.start();
     let text = json!({"type": "text", "length": 1_000_000});
     let fields = json!({"id": text, "b": text, "c": text, "d": text, "e": text});
-    let error = host.deploy(key(), spec(json!({"fields": fields, "count": 1}))).await.unwrap_err();
+    let error = host
+        .deploy(key(), spec(json!({"fields": fields, "count": 1})))
+        .await
+        .unwrap_err();
     assert!(error.message.contains("at most 4000000 letters"), "{error}");
     // Each batch without keys goes to another partition.
     let fields = json!({"id": {"type": "sequence"}, "pad": {"type": "constant", "value": "x".repeat(600_000)}});
@@ -88,5 +119,8 @@ async fn events_and_batches_have_a_limited_size() {
     large["partitions"] = json!(2);
     host.deploy(key(), large).await.unwrap();
     until_state(&host, State::Finished).await;
-    assert_eq!([0, 1].map(|partition| node.topics.records("t", partition).len()), [2, 2]);
+    assert_eq!(
+        [0, 1].map(|partition| node.topics.records("t", partition).len()),
+        [2, 2]
+    );
 }

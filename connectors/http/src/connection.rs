@@ -37,8 +37,18 @@ impl axum::serve::Listener for LimitedListener {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
                     let idle = idle(self.clock.clone(), self.idle_max);
-                    let (clock, idle_max) = (self.clock.clone(), self.idle_max);
-                    return (Connection { stream, idle, clock, idle_max, _permit: permit }, address);
+                    let clock = self.clock.clone();
+                    let idle_max = self.idle_max;
+                    return (
+                        Connection {
+                            stream,
+                            idle,
+                            clock,
+                            idle_max,
+                            _permit: permit,
+                        },
+                        address,
+                    );
                 }
                 Err(_) => self.clock.sleep(ACCEPT_RETRY).await,
             }
@@ -76,13 +86,21 @@ impl AsyncRead for Connection {
                 self.idle = idle(self.clock.clone(), self.idle_max);
                 Poll::Ready(read)
             }
-            Poll::Pending => self.idle.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into())),
+            Poll::Pending => self
+                .idle
+                .as_mut()
+                .poll(context)
+                .map(|()| Err(io::ErrorKind::TimedOut.into())),
         }
     }
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 

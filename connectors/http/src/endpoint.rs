@@ -54,7 +54,11 @@ struct Shared {
 
 impl Endpoint {
     /// Binds the listener and starts to serve.
-    pub async fn start(settings: Arc<SourceSettings>, topics: Vec<String>, runtime: &Runtime) -> io::Result<Self> {
+    pub async fn start(
+        settings: Arc<SourceSettings>,
+        topics: Vec<String>,
+        runtime: &Runtime,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind(settings.listen).await?;
         let (queue, posted) = mpsc::channel(settings.requests_max);
         let limited = LimitedListener {
@@ -64,13 +68,24 @@ impl Endpoint {
             idle_max: Duration::from_millis(settings.timeout_ms) + IDLE_SLACK,
         };
         let permits = Semaphore::new(settings.requests_max);
-        let shared = Arc::new(Shared { settings, topics, clock: runtime.clock.clone(), permits, queue });
-        let router = Router::new().route("/{topic}", post(handle_post)).with_state(shared);
+        let shared = Arc::new(Shared {
+            settings,
+            topics,
+            clock: runtime.clock.clone(),
+            permits,
+            queue,
+        });
+        let router = Router::new()
+            .route("/{topic}", post(handle_post))
+            .with_state(shared);
         let tasks = runtime.tasks.child();
         let shutdown = tasks.shutdown();
         tasks.spawn("http-source", async move {
             let stopped = async move { shutdown.requested().await };
-            if let Err(error) = axum::serve(limited, router).with_graceful_shutdown(stopped).await {
+            if let Err(error) = axum::serve(limited, router)
+                .with_graceful_shutdown(stopped)
+                .await
+            {
                 tracing::warn!(%error, "the endpoint of an http source ended");
             }
         });
@@ -108,17 +123,24 @@ async fn handle_post(
     body: Body,
 ) -> Response {
     match accept(&shared, &topic, &headers, body).await {
-        Ok(done) if done.refused.is_empty() => {
-            (StatusCode::OK, axum::Json(json!({ "appended": done.appended }))).into_response()
-        }
+        Ok(done) if done.refused.is_empty() => (
+            StatusCode::OK,
+            axum::Json(json!({ "appended": done.appended })),
+        )
+            .into_response(),
         Ok(done) => {
             let answer = json!({"appended": done.appended, "refused": done.refused, "error": "some events were rejected by the log"});
             (StatusCode::UNPROCESSABLE_ENTITY, axum::Json(answer)).into_response()
         }
         Err((status, message)) => {
             let mut response = (status, axum::Json(json!({ "error": message }))).into_response();
-            if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-                response.headers_mut().insert(RETRY_AFTER, axum::http::HeaderValue::from_static("1"));
+            if matches!(
+                status,
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+            ) {
+                response
+                    .headers_mut()
+                    .insert(RETRY_AFTER, axum::http::HeaderValue::from_static("1"));
             }
             response
         }
@@ -127,15 +149,29 @@ async fn handle_post(
 
 type Refusal = (StatusCode, String);
 
-async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -> Result<AppendResult, Refusal> {
+async fn accept(
+    shared: &Shared,
+    topic: &str,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<AppendResult, Refusal> {
     authorize(shared, headers)?;
-    let place = shared.topics.iter().position(|known| known == topic).ok_or_else(|| {
-        let message = format!("the connector has no topic {topic:?}; its topics are {}", shared.topics.join(", "));
-        (StatusCode::NOT_FOUND, message)
-    })?;
+    let place = shared
+        .topics
+        .iter()
+        .position(|known| known == topic)
+        .ok_or_else(|| {
+            let message = format!(
+                "the connector has no topic {topic:?}; its topics are {}",
+                shared.topics.join(", ")
+            );
+            (StatusCode::NOT_FOUND, message)
+        })?;
     let busy = || {
-        let message =
-            format!("{} requests are in progress, which is the limit: retry later", shared.settings.requests_max);
+        let message = format!(
+            "{} requests are in progress, which is the limit: retry later",
+            shared.settings.requests_max
+        );
         (StatusCode::TOO_MANY_REQUESTS, message)
     };
     let _permit = shared.permits.try_acquire().map_err(|_| busy())?;
@@ -146,15 +182,35 @@ async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -
             return Err((StatusCode::REQUEST_TIMEOUT, format!("the request body did not arrive within {} ms: send the request again", shared.settings.timeout_ms)));
         }
     };
-    let key = headers.get("millstream-key").map(axum::http::HeaderValue::as_bytes);
-    let kind = Kind::of(headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()));
-    let keys = Keys { given: key, field: shared.settings.key.as_deref() };
-    let records = body::records(kind, &body, &keys).map_err(|message| (StatusCode::BAD_REQUEST, message))?;
+    let key = headers
+        .get("millstream-key")
+        .map(axum::http::HeaderValue::as_bytes);
+    let kind = Kind::of(
+        headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok()),
+    );
+    let keys = Keys {
+        given: key,
+        field: shared.settings.key.as_deref(),
+    };
+    let records =
+        body::records(kind, &body, &keys).map_err(|message| (StatusCode::BAD_REQUEST, message))?;
     if records.is_empty() {
-        return Ok(AppendResult { appended: 0, refused: Vec::new() });
+        return Ok(AppendResult {
+            appended: 0,
+            refused: Vec::new(),
+        });
     }
     let (done, wait) = oneshot::channel();
-    shared.queue.try_send(PostedEvents { topic: place, records, done }).map_err(|_| stopping())?;
+    shared
+        .queue
+        .try_send(PostedEvents {
+            topic: place,
+            records,
+            done,
+        })
+        .map_err(|_| stopping())?;
     tokio::select! {
         done = wait => done.map_err(|_| stopping()),
         () = shared.clock.sleep(limit) => {
@@ -165,7 +221,10 @@ async fn accept(shared: &Shared, topic: &str, headers: &HeaderMap, body: Body) -
 }
 
 fn stopping() -> Refusal {
-    (StatusCode::SERVICE_UNAVAILABLE, "the connector is stopping or restarting: send the request again".to_owned())
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the connector is stopping or restarting: send the request again".to_owned(),
+    )
 }
 
 fn authorize(shared: &Shared, headers: &HeaderMap) -> Result<(), Refusal> {
@@ -177,30 +236,54 @@ fn authorize(shared: &Shared, headers: &HeaderMap) -> Result<(), Refusal> {
         }
         return Ok(());
     };
-    let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+    let given = headers
+        .get(AUTHORIZATION)
+        .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     if given.is_some_and(|given| constant_time_eq(given, token.as_bytes())) {
         return Ok(());
     }
-    Err((StatusCode::UNAUTHORIZED, "send the connector's token as `authorization: Bearer ...`".to_owned()))
+    Err((
+        StatusCode::UNAUTHORIZED,
+        "send the connector's token as `authorization: Bearer ...`".to_owned(),
+    ))
 }
 
 /// Compares in constant time, so that the duration does not reveal the first difference.
 fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).fold(0, |differ, (left, right)| differ | (left ^ right)) == 0
+    left.len() == right.len()
+        && left
+            .iter()
+            .zip(right)
+            .fold(0, |differ, (left, right)| differ | (left ^ right))
+            == 0
 }
 
 async fn read(shared: &Shared, headers: &HeaderMap, body: Body) -> Result<bytes::Bytes, Refusal> {
     let most = shared.settings.body_bytes_max;
     let too_large = || {
-        (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {most} bytes: send fewer events per request"))
+        (
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the body is larger than {most} bytes: send fewer events per request"),
+        )
     };
-    let announced = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let announced = headers
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     if announced.is_some_and(|length| length > most) {
         return Err(too_large());
     }
     to_bytes(body, most).await.map_err(|error| {
         use std::error::Error as _;
-        let limit = error.source().is_some_and(|source| source.to_string().contains("length limit"));
-        if limit { too_large() } else { (StatusCode::BAD_REQUEST, format!("the body could not be read: {error}")) }
+        let limit = error
+            .source()
+            .is_some_and(|source| source.to_string().contains("length limit"));
+        if limit {
+            too_large()
+        } else {
+            (
+                StatusCode::BAD_REQUEST,
+                format!("the body could not be read: {error}"),
+            )
+        }
     })
 }

@@ -1,5 +1,5 @@
-//! The http connectors: a source that accepts posted events on its own listener, and a sink that posts batches to a
-//! URL.
+//! The http connectors: a source that accepts posted events on its own listener, and a sink that
+//! posts batches to a URL.
 
 mod body;
 mod connection;

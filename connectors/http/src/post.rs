@@ -44,15 +44,17 @@ pub(crate) struct Progress {
     pub stops_at_failure: bool,
 }
 
-/// Splits a batch into requests. The split depends only on the batch, so that a retry sends the same request. Records
-/// that cannot be sent, or that the receiver has rejected before, are failures.
+/// Splits a batch into requests. The split depends only on the batch, so that a retry sends the
+/// same request. Records that cannot be sent, or that the receiver has rejected before, are
+/// failures.
 pub(crate) fn posts(
     settings: &SinkSettings,
     origin: &Origin,
     input: &Columns,
     progress: &Progress,
 ) -> (Vec<Post>, Vec<Failure>) {
-    let (mut posts, mut failures) = (Vec::new(), Vec::new());
+    let mut posts = Vec::new();
+    let mut failures = Vec::new();
     let mut open: Vec<(usize, Vec<u8>)> = Vec::new();
     let batch_max = request_records_max(settings);
     for at in 0..input.len() {
@@ -64,7 +66,10 @@ pub(crate) fn posts(
             Ok(_) if input.offsets[at] < progress.sent_to => {}
             Ok(content) => open.push((at, content)),
             Err(message) => {
-                failures.push(Failure { input: record_index(at), message });
+                failures.push(Failure {
+                    input: record_index(at),
+                    message,
+                });
                 if progress.stops_at_failure {
                     break;
                 }
@@ -81,16 +86,26 @@ pub(crate) fn posts(
 }
 
 pub(crate) fn request_records_max(settings: &SinkSettings) -> usize {
-    if settings.format == PostFormat::Single { 1 } else { settings.batch_max }
+    if settings.format == PostFormat::Single {
+        1
+    } else {
+        settings.batch_max
+    }
 }
 
 fn record_index(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
-fn post(settings: &SinkSettings, origin: &Origin, input: &Columns, records: Vec<(usize, Vec<u8>)>) -> Post {
+fn post(
+    settings: &SinkSettings,
+    origin: &Origin,
+    input: &Columns,
+    records: Vec<(usize, Vec<u8>)>,
+) -> Post {
     let offset = |record: Option<&(usize, Vec<u8>)>| record.map_or(0, |(at, _)| input.offsets[*at]);
-    let (first, last) = (offset(records.first()), offset(records.last()));
+    let first = offset(records.first());
+    let last = offset(records.last());
     let indexes = records.iter().map(|(at, _)| record_index(*at)).collect();
     let contents: Vec<Vec<u8>> = records.into_iter().map(|(_, content)| content).collect();
     let body = match settings.format {
@@ -98,11 +113,24 @@ fn post(settings: &SinkSettings, origin: &Origin, input: &Columns, records: Vec<
         PostFormat::JsonLines => [&contents.join(&b'\n')[..], b"\n"].concat(),
         PostFormat::Single => contents.concat(),
     };
-    // The key needs more than offsets: they repeat after a topic is recreated, and changed settings change the body.
+    // The key needs more than offsets: they repeat after a topic is recreated, and changed settings
+    // change the body.
     let named = format!("{}/{}/", origin.connector, origin.topic_id);
-    let hash = named.as_bytes().iter().chain(&body).fold(0xcbf2_9ce4_8422_2325_u64, fnv1a);
-    let key = format!("{}-{}-{first}-{last}-{hash:016x}", origin.topic, origin.partition);
-    Post { key, last, body, indexes }
+    let hash = named
+        .as_bytes()
+        .iter()
+        .chain(&body)
+        .fold(0xcbf2_9ce4_8422_2325_u64, fnv1a);
+    let key = format!(
+        "{}-{}-{first}-{last}-{hash:016x}",
+        origin.topic, origin.partition
+    );
+    Post {
+        key,
+        last,
+        body,
+        indexes,
+    }
 }
 
 const fn fnv1a(hash: u64, byte: &u8) -> u64 {
@@ -110,17 +138,28 @@ const fn fnv1a(hash: u64, byte: &u8) -> u64 {
 }
 
 /// Encodes one record for the body.
-fn content(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) -> Result<Vec<u8>, String> {
+fn content(
+    settings: &SinkSettings,
+    origin: &Origin,
+    input: &Columns,
+    at: usize,
+) -> Result<Vec<u8>, String> {
     if settings.format == PostFormat::Single {
         return Ok(input.values.get(at).unwrap_or_default().to_vec());
     }
     text(settings, origin, input, at).map(String::into_bytes)
 }
 
-fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) -> Result<String, String> {
+fn text(
+    settings: &SinkSettings,
+    origin: &Origin,
+    input: &Columns,
+    at: usize,
+) -> Result<String, String> {
     let value = input.values.get(at).unwrap_or(b"null");
-    let raw: &RawValue = serde_json::from_slice(value)
-        .map_err(|error| format!("its value is not JSON, which the sink's format needs: {error}"))?;
+    let raw: &RawValue = serde_json::from_slice(value).map_err(|error| {
+        format!("its value is not JSON, which the sink's format needs: {error}")
+    })?;
     // A line break within a value would end its line.
     let value = if settings.format == PostFormat::JsonLines {
         raw.get().replace(['\n', '\r'], " ")
@@ -144,18 +183,33 @@ fn text(settings: &SinkSettings, origin: &Origin, input: &Columns, at: usize) ->
     Ok(format!("{fields},\"value\":{value}}}"))
 }
 
-/// Returns the headers of a record by name. A name that occurs several times has an array of values.
+/// Returns the headers of a record by name. A name that occurs several times has an array of
+/// values.
 fn headers(input: &Columns, at: usize) -> Map<String, Value> {
     let mut all: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
-    input.headers.get(at).for_each(|(name, value)| all.entry(name).or_default().push(bytes(value)));
-    let field = |mut values: Vec<Value>| if values.len() == 1 { values.remove(0) } else { Value::Array(values) };
-    all.into_iter().map(|(name, values)| (name.to_owned(), field(values))).collect()
+    input
+        .headers
+        .get(at)
+        .for_each(|(name, value)| all.entry(name).or_default().push(bytes(value)));
+    let field = |mut values: Vec<Value>| {
+        if values.len() == 1 {
+            values.remove(0)
+        } else {
+            Value::Array(values)
+        }
+    };
+    all.into_iter()
+        .map(|(name, values)| (name.to_owned(), field(values)))
+        .collect()
 }
 
 /// Converts bytes to a JSON string, or to `{"base64": "..."}` if they are not UTF-8.
 fn bytes(value: Option<&[u8]>) -> Value {
-    let Some(value) = value else { return Value::Null };
-    std::str::from_utf8(value).map_or_else(|_| json!({"base64": STANDARD.encode(value)}), Value::from)
+    let Some(value) = value else {
+        return Value::Null;
+    };
+    std::str::from_utf8(value)
+        .map_or_else(|_| json!({"base64": STANDARD.encode(value)}), Value::from)
 }
 
 /// Meaning of a response status.
@@ -173,9 +227,9 @@ pub(crate) enum StatusClass {
     Stop(ErrorKind),
 }
 
-/// Interprets a status. Only 400, 413 and 422 reject records. A receiver responds with 409 to a known idempotency key
-/// (draft-ietf-httpapi-idempotency-key-header, section 2.7). Every other 4xx and every redirect means that the URL or
-/// the settings are wrong.
+/// Interprets a status. Only 400, 413 and 422 reject records. A receiver responds with 409 to a
+/// known idempotency key (draft-ietf-httpapi-idempotency-key-header, section 2.7). Every other 4xx
+/// and every redirect means that the URL or the settings are wrong.
 pub(crate) fn classify(status: u16) -> StatusClass {
     match status {
         200..=299 => StatusClass::Accepted,
@@ -194,7 +248,9 @@ pub(crate) fn retry_after(value: &str, now: TimestampMs) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     let date = DateTime::parse_from_rfc2822(value.trim()).ok()?;
-    Some(Duration::from_millis(u64::try_from(date.timestamp_millis() - now.0).unwrap_or_default()))
+    Some(Duration::from_millis(
+        u64::try_from(date.timestamp_millis() - now.0).unwrap_or_default(),
+    ))
 }
 
 #[cfg(test)]
@@ -203,43 +259,91 @@ mod tests {
 
     fn settings(more: Value) -> SinkSettings {
         let mut all = json!({"url": "http://127.0.0.1/"});
-        all.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        all.as_object_mut()
+            .unwrap()
+            .extend(more.as_object().unwrap().clone());
         serde_json::from_value(all).unwrap()
     }
 
     fn input(values: &[Option<&str>]) -> Columns {
         let mut columns = Columns::default();
-        values.iter().for_each(|value| columns.push(5, Some(b"k"), value.map(str::as_bytes), [("h", Some(&b"1"[..]))]));
+        values.iter().for_each(|value| {
+            columns.push(
+                5,
+                Some(b"k"),
+                value.map(str::as_bytes),
+                [("h", Some(&b"1"[..]))],
+            )
+        });
         columns.offsets.iter_mut().for_each(|offset| *offset += 10);
         columns
     }
 
     fn origin() -> Origin {
-        Origin { connector: "c".into(), topic: "t".into(), topic_id: TopicId::ZERO, partition: 3 }
+        Origin {
+            connector: "c".into(),
+            topic: "t".into(),
+            topic_id: TopicId::ZERO,
+            partition: 3,
+        }
     }
 
-    fn made(more: Value, values: &[Option<&str>], progress: &Progress) -> (Vec<(String, i64)>, Vec<u32>) {
+    fn made(
+        more: Value,
+        values: &[Option<&str>],
+        progress: &Progress,
+    ) -> (Vec<(String, i64)>, Vec<u32>) {
         let (posts, failures) = posts(&settings(more), &origin(), &input(values), progress);
-        let posts = posts.into_iter().map(|post| (String::from_utf8(post.body).unwrap(), post.last)).collect();
-        (posts, failures.into_iter().map(|failure| failure.input).collect())
+        let posts = posts
+            .into_iter()
+            .map(|post| (String::from_utf8(post.body).unwrap(), post.last))
+            .collect();
+        (
+            posts,
+            failures.into_iter().map(|failure| failure.input).collect(),
+        )
     }
 
     #[test]
     fn a_batch_is_split_into_requests_without_invalid_json() {
         let values = [Some("{\"a\": 1}"), Some("oops"), None, Some("2")];
-        let (all, stops) = (Progress::default(), Progress { stops_at_failure: true, ..Progress::default() });
+        let all = Progress::default();
+        let stops = Progress {
+            stops_at_failure: true,
+            ..Progress::default()
+        };
         let array = made(json!({"batch_max": 2}), &values, &all);
-        assert_eq!(array, (vec![("[{\"a\": 1},null]".into(), 12), ("[2]".into(), 13)], vec![1]));
-        assert_eq!(made(json!({"batch_max": 2}), &values, &stops), (vec![("[{\"a\": 1}]".into(), 10)], vec![1]));
-        let lines = made(json!({"format": "json-lines"}), &[Some("{\"a\":\n1}"), Some("2")], &all);
+        assert_eq!(
+            array,
+            (
+                vec![("[{\"a\": 1},null]".into(), 12), ("[2]".into(), 13)],
+                vec![1]
+            )
+        );
+        assert_eq!(
+            made(json!({"batch_max": 2}), &values, &stops),
+            (vec![("[{\"a\": 1}]".into(), 10)], vec![1])
+        );
+        let lines = made(
+            json!({"format": "json-lines"}),
+            &[Some("{\"a\":\n1}"), Some("2")],
+            &all,
+        );
         assert_eq!(lines.0, [("{\"a\": 1}\n2\n".into(), 11)]);
         let single = made(json!({"format": "single"}), &[Some("oops"), None], &all);
-        assert_eq!(single, (vec![("oops".into(), 10), (String::new(), 11)], vec![]));
+        assert_eq!(
+            single,
+            (vec![("oops".into(), 10), (String::new(), 11)], vec![])
+        );
     }
 
     #[test]
     fn an_envelope_has_the_origin_of_its_record() {
-        let (posts, _) = made(json!({"envelope": true}), &[Some("{}")], &Progress::default());
+        let (posts, _) = made(
+            json!({"envelope": true}),
+            &[Some("{}")],
+            &Progress::default(),
+        );
         let sent: Value = serde_json::from_str(&posts[0].0).unwrap();
         let expected = json!({"topic": "t", "partition": 3, "offset": 10, "timestamp": 5, "key": "k", "headers": {"h": "1"}, "value": {}});
         assert_eq!(sent[0], expected);
@@ -248,7 +352,12 @@ mod tests {
     #[test]
     fn an_envelope_keeps_binary_keys_and_repeated_headers() {
         let mut records = Columns::default();
-        records.push(5, Some(&[0xff, 0]), Some(b"1"), [("h", Some(&b"1"[..])), ("h", Some(&b"\xff"[..]))]);
+        records.push(
+            5,
+            Some(&[0xff, 0]),
+            Some(b"1"),
+            [("h", Some(&b"1"[..])), ("h", Some(&b"\xff"[..]))],
+        );
         let sent = text(&settings(json!({"envelope": true})), &origin(), &records, 0).unwrap();
         let sent: Value = serde_json::from_str(&sent).unwrap();
         assert_eq!(sent["key"], json!({"base64": "/wA="}));
@@ -257,18 +366,36 @@ mod tests {
 
     #[test]
     fn accepted_and_rejected_records_are_not_resent() {
-        let progress =
-            Progress { sent_to: 11, refused: BTreeMap::from([(12, "no".to_owned())]), ..Progress::default() };
-        let made = made(json!({"batch_max": 2}), &[Some("1"), Some("2"), Some("3"), Some("4")], &progress);
+        let progress = Progress {
+            sent_to: 11,
+            refused: BTreeMap::from([(12, "no".to_owned())]),
+            ..Progress::default()
+        };
+        let made = made(
+            json!({"batch_max": 2}),
+            &[Some("1"), Some("2"), Some("3"), Some("4")],
+            &progress,
+        );
         assert_eq!(made, (vec![("[2,4]".into(), 13)], vec![2]));
     }
 
     #[test]
     fn a_key_belongs_to_one_body_of_one_topic() {
         let key = |origin: &Origin, value: &str| {
-            posts(&settings(json!({})), origin, &input(&[Some(value)]), &Progress::default()).0[0].key.clone()
+            posts(
+                &settings(json!({})),
+                origin,
+                &input(&[Some(value)]),
+                &Progress::default(),
+            )
+            .0[0]
+                .key
+                .clone()
         };
-        let again = Origin { topic_id: "AAAAAAAAAAAAAAAAAAAAAQ".parse().unwrap(), ..origin() };
+        let again = Origin {
+            topic_id: "AAAAAAAAAAAAAAAAAAAAAQ".parse().unwrap(),
+            ..origin()
+        };
         assert!(key(&origin(), "1").starts_with("t-3-10-10-"));
         assert_eq!(key(&origin(), "1"), key(&origin(), "1"));
         assert_ne!(key(&origin(), "1"), key(&origin(), "2"));
@@ -279,8 +406,14 @@ mod tests {
     fn retry_after_is_seconds_or_a_date() {
         let now = TimestampMs(1_445_412_475_000);
         assert_eq!(retry_after("120", now), Some(Duration::from_secs(120)));
-        assert_eq!(retry_after("Wed, 21 Oct 2015 07:28:00 GMT", now), Some(Duration::from_secs(5)));
-        assert_eq!(retry_after("Wed, 21 Oct 2015 07:00:00 GMT", now), Some(Duration::ZERO));
+        assert_eq!(
+            retry_after("Wed, 21 Oct 2015 07:28:00 GMT", now),
+            Some(Duration::from_secs(5))
+        );
+        assert_eq!(
+            retry_after("Wed, 21 Oct 2015 07:00:00 GMT", now),
+            Some(Duration::ZERO)
+        );
         assert_eq!(retry_after("soon", now), None);
     }
 

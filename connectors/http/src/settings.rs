@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SourceSettings {
-    /// Address to listen on. Any address except 127.0.0.1 is open to other machines, so set a `bearer_token` too.
+    /// Address to listen on. Any address except 127.0.0.1 is open to other machines, so set a
+    /// `bearer_token` too.
     #[serde(default = "loopback")]
     #[schemars(with = "String")]
     pub listen: SocketAddr,
@@ -18,8 +19,8 @@ pub struct SourceSettings {
     #[serde(default = "one_mebibyte")]
     #[schemars(range(min = 1, max = 67_108_864))]
     pub body_bytes_max: usize,
-    /// Maximum number of concurrent requests. Further ones get status 429. They use at most this number times
-    /// `body_bytes_max` of memory.
+    /// Maximum number of concurrent requests. Further ones get status 429. They use at most this
+    /// number times `body_bytes_max` of memory.
     #[serde(default = "sixty_four")]
     #[schemars(range(min = 1, max = 10_000))]
     pub requests_max: usize,
@@ -31,11 +32,12 @@ pub struct SourceSettings {
     #[serde(default = "half_a_minute")]
     #[schemars(range(min = 1, max = 600_000))]
     pub timeout_ms: u64,
-    /// Field of a JSON event that contains the record key. The header `millstream-key` sets the key for a whole
-    /// request.
+    /// Field of a JSON event that contains the record key. The header `millstream-key` sets the key
+    /// for a whole request.
     #[serde(default)]
     pub key: Option<String>,
-    /// Token that requests must send as `authorization: Bearer ...`. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
+    /// Token that requests must send as `authorization: Bearer ...`. Refer to a secret:
+    /// `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub bearer_token: Option<String>,
 }
@@ -52,23 +54,26 @@ pub struct SinkSettings {
     /// Format of the request body.
     #[serde(default)]
     pub format: PostFormat,
-    /// Send each record as an object with its topic, partition, offset, timestamp, key, headers and value. Bytes that
-    /// are not text become `{"base64": "..."}`, and a repeated header has an array of values. Not available with "single".
+    /// Send each record as an object with its topic, partition, offset, timestamp, key, headers and
+    /// value. Bytes that are not text become `{"base64": "..."}`, and a repeated header has an
+    /// array of values. Not available with "single".
     #[serde(default)]
     pub envelope: bool,
     /// Maximum number of records per request.
     #[serde(default = "five_hundred")]
     #[schemars(range(min = 1, max = 100_000))]
     pub batch_max: usize,
-    /// Timeout in milliseconds. A request without a response is then retried with the same idempotency key.
+    /// Timeout in milliseconds. A request without a response is then retried with the same
+    /// idempotency key.
     #[serde(default = "ten_seconds")]
     #[schemars(range(min = 1, max = 600_000))]
     pub timeout_ms: u64,
     /// Headers of every request. Refer to secrets: `${env:MILLSTREAM_SECRET_...}`.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    /// Header for the idempotency key (topic, partition, first and last offset, and a hash of the body). A retry has
-    /// the same key. Status 409 means that the receiver has the request from an earlier attempt.
+    /// Header for the idempotency key (topic, partition, first and last offset, and a hash of the
+    /// body). A retry has the same key. Status 409 means that the receiver has the request from an
+    /// earlier attempt.
     #[serde(default = "idempotency_key")]
     pub idempotency_header: String,
     /// Content type of "single" requests.
@@ -147,11 +152,20 @@ impl SinkSettings {
                 expected: expected.to_owned(),
             });
         };
-        // The URL may contain a secret that is not resolved yet. Only the part before it is checked.
+        // The URL may contain a secret that is not resolved yet. Only the part before it is
+        // checked.
         match reqwest::Url::parse(&self.url) {
             Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => {}
-            Ok(_) => wrong("url".to_owned(), format!("{:?}", self.url), "a URL that begins with http:// or https://"),
-            Err(error) => wrong("url".to_owned(), format!("{:?}", self.url), &format!("a URL ({error})")),
+            Ok(_) => wrong(
+                "url".to_owned(),
+                format!("{:?}", self.url),
+                "a URL that begins with http:// or https://",
+            ),
+            Err(error) => wrong(
+                "url".to_owned(),
+                format!("{:?}", self.url),
+                &format!("a URL ({error})"),
+            ),
         }
         if self.envelope && self.format == PostFormat::Single {
             wrong(
@@ -162,9 +176,17 @@ impl SinkSettings {
         }
         for name in self.headers.keys().chain([&self.idempotency_header]) {
             if reqwest::header::HeaderName::from_bytes(name.as_bytes()).is_err() {
-                wrong(format!("headers.{name}"), format!("{name:?}"), "a header's name");
+                wrong(
+                    format!("headers.{name}"),
+                    format!("{name:?}"),
+                    "a header's name",
+                );
             }
         }
-        if problems.is_empty() { Ok(()) } else { Err(Error::Spec(problems)) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
+        }
     }
 }

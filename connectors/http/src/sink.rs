@@ -1,11 +1,13 @@
 //! The http sink connector, and its worker, which sends the batches of one partition in order.
 
-use crate::post::{Origin, Post, Progress, StatusClass, classify, posts, request_records_max, retry_after};
+use crate::post::{
+    Origin, Post, Progress, StatusClass, classify, posts, request_records_max, retry_after,
+};
 use crate::settings::{Method, PostFormat, SinkSettings};
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome, Report, Sink,
-    SinkContext, drop_partial_word,
+    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome,
+    Report, Sink, SinkContext, drop_partial_word,
 };
 use millstream_record::Columns;
 use millstream_runtime::Clock;
@@ -19,8 +21,8 @@ use std::time::Duration;
 const RESPONSE_BYTES_MAX: usize = 300;
 /// Upper limit for `retry-after`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(900);
-/// Number of batches that the previous worker may have sent without committing their offsets: those since its last
-/// commit, and the one in progress.
+/// Number of batches that the previous worker may have sent without committing their offsets: those
+/// since its last commit, and the one in progress.
 const SENT_BEFORE_MAX: u32 = 2;
 
 /// Sink connector that posts batches to a URL.
@@ -50,22 +52,39 @@ impl Connector for HttpSink {
 }
 
 impl Sink for HttpSink {
-    fn worker(&self, settings: &Arc<SinkSettings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
+    fn worker(
+        &self,
+        settings: &Arc<SinkSettings>,
+        context: SinkContext,
+    ) -> Result<Box<dyn Operator>, Error> {
         let client = Client::builder()
             .timeout(Duration::from_millis(settings.timeout_ms))
             .redirect(redirect::Policy::none())
             .default_headers(headers(settings)?)
             .build()
-            .map_err(|error| Error::external(ErrorKind::Internal, format!("could not make an HTTP client: {error}")))?;
-        let idempotency = HeaderName::from_bytes(settings.idempotency_header.as_bytes())
-            .map_err(|error| Error::external(ErrorKind::Invalid, format!("settings.idempotency_header: {error}")))?;
+            .map_err(|error| {
+                Error::external(
+                    ErrorKind::Internal,
+                    format!("could not make an HTTP client: {error}"),
+                )
+            })?;
+        let idempotency =
+            HeaderName::from_bytes(settings.idempotency_header.as_bytes()).map_err(|error| {
+                Error::external(
+                    ErrorKind::Invalid,
+                    format!("settings.idempotency_header: {error}"),
+                )
+            })?;
         let origin = Origin {
             connector: context.connector,
             topic: context.topic,
             topic_id: context.topic_id,
             partition: context.partition,
         };
-        let progress = Progress { stops_at_failure: context.policy == ErrorPolicy::Fail, ..Progress::default() };
+        let progress = Progress {
+            stops_at_failure: context.policy == ErrorPolicy::Fail,
+            ..Progress::default()
+        };
         let started = context.runtime.clock.elapsed();
         Ok(Box::new(HttpSender {
             settings: settings.clone(),
@@ -91,11 +110,22 @@ fn headers(settings: &SinkSettings) -> Result<HeaderMap, Error> {
         PostFormat::JsonLines => "application/x-ndjson",
         PostFormat::Single => &settings.content_type,
     };
-    let given = settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    for (name, value) in [(CONTENT_TYPE.as_str(), content_type)].into_iter().chain(given) {
-        let wrong =
-            |error: String| Error::external(ErrorKind::Invalid, format!("header {name:?} can't be sent: {error}"));
-        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
+    let given = settings
+        .headers
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    for (name, value) in [(CONTENT_TYPE.as_str(), content_type)]
+        .into_iter()
+        .chain(given)
+    {
+        let wrong = |error: String| {
+            Error::external(
+                ErrorKind::Invalid,
+                format!("header {name:?} can't be sent: {error}"),
+            )
+        };
+        let name =
+            HeaderName::from_bytes(name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
         // Do not show the value, because it may be a secret.
         let mut value = HeaderValue::from_str(value).map_err(|error| wrong(error.to_string()))?;
         value.set_sensitive(true);
@@ -115,7 +145,8 @@ struct HttpSender {
     has_advanced: bool,
     attempt: Attempt,
     started: Duration,
-    /// Records that the previous worker may have sent. `None` after the receiver accepted the first new request.
+    /// Records that the previous worker may have sent. `None` after the receiver accepted the first
+    /// new request.
     sent_before: Option<SentBefore>,
     /// No request is sent before this time (Retry-After).
     not_before: Duration,
@@ -134,7 +165,8 @@ struct SentBefore {
 #[derive(Debug, Default)]
 struct Attempt {
     key: String,
-    /// Set after an attempt without a response or with a server error: the receiver may have processed the request.
+    /// Set after an attempt without a response or with a server error: the receiver may have
+    /// processed the request.
     may_be_accepted: bool,
     /// Time of the first 409.
     conflict_since: Option<Duration>,
@@ -180,14 +212,22 @@ impl Operator for HttpSender {
                 Delivery::Refused(message) | Delivery::AllRefused(message) => message,
             };
             for place in &post.indexes {
-                self.progress.refused.insert(input.offsets[*place as usize], message.clone());
-                failures.push(Failure { input: *place, message: message.clone() });
+                self.progress
+                    .refused
+                    .insert(input.offsets[*place as usize], message.clone());
+                failures.push(Failure {
+                    input: *place,
+                    message: message.clone(),
+                });
             }
             if self.progress.stops_at_failure {
                 break;
             }
         }
-        Ok(Outcome { outputs: Vec::new(), failures })
+        Ok(Outcome {
+            outputs: Vec::new(),
+            failures,
+        })
     }
 
     fn has_advanced(&mut self) -> bool {
@@ -200,13 +240,20 @@ impl HttpSender {
     async fn send(&mut self, post: &Post) -> Result<Delivery, OperatorError> {
         self.check_retry_after()?;
         if self.attempt.key != post.key {
-            self.attempt = Attempt { key: post.key.clone(), ..Attempt::default() };
+            self.attempt = Attempt {
+                key: post.key.clone(),
+                ..Attempt::default()
+            };
         }
         let request = match self.settings.method {
             Method::Post => self.client.post(&self.settings.url),
             Method::Put => self.client.put(&self.settings.url),
         };
-        let sent = request.header(self.idempotency.clone(), &post.key).body(post.body.clone()).send().await;
+        let sent = request
+            .header(self.idempotency.clone(), &post.key)
+            .body(post.body.clone())
+            .send()
+            .await;
         let response = match sent {
             Ok(response) => response,
             Err(error) => {
@@ -214,7 +261,8 @@ impl HttpSender {
                 return Err(self.explain(error));
             }
         };
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let answered = |text: &str| {
             let colon = if text.is_empty() { "" } else { ": " };
             format!("the receiver responded with {status}{colon}{text}")
@@ -225,32 +273,54 @@ impl HttpSender {
                 Ok(Delivery::Accepted)
             }
             StatusClass::Refused => Ok(Delivery::Refused(answered(&body_excerpt(response).await))),
-            StatusClass::Conflict => self.handle_conflict(post, answered(&body_excerpt(response).await)),
+            StatusClass::Conflict => {
+                self.handle_conflict(post, answered(&body_excerpt(response).await))
+            }
             StatusClass::Retry => {
                 self.attempt.may_be_accepted |= status.is_server_error();
-                let wait =
-                    headers.get(RETRY_AFTER).and_then(|after| retry_after(after.to_str().ok()?, self.clock.now()));
+                let wait = headers
+                    .get(RETRY_AFTER)
+                    .and_then(|after| retry_after(after.to_str().ok()?, self.clock.now()));
                 let wait = wait.unwrap_or_default().min(RETRY_AFTER_MAX);
                 self.not_before = self.clock.elapsed() + wait;
-                let told = if wait.is_zero() { String::new() } else { format!(" (Retry-After: {} s)", wait.as_secs()) };
-                Err(OperatorError::new(ErrorKind::Unavailable, answered(&body_excerpt(response).await) + &told))
+                let told = if wait.is_zero() {
+                    String::new()
+                } else {
+                    format!(" (Retry-After: {} s)", wait.as_secs())
+                };
+                Err(OperatorError::new(
+                    ErrorKind::Unavailable,
+                    answered(&body_excerpt(response).await) + &told,
+                ))
             }
             StatusClass::Stop(kind) => {
-                let to = headers.get(LOCATION).and_then(|to| origin_of(to.to_str().ok()?));
-                let to = to.map(|to| format!(" (redirect to {to})")).unwrap_or_default();
+                let to = headers
+                    .get(LOCATION)
+                    .and_then(|to| origin_of(to.to_str().ok()?));
+                let to = to
+                    .map(|to| format!(" (redirect to {to})"))
+                    .unwrap_or_default();
                 let message = answered(&body_excerpt(response).await);
-                Err(OperatorError::new(kind, format!("{message}{to}; correct the connector's settings and resume")))
+                Err(OperatorError::new(
+                    kind,
+                    format!("{message}{to}; correct the connector's settings and resume"),
+                ))
             }
         }
     }
 
-    /// Handles a 409 response, which may mean that the receiver still processes an earlier request with the same key. In
-    /// that case a retry returns the result.
+    /// Handles a 409 response, which may mean that the receiver still processes an earlier request
+    /// with the same key. In that case a retry returns the result.
     fn handle_conflict(&mut self, post: &Post, message: String) -> Result<Delivery, OperatorError> {
-        let (now, timeout) = (self.clock.elapsed(), Duration::from_millis(self.settings.timeout_ms));
+        let now = self.clock.elapsed();
+        let timeout = Duration::from_millis(self.settings.timeout_ms);
         let since = *self.attempt.conflict_since.get_or_insert(now);
         // The previous worker sent its last request before this worker started.
-        let sent = if self.attempt.may_be_accepted { since } else { self.started };
+        let sent = if self.attempt.may_be_accepted {
+            since
+        } else {
+            self.started
+        };
         if now < sent + timeout {
             let message = format!(
                 "{message}; an earlier attempt may have delivered the request, so it is retried with the same key for {} ms",
@@ -258,7 +328,10 @@ impl HttpSender {
             );
             return Err(OperatorError::new(ErrorKind::Unavailable, message));
         }
-        let is_sent_before = self.sent_before.as_ref().is_some_and(|before| post.last < before.end);
+        let is_sent_before = self
+            .sent_before
+            .as_ref()
+            .is_some_and(|before| post.last < before.end);
         if !self.attempt.may_be_accepted && !is_sent_before {
             return Ok(Delivery::AllRefused(message));
         }
@@ -274,14 +347,17 @@ impl HttpSender {
         Ok(Delivery::Accepted)
     }
 
-    /// Returns an error until the receiver's `Retry-After` delay has passed. This does not sleep, so that the connector
-    /// can be stopped in the meantime.
+    /// Returns an error until the receiver's `Retry-After` delay has passed. This does not sleep,
+    /// so that the connector can be stopped in the meantime.
     fn check_retry_after(&self) -> Result<(), OperatorError> {
         let left = self.not_before.saturating_sub(self.clock.elapsed());
         if left.is_zero() {
             return Ok(());
         }
-        let message = format!("the receiver accepts the next request in {} s (Retry-After)", left.as_secs() + 1);
+        let message = format!(
+            "the receiver accepts the next request in {} s (Retry-After)",
+            left.as_secs() + 1
+        );
         Err(OperatorError::new(ErrorKind::Unavailable, message))
     }
 
@@ -311,7 +387,12 @@ impl SentBefore {
 
 /// Returns the scheme, host and port of a URL. All its other parts may be secret.
 fn origin_of(url: &str) -> Option<String> {
-    Some(reqwest::Url::parse(url).ok()?.origin().ascii_serialization())
+    Some(
+        reqwest::Url::parse(url)
+            .ok()?
+            .origin()
+            .ascii_serialization(),
+    )
 }
 
 /// Returns the start of a response body as one line.
@@ -326,11 +407,17 @@ async fn body_excerpt(mut response: Response) -> String {
 }
 
 fn shown(body: &[u8]) -> String {
-    let line = String::from_utf8_lossy(&body[..body.len().min(RESPONSE_BYTES_MAX)]).replace(['\n', '\r'], " ");
-    if body.len() > RESPONSE_BYTES_MAX { format!("{}...", drop_partial_word(&line)) } else { line }
+    let line = String::from_utf8_lossy(&body[..body.len().min(RESPONSE_BYTES_MAX)])
+        .replace(['\n', '\r'], " ");
+    if body.len() > RESPONSE_BYTES_MAX {
+        format!("{}...", drop_partial_word(&line))
+    } else {
+        line
+    }
 }
 
-/// Formats an error with its sources. The innermost one names the actual cause ("connection refused").
+/// Formats an error with its sources. The innermost one names the actual cause ("connection
+/// refused").
 fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -348,11 +435,17 @@ mod tests {
     #[test]
     fn a_long_response_is_not_truncated_within_a_secret() {
         let start = format!("{} Bearer ", "x".repeat(RESPONSE_BYTES_MAX - 20));
-        assert_eq!(shown(format!("{start}0123456789abcdef0123456789").as_bytes()), format!("{start}..."));
+        assert_eq!(
+            shown(format!("{start}0123456789abcdef0123456789").as_bytes()),
+            format!("{start}...")
+        );
     }
 
     #[test]
     fn a_redirect_is_shown_without_secrets() {
-        assert_eq!(origin_of("https://me:word@example.com:8443/token?a=b").unwrap(), "https://example.com:8443");
+        assert_eq!(
+            origin_of("https://me:word@example.com:8443/token?a=b").unwrap(),
+            "https://example.com:8443"
+        );
     }
 }

@@ -4,8 +4,8 @@ use crate::endpoint::{AppendResult, Endpoint, PostedEvents};
 use crate::settings::SourceSettings;
 use async_trait::async_trait;
 use millstream_connect::{
-    About, Connector, Error, LocalPath, OperatorError, RejectedRecord, Source, SourceBatch, SourceContext,
-    SourceOutput, SourceWorker,
+    About, Connector, Error, LocalPath, OperatorError, RejectedRecord, Source, SourceBatch,
+    SourceContext, SourceOutput, SourceWorker,
 };
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -44,8 +44,17 @@ impl Source for HttpSource {
         (port != 0).then(|| format!("port {port}"))
     }
 
-    fn worker(&self, settings: &Arc<SourceSettings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
-        Ok(Box::new(HttpWorker { settings: settings.clone(), context, endpoint: None, waiting: Vec::new() }))
+    fn worker(
+        &self,
+        settings: &Arc<SourceSettings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error> {
+        Ok(Box::new(HttpWorker {
+            settings: settings.clone(),
+            context,
+            endpoint: None,
+            waiting: Vec::new(),
+        }))
     }
 }
 
@@ -70,8 +79,12 @@ impl SourceWorker for HttpWorker {
         let endpoint = match &mut self.endpoint {
             Some(endpoint) => endpoint,
             None => {
-                let started =
-                    Endpoint::start(self.settings.clone(), self.context.topics.clone(), &self.context.runtime).await;
+                let started = Endpoint::start(
+                    self.settings.clone(),
+                    self.context.topics.clone(),
+                    &self.context.runtime,
+                )
+                .await;
                 let listen = self.settings.listen;
                 let explain = |error| {
                     let message = format!(
@@ -95,16 +108,25 @@ impl SourceWorker for HttpWorker {
         }
         let (outputs, waiting) = merge(gathered);
         self.waiting = waiting;
-        Ok(SourceBatch { outputs, ..SourceBatch::default() })
+        Ok(SourceBatch {
+            outputs,
+            ..SourceBatch::default()
+        })
     }
 
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         for waiting in self.waiting.drain(..) {
-            let theirs = refused
-                .iter()
-                .filter(|refused| refused.output == waiting.output && waiting.records.contains(&refused.record));
+            let theirs = refused.iter().filter(|refused| {
+                refused.output == waiting.output && waiting.records.contains(&refused.record)
+            });
             let refused: Vec<String> = theirs
-                .map(|refused| format!("event {}: {}", refused.record - waiting.records.start, refused.message))
+                .map(|refused| {
+                    format!(
+                        "event {}: {}",
+                        refused.record - waiting.records.start,
+                        refused.message
+                    )
+                })
                 .collect();
             let appended = waiting.records.len() - refused.len();
             // A client that no longer waits has already received a timeout.
@@ -125,15 +147,27 @@ fn merge(gathered: Vec<PostedEvents>) -> (Vec<SourceOutput>, Vec<PendingRequest>
     let mut outputs: Vec<SourceOutput> = Vec::new();
     let mut by_topic: BTreeMap<usize, usize> = BTreeMap::new();
     let mut waiting = Vec::new();
-    for PostedEvents { topic, records, done } in gathered {
+    for PostedEvents {
+        topic,
+        records,
+        done,
+    } in gathered
+    {
         let output = *by_topic.entry(topic).or_insert_with(|| {
-            outputs.push(SourceOutput { topic, ..SourceOutput::default() });
+            outputs.push(SourceOutput {
+                topic,
+                ..SourceOutput::default()
+            });
             outputs.len() - 1
         });
         let all = &mut outputs[output].records;
         let start = all.len();
         (0..records.len()).for_each(|at| all.push_from(&records, at));
-        waiting.push(PendingRequest { output, records: start..all.len(), done });
+        waiting.push(PendingRequest {
+            output,
+            records: start..all.len(),
+            done,
+        });
     }
     (outputs, waiting)
 }

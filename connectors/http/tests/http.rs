@@ -1,5 +1,5 @@
-//! The http connectors over real sockets: posted events are in the log before the response, and sent records arrive in
-//! order or are reported as failures.
+//! The http connectors over real sockets: posted events are in the log before the response, and
+//! sent records arrive in order or are reported as failures.
 
 #![cfg(test)]
 
@@ -39,10 +39,18 @@ impl Deref for Node {
 
 impl Node {
     fn new() -> Self {
-        let mut node = TestNode::new(ConnectorTypes::default().with_source(HttpSource).with_sink(HttpSink));
+        let mut node = TestNode::new(
+            ConnectorTypes::default()
+                .with_source(HttpSource)
+                .with_sink(HttpSink),
+        );
         node.environment.insert("MILLSTREAM_SECRET_TOKEN", "t0ken");
         node.config.retry_max = Duration::from_millis(50);
-        Self { host: node.start(), node, runtime: Runtime::real() }
+        Self {
+            host: node.start(),
+            node,
+            runtime: Runtime::real(),
+        }
     }
 
     /// Deploys a source and waits until it listens.
@@ -50,7 +58,10 @@ impl Node {
         let address = free_port().await;
         let settings = merged(json!({ "listen": address }), settings);
         self.host
-            .deploy(key(), json!({"type": "http-source", "topics": ["t", "u"], "settings": settings}))
+            .deploy(
+                key(),
+                json!({"type": "http-source", "topics": ["t", "u"], "settings": settings}),
+            )
             .await
             .unwrap();
         for _ in 0..2_000 {
@@ -64,11 +75,17 @@ impl Node {
 }
 
 async fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
+    TcpListener::bind("127.0.0.1:0")
+        .await
+        .unwrap()
+        .local_addr()
+        .unwrap()
 }
 
 async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) -> (u16, Value) {
-    let request = Client::new().post(format!("http://{address}/{topic}")).header("content-type", content_type);
+    let request = Client::new()
+        .post(format!("http://{address}/{topic}"))
+        .header("content-type", content_type);
     let response = request.body(body.to_owned()).send().await.unwrap();
     (response.status().as_u16(), response.json().await.unwrap())
 }
@@ -77,15 +94,30 @@ async fn send(address: SocketAddr, topic: &str, content_type: &str, body: &str) 
 async fn acknowledged_events_are_in_the_log() {
     let node = Node::new();
     let address = node.listen(json!({"key": "id"})).await;
-    assert_eq!(send(address, "t", "application/json", "{\"id\": \"a\"}").await, (200, json!({"appended": 1})));
+    assert_eq!(
+        send(address, "t", "application/json", "{\"id\": \"a\"}").await,
+        (200, json!({"appended": 1}))
+    );
     assert_eq!(node.values(), ["{\"id\": \"a\"}"]);
     assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"a"[..]));
-    assert_eq!(send(address, "u", "application/json", "[1, 2]").await, (200, json!({"appended": 2})));
-    assert_eq!(send(address, "u", "application/x-ndjson", "3\n4\n").await, (200, json!({"appended": 2})));
-    assert_eq!(send(address, "u", "text/plain", "five").await, (200, json!({"appended": 1})));
+    assert_eq!(
+        send(address, "u", "application/json", "[1, 2]").await,
+        (200, json!({"appended": 2}))
+    );
+    assert_eq!(
+        send(address, "u", "application/x-ndjson", "3\n4\n").await,
+        (200, json!({"appended": 2}))
+    );
+    assert_eq!(
+        send(address, "u", "text/plain", "five").await,
+        (200, json!({"appended": 1}))
+    );
     assert_eq!(node.values_of("u"), ["1", "2", "3", "4", "five"]);
     assert!(node.host.stop().await);
-    assert!(TcpStream::connect(address).await.is_err(), "the port is released");
+    assert!(
+        TcpStream::connect(address).await.is_err(),
+        "the port is released"
+    );
 }
 
 #[tokio::test]
@@ -101,7 +133,12 @@ async fn concurrent_requests_get_their_own_responses() {
         async move { request.send().await.unwrap().json::<Value>().await.unwrap() }
     });
     let answers = futures::future::join_all(requests).await;
-    assert!(answers.iter().all(|answer| *answer == json!({"appended": 2})), "{answers:?}");
+    assert!(
+        answers
+            .iter()
+            .all(|answer| *answer == json!({"appended": 2})),
+        "{answers:?}"
+    );
     let mut values = node.values();
     values.sort();
     values.dedup();
@@ -112,14 +149,21 @@ async fn concurrent_requests_get_their_own_responses() {
 async fn a_web_page_can_not_post_without_a_token() {
     let node = Node::new();
     let address = node.listen(json!({})).await;
-    let request = Client::new().post(format!("http://{address}/t")).header("origin", "http://other.example");
-    assert_eq!(request.body("1").send().await.unwrap().status().as_u16(), 403);
+    let request = Client::new()
+        .post(format!("http://{address}/t"))
+        .header("origin", "http://other.example");
+    assert_eq!(
+        request.body("1").send().await.unwrap().status().as_u16(),
+        403
+    );
 }
 
 #[tokio::test]
 async fn rejected_requests_get_a_reason() {
     let node = Node::new();
-    let address = node.listen(json!({"body_bytes_max": 100, "bearer_token": "${env:MILLSTREAM_SECRET_TOKEN}"})).await;
+    let address = node
+        .listen(json!({"body_bytes_max": 100, "bearer_token": "${env:MILLSTREAM_SECRET_TOKEN}"}))
+        .await;
     assert_eq!(send(address, "t", "application/json", "{}").await.0, 401);
     let client = Client::new();
     let post = |topic: &str, body: String| {
@@ -134,11 +178,20 @@ async fn rejected_requests_get_a_reason() {
     };
     assert_eq!(post("t", "{}".to_owned()).await.0, 200);
     let (status, message) = post("x", "{}".to_owned()).await;
-    assert!(status == 404 && message.contains("its topics are t, u"), "{message}");
+    assert!(
+        status == 404 && message.contains("its topics are t, u"),
+        "{message}"
+    );
     let (status, message) = post("t", "{oops".to_owned()).await;
-    assert!(status == 400 && message.contains("the body is not JSON"), "{message}");
+    assert!(
+        status == 400 && message.contains("the body is not JSON"),
+        "{message}"
+    );
     let (status, message) = post("t", format!("\"{}\"", "x".repeat(200))).await;
-    assert!(status == 413 && message.contains("larger than 100 bytes"), "{message}");
+    assert!(
+        status == 413 && message.contains("larger than 100 bytes"),
+        "{message}"
+    );
     assert_eq!(node.values().len(), 1);
 }
 
@@ -147,10 +200,15 @@ async fn a_body_without_a_length_is_cut_off_at_the_limit() {
     let node = Node::new();
     let address = node.listen(json!({"body_bytes_max": 1000})).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(b"POST /t HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n").await.unwrap();
+    stream
+        .write_all(b"POST /t HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n")
+        .await
+        .unwrap();
     let chunk = format!("320\r\n{}\r\n", "x".repeat(800));
     // The server may close the connection before it has read everything.
-    let _ = stream.write_all(format!("{chunk}{chunk}0\r\n\r\n").as_bytes()).await;
+    let _ = stream
+        .write_all(format!("{chunk}{chunk}0\r\n\r\n").as_bytes())
+        .await;
     let mut answer = vec![0; 12];
     stream.read_exact(&mut answer).await.unwrap();
     assert_eq!(answer, b"HTTP/1.1 413");
@@ -159,10 +217,14 @@ async fn a_body_without_a_length_is_cut_off_at_the_limit() {
 #[tokio::test]
 async fn requests_over_the_limit_get_429() {
     let node = Node::new();
-    let address = node.listen(json!({"requests_max": 1, "timeout_ms": 60_000})).await;
+    let address = node
+        .listen(json!({"requests_max": 1, "timeout_ms": 60_000}))
+        .await;
     // A request with an unfinished body counts against the limit.
     let mut slow = TcpStream::connect(address).await.unwrap();
-    slow.write_all(b"POST /t HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\n\r\n1").await.unwrap();
+    slow.write_all(b"POST /t HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\n\r\n1")
+        .await
+        .unwrap();
     let mut busy = 0;
     for _ in 0..2_000 {
         busy = send(address, "t", "text/plain", "x").await.0;
@@ -182,17 +244,41 @@ async fn requests_over_the_limit_get_429() {
 async fn events_are_acknowledged_only_after_their_append() {
     let node = Node::new();
     let address = node.listen(json!({"timeout_ms": 300})).await;
-    node.topics.fail_next(Operation::Append, 2, ErrorKind::Unavailable);
+    node.topics
+        .fail_next(Operation::Append, 2, ErrorKind::Unavailable);
     assert_eq!(send(address, "t", "text/plain", "late").await.0, 200);
-    node.topics.fail_next(Operation::Append, 1_000, ErrorKind::Unavailable);
+    node.topics
+        .fail_next(Operation::Append, 1_000, ErrorKind::Unavailable);
     let (status, answer) = send(address, "t", "text/plain", "lost").await;
-    assert!(status == 504 && answer["error"].as_str().unwrap().contains("may be written later"), "{answer}");
+    assert!(
+        status == 504
+            && answer["error"]
+                .as_str()
+                .unwrap()
+                .contains("may be written later"),
+        "{answer}"
+    );
     node.topics.clear_faults();
     node.topics.set_append_bytes_max(50);
-    let (status, answer) = send(address, "u", "application/json", &format!("[1, \"{}\"]", "x".repeat(60))).await;
+    let (status, answer) = send(
+        address,
+        "u",
+        "application/json",
+        &format!("[1, \"{}\"]", "x".repeat(60)),
+    )
+    .await;
     assert_eq!((status, &answer["appended"]), (422, &json!(1)));
-    assert!(answer["refused"][0].as_str().unwrap().starts_with("event 1: "), "{answer}");
-    assert_eq!(node.host.deployment_status(&key()).unwrap().state, State::Running);
+    assert!(
+        answer["refused"][0]
+            .as_str()
+            .unwrap()
+            .starts_with("event 1: "),
+        "{answer}"
+    );
+    assert_eq!(
+        node.host.deployment_status(&key()).unwrap().state,
+        State::Running
+    );
 }
 
 #[tokio::test]
@@ -203,8 +289,17 @@ async fn a_port_in_use_is_retried() {
     let spec = json!({"type": "http-source", "topics": ["t"], "settings": {"listen": address}});
     node.host.deploy(key(), spec).await.unwrap();
     until_state(&node.host, State::Retrying).await;
-    let message = node.host.deployment_status(&key()).unwrap().error.unwrap().message;
-    assert!(message.starts_with(&format!("could not listen on {address}")), "{message}");
+    let message = node
+        .host
+        .deployment_status(&key())
+        .unwrap()
+        .error
+        .unwrap()
+        .message;
+    assert!(
+        message.starts_with(&format!("could not listen on {address}")),
+        "{message}"
+    );
     drop(holder);
     until_state(&node.host, State::Running).await;
 }
@@ -213,10 +308,23 @@ async fn a_port_in_use_is_retried() {
 async fn a_source_can_not_have_the_port_of_another_one() {
     let node = Node::new();
     let address = node.listen(json!({})).await;
-    let spec = json!({"type": "http-source", "topics": ["theirs"], "settings": {"listen": address}});
-    let other = DeploymentKey { name: "other".into(), ..key() };
-    let error = node.host.deploy(other.clone(), spec.clone()).await.unwrap_err();
-    assert!(error.message.contains(&format!("already has port {}", address.port())), "{error}");
+    let spec =
+        json!({"type": "http-source", "topics": ["theirs"], "settings": {"listen": address}});
+    let other = DeploymentKey {
+        name: "other".into(),
+        ..key()
+    };
+    let error = node
+        .host
+        .deploy(other.clone(), spec.clone())
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .message
+            .contains(&format!("already has port {}", address.port())),
+        "{error}"
+    );
     node.host.deploy(key(), spec.clone()).await.unwrap();
     node.host.delete(&key()).await.unwrap();
     node.host.deploy(other, spec).await.unwrap();

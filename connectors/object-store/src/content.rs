@@ -1,7 +1,7 @@
 //! Compares the content of an existing object with records of the topic.
 //!
-//! Object names contain only offsets. They do not show whether an object comes from a topic that was deleted and recreated, or from another
-//! cluster.
+//! Object names contain only offsets. They do not show whether an object comes from a topic that
+//! was deleted and recreated, or from another cluster.
 
 use crate::encoding::TOPIC_ID;
 use crate::settings::Format;
@@ -16,8 +16,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     Lines(Bytes),
-    /// Timestamps by offset, and the topic's id unless the object is from a version that did not store it. Timestamps
-    /// alone are not enough, because functions and streams copy them to their outputs.
+    /// Timestamps by offset, and the topic's id unless the object is from a version that did not
+    /// store it. Timestamps alone are not enough, because functions and streams copy them to their
+    /// outputs.
     Rows(BTreeMap<i64, i64>, Option<String>),
 }
 
@@ -30,9 +31,12 @@ impl Content {
         }
     }
 
-    /// Removes the lines before the first occurrence of `part`. Rows need no such step, because they have offsets.
+    /// Removes the lines before the first occurrence of `part`. Rows need no such step, because
+    /// they have offsets.
     pub fn skip_to(&mut self, part: &Self) {
-        let (Self::Lines(all), Self::Lines(part)) = (self, part) else { return };
+        let (Self::Lines(all), Self::Lines(part)) = (self, part) else {
+            return;
+        };
         while !all.starts_with(part)
             && let Some(end) = all.iter().position(|byte| *byte == b'\n')
         {
@@ -51,27 +55,42 @@ impl Content {
                 is_same
             }
             (Self::Rows(_, Some(one)), Self::Rows(_, Some(other))) if *one != *other => false,
-            // Rows that only one side has are ignored, because a schema change can make records valid or invalid.
-            (Self::Rows(all, _), Self::Rows(part, _)) => {
-                part.iter().all(|(offset, time)| all.remove(offset).is_none_or(|there| there == *time))
-            }
+            // Rows that only one side has are ignored, because a schema change can make records
+            // valid or invalid.
+            (Self::Rows(all, _), Self::Rows(part, _)) => part
+                .iter()
+                .all(|(offset, time)| all.remove(offset).is_none_or(|there| there == *time)),
             _ => false,
         }
     }
 }
 
 fn rows(object: Bytes) -> Result<Content, String> {
-    let builder = ParquetRecordBatchReaderBuilder::try_new(object).map_err(|error| error.to_string())?;
-    let mut pairs = builder.metadata().file_metadata().key_value_metadata().into_iter().flatten();
-    let topic_id = pairs.find(|pair| pair.key == TOPIC_ID).and_then(|pair| pair.value.clone());
+    let builder =
+        ParquetRecordBatchReaderBuilder::try_new(object).map_err(|error| error.to_string())?;
+    let mut pairs = builder
+        .metadata()
+        .file_metadata()
+        .key_value_metadata()
+        .into_iter()
+        .flatten();
+    let topic_id = pairs
+        .find(|pair| pair.key == TOPIC_ID)
+        .and_then(|pair| pair.value.clone());
     let mask = ProjectionMask::columns(builder.parquet_schema(), ["_offset", "_timestamp"]);
-    let reader = builder.with_projection(mask).build().map_err(|error| error.to_string())?;
+    let reader = builder
+        .with_projection(mask)
+        .build()
+        .map_err(|error| error.to_string())?;
     let mut rows = BTreeMap::new();
     for batch in reader {
         let batch = batch.map_err(|error| error.to_string())?;
-        let offsets = batch.column_by_name("_offset").and_then(|column| column.as_primitive_opt::<Int64Type>());
-        let times =
-            batch.column_by_name("_timestamp").and_then(|column| column.as_primitive_opt::<TimestampMillisecondType>());
+        let offsets = batch
+            .column_by_name("_offset")
+            .and_then(|column| column.as_primitive_opt::<Int64Type>());
+        let times = batch
+            .column_by_name("_timestamp")
+            .and_then(|column| column.as_primitive_opt::<TimestampMillisecondType>());
         let (Some(offsets), Some(times)) = (offsets, times) else {
             return Err("it has no columns _offset and _timestamp".to_owned());
         };

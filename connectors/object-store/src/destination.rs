@@ -10,12 +10,15 @@ use millstream_types::{ErrorKind, with_causes};
 use object_store::aws::AmazonS3Builder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig};
+use object_store::{
+    ClientOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
+};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of retries within one request. Afterwards the task retries and reports the error in its status.
+/// Number of retries within one request. Afterwards the task retries and reports the error in its
+/// status.
 const RETRIES_MAX: usize = 2;
 /// Timeout of one put or list request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,7 +50,10 @@ impl Location {
         if bucket.is_empty() {
             return Err("s3:// and a bucket".to_owned());
         }
-        Ok(Self::S3 { bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned() })
+        Ok(Self::S3 {
+            bucket: bucket.to_owned(),
+            prefix: prefix.trim_matches('/').to_owned(),
+        })
     }
 }
 
@@ -70,8 +76,12 @@ pub(crate) struct Destination {
 impl Destination {
     /// Opens the destination. A missing folder is created.
     pub async fn open(settings: &Settings, disk: Arc<dyn Disk>) -> Result<Self, OperatorError> {
-        let location = Location::parse(&settings.url)
-            .map_err(|expected| OperatorError::new(ErrorKind::Invalid, format!("settings.url: expected {expected}")))?;
+        let location = Location::parse(&settings.url).map_err(|expected| {
+            OperatorError::new(
+                ErrorKind::Invalid,
+                format!("settings.url: expected {expected}"),
+            )
+        })?;
         let store: Arc<dyn ObjectStore> = match &location {
             Location::Folder(folder) => {
                 let failed = |error: String| {
@@ -80,24 +90,51 @@ impl Destination {
                         format!("could not use the folder {}: {error}", folder.display()),
                     )
                 };
-                disk.create_dir_all(folder).await.map_err(|error| failed(error.to_string()))?;
-                Arc::new(LocalFileSystem::new_with_prefix(folder).map_err(|error| failed(error.to_string()))?)
+                disk.create_dir_all(folder)
+                    .await
+                    .map_err(|error| failed(error.to_string()))?;
+                Arc::new(
+                    LocalFileSystem::new_with_prefix(folder)
+                        .map_err(|error| failed(error.to_string()))?,
+                )
             }
-            Location::S3 { bucket, .. } => {
-                Arc::new(s3(settings, bucket).map_err(|error| explain("could not open the object store", &error))?)
-            }
+            Location::S3 { bucket, .. } => Arc::new(
+                s3(settings, bucket)
+                    .map_err(|error| explain("could not open the object store", &error))?,
+            ),
         };
-        Ok(Self { store, location, disk })
+        Ok(Self {
+            store,
+            location,
+            disk,
+        })
     }
 
     /// Creates an object. If one with this name exists, it is returned instead.
-    pub async fn create(&self, folder: &str, name: &str, content: Bytes) -> Result<Option<Bytes>, OperatorError> {
+    pub async fn create(
+        &self,
+        folder: &str,
+        name: &str,
+        content: Bytes,
+    ) -> Result<Option<Bytes>, OperatorError> {
         let path = self.path(folder, name);
-        let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        let existing = match self.store.put_opts(&path, PutPayload::from_bytes(content), options).await {
+        let options = PutOptions {
+            mode: PutMode::Create,
+            ..PutOptions::default()
+        };
+        let existing = match self
+            .store
+            .put_opts(&path, PutPayload::from_bytes(content), options)
+            .await
+        {
             Ok(_) => None,
             Err(object_store::Error::AlreadyExists { .. }) => Some(self.read(folder, name).await?),
-            Err(error) => return Err(explain(&format!("could not write {path} to {}", self.location), &error)),
+            Err(error) => {
+                return Err(explain(
+                    &format!("could not write {path} to {}", self.location),
+                    &error,
+                ));
+            }
         };
         self.sync(folder, name).await?;
         Ok(existing)
@@ -107,7 +144,12 @@ impl Destination {
     pub async fn read(&self, folder: &str, name: &str) -> Result<Bytes, OperatorError> {
         let path = self.path(folder, name);
         let read = async { self.store.get(&path).await?.bytes().await };
-        read.await.map_err(|error| explain(&format!("could not read {path} from {}", self.location), &error))
+        read.await.map_err(|error| {
+            explain(
+                &format!("could not read {path} from {}", self.location),
+                &error,
+            )
+        })
     }
 
     /// Lists the objects of a partition that start at an offset or later.
@@ -118,25 +160,40 @@ impl Destination {
         first: i64,
         suffix: &str,
     ) -> Result<Vec<Range>, OperatorError> {
-        let (begin, of_partition) = (prefix(partition, first), format!("{partition}-"));
+        let begin = prefix(partition, first);
+        let of_partition = format!("{partition}-");
         let folder_path = self.path(folder, "");
         let listed: Vec<_> = self
             .store
             .list_with_offset(Some(&folder_path), &self.path(folder, &begin))
             .try_take_while(|object| {
-                // S3 lists keys in order, so the search can stop early. A folder's listing is unordered and is always read completely.
-                let ours = object.location.filename().is_some_and(|name| name.starts_with(&of_partition));
+                // S3 lists keys in order, so the search can stop early. A folder's listing is
+                // unordered and is always read completely.
+                let ours = object
+                    .location
+                    .filename()
+                    .is_some_and(|name| name.starts_with(&of_partition));
                 let go_on = ours || matches!(self.location, Location::Folder(_));
                 async move { Ok(go_on) }
             })
             .try_collect()
             .await
-            .map_err(|error| explain(&format!("could not list {folder_path} in {}", self.location), &error))?;
-        let names = listed
-            .iter()
-            .filter_map(|object| object.location.filename().filter(|name| object.location == self.path(folder, name)));
+            .map_err(|error| {
+                explain(
+                    &format!("could not list {folder_path} in {}", self.location),
+                    &error,
+                )
+            })?;
+        let names = listed.iter().filter_map(|object| {
+            object
+                .location
+                .filename()
+                .filter(|name| object.location == self.path(folder, name))
+        });
         let ranges = names.filter_map(|name| Range::parse(name, suffix));
-        Ok(ranges.filter(|range| range.partition == partition).collect())
+        Ok(ranges
+            .filter(|range| range.partition == partition)
+            .collect())
     }
 
     fn path(&self, folder: &str, name: &str) -> Path {
@@ -144,40 +201,71 @@ impl Destination {
             Location::Folder(_) => "",
             Location::S3 { prefix, .. } => prefix,
         };
-        Path::from_iter(prefix.split('/').chain(folder.split('/')).chain([name]).filter(|part| !part.is_empty()))
+        Path::from_iter(
+            prefix
+                .split('/')
+                .chain(folder.split('/'))
+                .chain([name])
+                .filter(|part| !part.is_empty()),
+        )
     }
 
     /// Syncs a file and its folder to disk, because its offsets are committed next.
     async fn sync(&self, folder: &str, name: &str) -> Result<(), OperatorError> {
-        let Location::Folder(root) = &self.location else { return Ok(()) };
+        let Location::Folder(root) = &self.location else {
+            return Ok(());
+        };
         let path = root.join(folder).join(name);
         let synced = async {
             self.disk.open(&path, OpenMode::Read).await?.sync().await?;
-            for folder in path.ancestors().skip(1).take_while(|folder| folder.starts_with(root)) {
+            for folder in path
+                .ancestors()
+                .skip(1)
+                .take_while(|folder| folder.starts_with(root))
+            {
                 self.disk.sync_dir(folder).await?;
             }
             Ok::<(), std::io::Error>(())
         };
         synced.await.map_err(|error| {
-            OperatorError::new(ErrorKind::Unavailable, format!("could not sync {}: {error}", path.display()))
+            OperatorError::new(
+                ErrorKind::Unavailable,
+                format!("could not sync {}: {error}", path.display()),
+            )
         })
     }
 }
 
-fn s3(settings: &Settings, bucket: &str) -> Result<object_store::aws::AmazonS3, object_store::Error> {
-    let plain = settings.endpoint.as_deref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-    let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: REQUEST_TIMEOUT, ..RetryConfig::default() };
+fn s3(
+    settings: &Settings,
+    bucket: &str,
+) -> Result<object_store::aws::AmazonS3, object_store::Error> {
+    let plain = settings
+        .endpoint
+        .as_deref()
+        .is_some_and(|endpoint| endpoint.starts_with("http://"));
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        retry_timeout: REQUEST_TIMEOUT,
+        ..RetryConfig::default()
+    };
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(&settings.region)
         .with_allow_http(plain)
         .with_retry(retry)
-        .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(plain));
+        .with_client_options(
+            ClientOptions::new()
+                .with_timeout(REQUEST_TIMEOUT)
+                .with_allow_http(plain),
+        );
     if let Some(endpoint) = &settings.endpoint {
         builder = builder.with_endpoint(endpoint);
     }
     if let (Some(id), Some(secret)) = (&settings.access_key_id, &settings.secret_access_key) {
-        builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+        builder = builder
+            .with_access_key_id(id)
+            .with_secret_access_key(secret);
     }
     if let Some(token) = &settings.session_token {
         builder = builder.with_token(token);
@@ -188,10 +276,14 @@ fn s3(settings: &Settings, bucket: &str) -> Result<object_store::aws::AmazonS3, 
 fn explain(what: &str, error: &object_store::Error) -> OperatorError {
     use object_store::Error as Store;
     let (kind, next) = match error {
-        Store::PermissionDenied { .. } | Store::Unauthenticated { .. } => {
-            (ErrorKind::Unauthorized, "; check the keys and the bucket's policy, then resume")
-        }
-        Store::NotFound { .. } => (ErrorKind::Unavailable, "; create the bucket, and the connector continues"),
+        Store::PermissionDenied { .. } | Store::Unauthenticated { .. } => (
+            ErrorKind::Unauthorized,
+            "; check the keys and the bucket's policy, then resume",
+        ),
+        Store::NotFound { .. } => (
+            ErrorKind::Unavailable,
+            "; create the bucket, and the connector continues",
+        ),
         Store::InvalidPath { .. }
         | Store::NotSupported { .. }
         | Store::NotImplemented { .. }
@@ -210,9 +302,24 @@ mod tests {
 
     #[test]
     fn urls_name_a_folder_or_a_bucket() {
-        assert_eq!(Location::parse("file:///a/b"), Ok(Location::Folder("/a/b".into())));
-        assert_eq!(Location::parse("s3://b"), Ok(Location::S3 { bucket: "b".into(), prefix: String::new() }));
-        assert_eq!(Location::parse("s3://b/x/y/"), Ok(Location::S3 { bucket: "b".into(), prefix: "x/y".into() }));
+        assert_eq!(
+            Location::parse("file:///a/b"),
+            Ok(Location::Folder("/a/b".into()))
+        );
+        assert_eq!(
+            Location::parse("s3://b"),
+            Ok(Location::S3 {
+                bucket: "b".into(),
+                prefix: String::new()
+            })
+        );
+        assert_eq!(
+            Location::parse("s3://b/x/y/"),
+            Ok(Location::S3 {
+                bucket: "b".into(),
+                prefix: "x/y".into()
+            })
+        );
         for url in ["file://a", "s3://", "gs://b", "/a"] {
             assert!(Location::parse(url).is_err(), "{url}");
         }

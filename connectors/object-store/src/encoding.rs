@@ -1,8 +1,10 @@
-//! Encodes records as Arrow batches or JSON lines while they arrive, and the complete object at its end.
+//! Encodes records as Arrow batches or JSON lines while they arrive, and the complete object at its
+//! end.
 
 use crate::settings::{Format, Settings};
 use arrow::array::{
-    ArrayRef, BinaryArray, Int32Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
+    ArrayRef, BinaryArray, Int32Array, Int64Array, RecordBatch, StringArray,
+    TimestampMillisecondArray,
 };
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
@@ -50,19 +52,31 @@ impl Encoding {
         if settings.format == Format::JsonLines {
             return Ok(Self::Lines(Vec::new()));
         }
-        let (topic, topic_id, partition) = (context.topic.as_str(), context.topic_id, context.partition);
+        let topic = context.topic.as_str();
+        let topic_id = context.topic_id;
+        let partition = context.partition;
         let registered = lookup.latest(&value_subject(topic));
-        let decoder = registered.map(|registered| decoder(&registered, topic, lookup)).transpose()?;
+        let decoder = registered
+            .map(|registered| decoder(&registered, topic, lookup))
+            .transpose()?;
         let values: Vec<FieldRef> = match &decoder {
             Some(decoder) => decoder.schema().fields().iter().cloned().collect(),
-            None => vec![Arc::new(Field::new("_value", bytes_type(settings.text), true))],
+            None => vec![Arc::new(Field::new(
+                "_value",
+                bytes_type(settings.text),
+                true,
+            ))],
         };
-        let fields: Vec<FieldRef> = record_fields(settings.text).into_iter().map(Arc::new).chain(values).collect();
-        if let Some(twice) = fields
-            .iter()
-            .enumerate()
-            .find(|(at, field)| fields[..*at].iter().any(|before| before.name() == field.name()))
-        {
+        let fields: Vec<FieldRef> = record_fields(settings.text)
+            .into_iter()
+            .map(Arc::new)
+            .chain(values)
+            .collect();
+        if let Some(twice) = fields.iter().enumerate().find(|(at, field)| {
+            fields[..*at]
+                .iter()
+                .any(|before| before.name() == field.name())
+        }) {
             let message = format!(
                 "the schema of topic {topic:?} has a field {:?}, which is the name of a metadata column in Parquet: use the format json-lines",
                 twice.1.name()
@@ -70,19 +84,31 @@ impl Encoding {
             return Err(OperatorError::new(ErrorKind::Invalid, message));
         }
         let schema = Arc::new(Schema::new(fields));
-        Ok(Self::Parquet(Parquet { topic_id, partition, text: settings.text, schema, decoder, batches: Vec::new() }))
+        Ok(Self::Parquet(Parquet {
+            topic_id,
+            partition,
+            text: settings.text,
+            schema,
+            decoder,
+            batches: Vec::new(),
+        }))
     }
 
-    /// Adds records and returns those that do not fit. With `stop_at_rejected`, it stops before the first record that does
-    /// not fit.
-    pub fn add(&mut self, records: &Columns, stop_at_rejected: bool) -> Result<Vec<RejectedRecord>, OperatorError> {
+    /// Adds records and returns those that do not fit. With `stop_at_rejected`, it stops before the
+    /// first record that does not fit.
+    pub fn add(
+        &mut self,
+        records: &Columns,
+        stop_at_rejected: bool,
+    ) -> Result<Vec<RejectedRecord>, OperatorError> {
         match self {
             Self::Parquet(parquet) => parquet.add(records, stop_at_rejected),
             Self::Lines(lines) => Ok(add_lines(lines, records, stop_at_rejected)),
         }
     }
 
-    /// Encodes the object. Returns `None` if no record fit. This is slow, so run it on a compute thread.
+    /// Encodes the object. Returns `None` if no record fit. This is slow, so run it on a compute
+    /// thread.
     pub fn finish(&self) -> Result<Option<Bytes>, OperatorError> {
         match self {
             Self::Lines(lines) if lines.is_empty() => Ok(None),
@@ -93,7 +119,11 @@ impl Encoding {
     }
 }
 
-fn decoder(registered: &Registered, topic: &str, lookup: &Arc<dyn SchemaLookup>) -> Result<Decoder, OperatorError> {
+fn decoder(
+    registered: &Registered,
+    topic: &str,
+    lookup: &Arc<dyn SchemaLookup>,
+) -> Result<Decoder, OperatorError> {
     let table = TableSchema::of(registered, lookup.as_ref()).map_err(|error| {
         OperatorError::new(
             ErrorKind::Invalid,
@@ -105,33 +135,58 @@ fn decoder(registered: &Registered, topic: &str, lookup: &Arc<dyn SchemaLookup>)
 }
 
 fn bytes_type(text: bool) -> DataType {
-    if text { DataType::Utf8 } else { DataType::Binary }
+    if text {
+        DataType::Utf8
+    } else {
+        DataType::Binary
+    }
 }
 
 fn record_fields(text: bool) -> [Field; 4] {
     [
         Field::new("_partition", DataType::Int32, false),
         Field::new("_offset", DataType::Int64, false),
-        Field::new("_timestamp", DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())), false),
+        Field::new(
+            "_timestamp",
+            DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())),
+            false,
+        ),
         Field::new("_key", bytes_type(text), true),
     ]
 }
 
 impl Parquet {
-    fn add(&mut self, records: &Columns, stop_at_rejected: bool) -> Result<Vec<RejectedRecord>, OperatorError> {
-        let mut rejected = if self.text { not_text(&records.keys, "key") } else { Vec::new() };
+    fn add(
+        &mut self,
+        records: &Columns,
+        stop_at_rejected: bool,
+    ) -> Result<Vec<RejectedRecord>, OperatorError> {
+        let mut rejected = if self.text {
+            not_text(&records.keys, "key")
+        } else {
+            Vec::new()
+        };
         if self.text && self.decoder.is_none() {
             rejected.extend(not_text(&records.values, "value"));
             rejected.sort();
             rejected.dedup_by_key(|(place, _)| *place);
         }
-        let fits =
-            |rejected: &[RejectedRecord], at: usize| rejected.binary_search_by_key(&at, |(place, _)| *place).is_err();
+        let fits = |rejected: &[RejectedRecord], at: usize| {
+            rejected
+                .binary_search_by_key(&at, |(place, _)| *place)
+                .is_err()
+        };
         let mut decoded = None;
         if let Some(decoder) = &mut self.decoder {
             let columns = decoder.decode_where(&records.values, |at| fits(&rejected, at));
-            let columns = columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-            rejected.extend(columns.bad.into_iter().map(|row| (row.index as usize, row.reason)));
+            let columns =
+                columns.map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
+            rejected.extend(
+                columns
+                    .bad
+                    .into_iter()
+                    .map(|row| (row.index as usize, row.reason)),
+            );
             rejected.sort();
             decoded = Some(columns.batch);
         }
@@ -142,13 +197,27 @@ impl Parquet {
             self.add(&before, false)?;
             return Ok(vec![first]);
         }
-        let rows: Vec<usize> = (0..records.len()).filter(|at| fits(&rejected, *at)).collect();
+        let rows: Vec<usize> = (0..records.len())
+            .filter(|at| fits(&rejected, *at))
+            .collect();
         if !rows.is_empty() {
-            let values =
-                decoded.map_or_else(|| vec![self.bytes(&records.values, &rows)], |batch| batch.columns().to_vec());
-            let columns = self.record_columns(records, &rows).into_iter().chain(values).collect();
-            let refused = |error| OperatorError::new(ErrorKind::Internal, format!("Arrow refused a batch: {error}"));
-            self.batches.push(RecordBatch::try_new(self.schema.clone(), columns).map_err(refused)?);
+            let values = decoded.map_or_else(
+                || vec![self.bytes(&records.values, &rows)],
+                |batch| batch.columns().to_vec(),
+            );
+            let columns = self
+                .record_columns(records, &rows)
+                .into_iter()
+                .chain(values)
+                .collect();
+            let refused = |error| {
+                OperatorError::new(
+                    ErrorKind::Internal,
+                    format!("Arrow refused a batch: {error}"),
+                )
+            };
+            self.batches
+                .push(RecordBatch::try_new(self.schema.clone(), columns).map_err(refused)?);
         }
         Ok(rejected)
     }
@@ -156,8 +225,12 @@ impl Parquet {
     fn record_columns(&self, records: &Columns, rows: &[usize]) -> [ArrayRef; 4] {
         let timestamps = rows.iter().map(|at| records.timestamps[*at]);
         [
-            Arc::new(Int32Array::from_iter_values(rows.iter().map(|_| self.partition))),
-            Arc::new(Int64Array::from_iter_values(rows.iter().map(|at| records.offsets[*at]))),
+            Arc::new(Int32Array::from_iter_values(
+                rows.iter().map(|_| self.partition),
+            )),
+            Arc::new(Int64Array::from_iter_values(
+                rows.iter().map(|at| records.offsets[*at]),
+            )),
             Arc::new(TimestampMillisecondArray::from_iter_values(timestamps).with_timezone(UTC)),
             self.bytes(&records.keys, rows),
         ]
@@ -178,13 +251,20 @@ impl Parquet {
 
     fn finish(&self) -> Result<Bytes, OperatorError> {
         let failed = |error: parquet::errors::ParquetError| {
-            OperatorError::new(ErrorKind::Internal, format!("could not encode Parquet: {error}"))
+            OperatorError::new(
+                ErrorKind::Internal,
+                format!("could not encode Parquet: {error}"),
+            )
         };
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
-            .set_key_value_metadata(Some(vec![KeyValue::new(TOPIC_ID.to_owned(), self.topic_id.to_string())]))
+            .set_key_value_metadata(Some(vec![KeyValue::new(
+                TOPIC_ID.to_owned(),
+                self.topic_id.to_string(),
+            )]))
             .build();
-        let mut writer = ArrowWriter::try_new(Vec::new(), self.schema.clone(), Some(properties)).map_err(failed)?;
+        let mut writer = ArrowWriter::try_new(Vec::new(), self.schema.clone(), Some(properties))
+            .map_err(failed)?;
         for batch in &self.batches {
             writer.write(batch).map_err(failed)?;
         }
@@ -193,26 +273,44 @@ impl Parquet {
 }
 
 fn not_text(column: &BinaryColumn, what: &str) -> Vec<RejectedRecord> {
-    let rejected =
-        column.iter().enumerate().filter(|(_, bytes)| bytes.is_some_and(|bytes| std::str::from_utf8(bytes).is_err()));
-    rejected.map(|(at, _)| (at, format!("its {what} is not UTF-8, which the setting `text` needs"))).collect()
+    let rejected = column
+        .iter()
+        .enumerate()
+        .filter(|(_, bytes)| bytes.is_some_and(|bytes| std::str::from_utf8(bytes).is_err()));
+    rejected
+        .map(|(at, _)| {
+            (
+                at,
+                format!("its {what} is not UTF-8, which the setting `text` needs"),
+            )
+        })
+        .collect()
 }
 
-fn add_lines(lines: &mut Vec<u8>, records: &Columns, stop_at_rejected: bool) -> Vec<RejectedRecord> {
+fn add_lines(
+    lines: &mut Vec<u8>,
+    records: &Columns,
+    stop_at_rejected: bool,
+) -> Vec<RejectedRecord> {
     let mut rejected = Vec::new();
     for (at, value) in records.values.iter().enumerate() {
         let value = value.unwrap_or(b"null");
         match serde_json::from_slice::<serde::de::IgnoredAny>(value) {
             // JSON allows line breaks only between tokens, where a space is equivalent.
             Ok(_) => {
-                lines.extend(
-                    value.trim_ascii().iter().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte }),
-                );
+                lines.extend(value.trim_ascii().iter().map(|byte| {
+                    if matches!(byte, b'\n' | b'\r') {
+                        b' '
+                    } else {
+                        *byte
+                    }
+                }));
                 lines.push(b'\n');
             }
-            Err(error) => {
-                rejected.push((at, format!("its value is not JSON, which the format json-lines needs: {error}")))
-            }
+            Err(error) => rejected.push((
+                at,
+                format!("its value is not JSON, which the format json-lines needs: {error}"),
+            )),
         }
         if stop_at_rejected && !rejected.is_empty() {
             break;

@@ -1,9 +1,10 @@
-//! The object-store connector: a sink that writes the records of each partition as Parquet or JSON-lines objects to S3
-//! or a folder.
+//! The object-store connector: a sink that writes the records of each partition as Parquet or
+//! JSON-lines objects to S3 or a folder.
 //!
-//! The name of an object contains its offsets. An object is created only if it does not exist, and an offset is
-//! committed only after its object exists. After a crash the task receives some records again. The sink recognizes
-//! existing objects by name and skips their records, so that no record is in two objects.
+//! The name of an object contains its offsets. An object is created only if it does not exist, and
+//! an offset is committed only after its object exists. After a crash the task receives some
+//! records again. The sink recognizes existing objects by name and skips their records, so that no
+//! record is in two objects.
 //!
 //! ```text
 //! {path}/{partition}-{first offset}-{last offset}.parquet        offsets of 20 digits, both ends included

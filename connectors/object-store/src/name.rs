@@ -1,4 +1,5 @@
-//! Object names: partition, first and last offset. Stored: a changed format would write records twice.
+//! Object names: partition, first and last offset. Stored: a changed format would write records
+//! twice.
 
 /// Offsets of one object, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +12,11 @@ pub(crate) struct Range {
 impl Range {
     /// Formats the object name without its path.
     pub fn name(&self, suffix: &str) -> String {
-        format!("{}{:020}.{suffix}", prefix(self.partition, self.first), self.last)
+        format!(
+            "{}{:020}.{suffix}",
+            prefix(self.partition, self.first),
+            self.last
+        )
     }
 
     /// Parses the offsets of an object name.

@@ -19,8 +19,8 @@ pub(crate) struct OpenObject {
 }
 
 impl OpenObject {
-    /// Returns whether the object has reached its size limit. The result depends only on the records, so that a retry
-    /// creates the same object.
+    /// Returns whether the object has reached its size limit. The result depends only on the
+    /// records, so that a retry creates the same object.
     pub fn is_full(&self, settings: &Settings) -> bool {
         self.bytes >= settings.roll_bytes || self.records >= settings.roll_records
     }

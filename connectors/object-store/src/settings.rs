@@ -15,13 +15,13 @@ pub struct Settings {
     /// Format of the objects.
     #[serde(default)]
     pub format: Format,
-    /// Folder of each object. Placeholders are `{topic}`, `{partition}` and, from the record's timestamp in UTC,
-    /// `{date}`, `{year}`, `{month}`, `{day}` and `{hour}`. An object ends when the path changes, so avoid paths that
-    /// alternate between records.
+    /// Folder of each object. Placeholders are `{topic}`, `{partition}` and, from the record's
+    /// timestamp in UTC, `{date}`, `{year}`, `{month}`, `{day}` and `{hour}`. An object ends when
+    /// the path changes, so avoid paths that alternate between records.
     #[serde(default = "by_day")]
     pub path: String,
-    /// Size of keys and values in bytes at which an object is complete. A higher value creates fewer, larger objects
-    /// and uses more memory.
+    /// Size of keys and values in bytes at which an object is complete. A higher value creates
+    /// fewer, larger objects and uses more memory.
     #[serde(default = "sixteen_mebibytes")]
     #[schemars(range(min = 1, max = 1_073_741_824))]
     pub roll_bytes: usize,
@@ -33,8 +33,8 @@ pub struct Settings {
     #[serde(default = "one_minute")]
     #[schemars(range(min = 100, max = 86_400_000))]
     pub roll_ms: u64,
-    /// Store keys, and values without a schema, as text in Parquet instead of bytes. A record that is not UTF-8 is then
-    /// an error.
+    /// Store keys, and values without a schema, as text in Parquet instead of bytes. A record that
+    /// is not UTF-8 is then an error.
     #[serde(default = "yes")]
     pub text: bool,
     /// Endpoint of an S3-compatible service other than Amazon S3.
@@ -58,8 +58,9 @@ pub struct Settings {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Format {
-    /// Parquet with the columns `_partition`, `_offset`, `_timestamp`, `_key`, and those of the topic's registered
-    /// schema, or `_value` without one. Headers, and fields that the schema does not name, are not stored.
+    /// Parquet with the columns `_partition`, `_offset`, `_timestamp`, `_key`, and those of the
+    /// topic's registered schema, or `_value` without one. Headers, and fields that the schema does
+    /// not name, are not stored.
     #[default]
     Parquet,
     /// One value per line. Values must be JSON.
@@ -104,7 +105,11 @@ impl Settings {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let mut problems = Vec::new();
         let mut wrong = |field: &str, value: &str, expected: String| {
-            problems.push(Problem { field: format!("settings.{field}"), value: Some(format!("{value:?}")), expected });
+            problems.push(Problem {
+                field: format!("settings.{field}"),
+                value: Some(format!("{value:?}")),
+                expected,
+            });
         };
         match Location::parse(&self.url) {
             Ok(Location::Folder(_)) => {
@@ -127,6 +132,10 @@ impl Settings {
         if let Err(expected) = Template::parse(&self.path) {
             wrong("path", &self.path, expected);
         }
-        if problems.is_empty() { Ok(()) } else { Err(Error::Spec(problems)) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Spec(problems))
+        }
     }
 }

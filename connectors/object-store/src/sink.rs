@@ -1,4 +1,5 @@
-//! The object-store sink connector, and its worker, which collects the records of one partition into objects.
+//! The object-store sink connector, and its worker, which collects the records of one partition
+//! into objects.
 
 use crate::content::Content;
 use crate::destination::{Destination, Location};
@@ -10,7 +11,8 @@ use crate::template::Template;
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_connect::{
-    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome, Sink, SinkContext,
+    About, Connector, Error, ErrorPolicy, Failure, LocalPath, Operator, OperatorError, Outcome,
+    Sink, SinkContext,
 };
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, value_subject};
@@ -61,9 +63,17 @@ impl Connector for ObjectStoreSink {
 }
 
 impl Sink for ObjectStoreSink {
-    fn worker(&self, settings: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
-        let template = Template::parse(&settings.path)
-            .map_err(|expected| Error::external(ErrorKind::Invalid, format!("settings.path: expected {expected}")))?;
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        context: SinkContext,
+    ) -> Result<Box<dyn Operator>, Error> {
+        let template = Template::parse(&settings.path).map_err(|expected| {
+            Error::external(
+                ErrorKind::Invalid,
+                format!("settings.path: expected {expected}"),
+            )
+        })?;
         Ok(Box::new(ObjectWriter {
             settings: settings.clone(),
             lookup: self.lookup.clone(),
@@ -73,7 +83,11 @@ impl Sink for ObjectStoreSink {
             open: None,
             next: 0,
             existing: BTreeMap::new(),
-            written: ExistingObject { to: 0, is_from_start: true, content: Content::Lines(Bytes::new()) },
+            written: ExistingObject {
+                to: 0,
+                is_from_start: true,
+                content: Content::Lines(Bytes::new()),
+            },
             rejected: BTreeMap::new(),
         }))
     }
@@ -113,23 +127,41 @@ impl Operator for ObjectWriter {
         self.rejected = self.rejected.split_off(&first);
         // A retried batch continues after the records that were already added.
         let mut at = input.offsets.partition_point(|offset| *offset < self.next);
-        while at < input.len() && (self.rejected.is_empty() || self.context.policy != ErrorPolicy::Fail) {
+        while at < input.len()
+            && (self.rejected.is_empty() || self.context.policy != ErrorPolicy::Fail)
+        {
             at = self.take(input, at).await?;
         }
         let failure = |(offset, message): (&i64, &String)| {
-            let place = input.offsets.binary_search(offset).ok().and_then(|at| u32::try_from(at).ok())?;
-            Some(Failure { input: place, message: message.clone() })
+            let place = input
+                .offsets
+                .binary_search(offset)
+                .ok()
+                .and_then(|at| u32::try_from(at).ok())?;
+            Some(Failure {
+                input: place,
+                message: message.clone(),
+            })
         };
-        Ok(Outcome { outputs: Vec::new(), failures: self.rejected.iter().filter_map(failure).collect() })
+        Ok(Outcome {
+            outputs: Vec::new(),
+            failures: self.rejected.iter().filter_map(failure).collect(),
+        })
     }
 
     fn committable_offset(&self, processed: Offset) -> Offset {
-        self.open.as_ref().map_or(processed, |open| Offset(open.range.first))
+        self.open
+            .as_ref()
+            .map_or(processed, |open| Offset(open.range.first))
     }
 
     async fn tick(&mut self) -> Result<(), OperatorError> {
         let now = self.context.runtime.clock.elapsed();
-        if self.open.as_ref().is_some_and(|open| open.is_due(&self.settings, now)) {
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| open.is_due(&self.settings, now))
+        {
             self.roll().await?;
         }
         Ok(())
@@ -137,18 +169,27 @@ impl Operator for ObjectWriter {
 }
 
 impl ObjectWriter {
-    /// Adds a run of records that belong to one object, starting at `at`. Returns the index after it.
+    /// Adds a run of records that belong to one object, starting at `at`. Returns the index after
+    /// it.
     async fn take(&mut self, input: &Columns, at: usize) -> Result<usize, OperatorError> {
-        let folder = self.template.render(&self.context.topic, self.context.partition, input.timestamps[at]);
-        // The columns of an object are fixed, so the fields that a newer schema adds would be lost in it.
+        let folder = self.template.render(
+            &self.context.topic,
+            self.context.partition,
+            input.timestamps[at],
+        );
+        // The columns of an object are fixed, so the fields that a newer schema adds would be lost
+        // in it.
         let schema_id = self.schema_id();
-        let ends =
-            |open: &OpenObject| open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings);
+        let ends = |open: &OpenObject| {
+            open.folder != folder || open.schema_id != schema_id || open.is_full(&self.settings)
+        };
         if self.open.as_ref().is_some_and(ends) {
             self.roll().await?;
         }
         let limit = self.recover(&folder, input.offsets[at]).await?;
-        let end = self.run_end(input, at).min(input.offsets.partition_point(|offset| *offset < limit));
+        let end = self
+            .run_end(input, at)
+            .min(input.offsets.partition_point(|offset| *offset < limit));
         let mut run = Columns::default();
         (at..end).for_each(|place| run.push_from(input, place));
         if input.offsets[at] < self.written.to {
@@ -165,12 +206,17 @@ impl ObjectWriter {
     /// Returns the id of the schema that gives a new object its columns.
     fn schema_id(&self) -> Option<i32> {
         let latest = self.lookup.latest(&value_subject(&self.context.topic));
-        latest.filter(|_| self.settings.format == Format::Parquet).map(|registered| registered.id)
+        latest
+            .filter(|_| self.settings.format == Format::Parquet)
+            .map(|registered| registered.id)
     }
 
     /// Returns the end of the run of records that belong to one object, starting at `at`.
     fn run_end(&self, input: &Columns, at: usize) -> usize {
-        let (mut bytes, mut records) = self.open.as_ref().map_or((0, 0), |open| (open.bytes, open.records));
+        let (mut bytes, mut records) = self
+            .open
+            .as_ref()
+            .map_or((0, 0), |open| (open.bytes, open.records));
         let window = self.template.window_ms();
         let same_path = |end: usize| {
             window.is_none_or(|window| {
@@ -179,46 +225,71 @@ impl ObjectWriter {
         };
         let written = input.offsets[at] < self.written.to;
         let mut end = at;
-        while end < input.len() && same_path(end) && written == (input.offsets[end] < self.written.to) {
+        while end < input.len()
+            && same_path(end)
+            && written == (input.offsets[end] < self.written.to)
+        {
             bytes += payload(input, end);
             records += 1;
             end += 1;
-            if !written && (bytes >= self.settings.roll_bytes || records >= self.settings.roll_records) {
+            if !written
+                && (bytes >= self.settings.roll_bytes || records >= self.settings.roll_records)
+            {
                 break;
             }
         }
         end
     }
 
-    /// Looks for an object of a previous worker that contains this offset. Returns the later offset at which the next
-    /// such object starts, which a new object must not reach.
+    /// Looks for an object of a previous worker that contains this offset. Returns the later offset
+    /// at which the next such object starts, which a new object must not reach.
     async fn recover(&mut self, folder: &str, offset: i64) -> Result<i64, OperatorError> {
         if offset < self.written.to {
             return Ok(i64::MAX);
         }
         let ranges = self.existing(folder, offset).await?;
-        let Some(range) = ranges.iter().filter(|range| range.first <= offset).max_by_key(|range| range.last).copied()
+        let Some(range) = ranges
+            .iter()
+            .filter(|range| range.first <= offset)
+            .max_by_key(|range| range.last)
+            .copied()
         else {
-            return Ok(ranges.iter().map(|range| range.first).min().unwrap_or(i64::MAX));
+            return Ok(ranges
+                .iter()
+                .map(|range| range.first)
+                .min()
+                .unwrap_or(i64::MAX));
         };
         tracing::info!(connector = %self.context.connector, first = offset, last = range.last, "an object of an earlier run already has these records");
         self.roll().await?;
         let name = range.name(self.settings.format.suffix());
         let object = self.destination().await?.read(folder, &name).await?;
-        let content =
-            Content::read(self.settings.format, object).map_err(|error| self.conflict_error(folder, &name, &error))?;
-        self.written = ExistingObject { to: range.last + 1, is_from_start: range.first == offset, content };
+        let content = Content::read(self.settings.format, object)
+            .map_err(|error| self.conflict_error(folder, &name, &error))?;
+        self.written = ExistingObject {
+            to: range.last + 1,
+            is_from_start: range.first == offset,
+            content,
+        };
         Ok(i64::MAX)
     }
 
-    /// Returns the existing objects of a folder that end at an offset or later. Each folder is listed once.
+    /// Returns the existing objects of a folder that end at an offset or later. Each folder is
+    /// listed once.
     async fn existing(&mut self, folder: &str, offset: i64) -> Result<&[Range], OperatorError> {
         if !self.existing.contains_key(folder) {
-            // The listing leaves out old objects. One that contains the offset starts at most one object earlier; the
-            // factor allows for transaction markers.
-            let span = i64::try_from(self.settings.roll_records).unwrap_or(i64::MAX).saturating_mul(2);
-            let (from, suffix) = (offset.saturating_sub(span).max(0), self.settings.format.suffix());
-            let ranges = self.destination().await?.ranges_from(folder, self.context.partition, from, suffix).await?;
+            // The listing leaves out old objects. One that contains the offset starts at most one
+            // object earlier; the factor allows for transaction markers.
+            let span = i64::try_from(self.settings.roll_records)
+                .unwrap_or(i64::MAX)
+                .saturating_mul(2);
+            let from = offset.saturating_sub(span).max(0);
+            let suffix = self.settings.format.suffix();
+            let ranges = self
+                .destination()
+                .await?
+                .ranges_from(folder, self.context.partition, from, suffix)
+                .await?;
             if self.existing.len() >= FOLDERS_MAX {
                 self.existing.clear();
             }
@@ -229,14 +300,22 @@ impl ObjectWriter {
         Ok(ranges.as_slice())
     }
 
-    /// Skips records that are in an existing object, and reports those that could not be encoded. The previous worker
-    /// may have stopped before it could report them.
-    fn skip_existing(&mut self, folder: &str, run: &Columns, at: usize) -> Result<usize, OperatorError> {
+    /// Skips records that are in an existing object, and reports those that could not be encoded.
+    /// The previous worker may have stopped before it could report them.
+    fn skip_existing(
+        &mut self,
+        folder: &str,
+        run: &Columns,
+        at: usize,
+    ) -> Result<usize, OperatorError> {
         let mut encoding = Encoding::begin(&self.settings, &self.context, &self.lookup)?;
         let rejected = encoding.add(run, false)?;
         if let Some(object) = encoding.finish()? {
             let part = Content::read(self.settings.format, object).map_err(|error| {
-                OperatorError::new(ErrorKind::Internal, format!("an object can't be read back: {error}"))
+                OperatorError::new(
+                    ErrorKind::Internal,
+                    format!("an object can't be read back: {error}"),
+                )
             })?;
             if !self.written.is_from_start {
                 self.written.content.skip_to(&part);
@@ -249,7 +328,11 @@ impl ObjectWriter {
                 ));
             }
         }
-        self.rejected.extend(rejected.into_iter().map(|(place, message)| (run.offsets[place], message)));
+        self.rejected.extend(
+            rejected
+                .into_iter()
+                .map(|(place, message)| (run.offsets[place], message)),
+        );
         self.next = run.offsets.last().map_or(self.next, |last| last + 1);
         Ok(at + run.len())
     }
@@ -264,10 +347,12 @@ impl ObjectWriter {
         OperatorError::new(ErrorKind::Conflict, message)
     }
 
-    /// Adds records to the open object and returns their number. With policy `fail`, it stops before the first one that
-    /// cannot be encoded.
+    /// Adds records to the open object and returns their number. With policy `fail`, it stops
+    /// before the first one that cannot be encoded.
     fn buffer_records(&mut self, folder: String, run: &Columns) -> Result<usize, OperatorError> {
-        let (Some(first), Some(mut last)) = (run.offsets.first().copied(), run.offsets.last().copied()) else {
+        let (Some(first), Some(mut last)) =
+            (run.offsets.first().copied(), run.offsets.last().copied())
+        else {
             return Ok(0);
         };
         let stops = self.context.policy == ErrorPolicy::Fail;
@@ -279,7 +364,11 @@ impl ObjectWriter {
                 self.open.insert(OpenObject {
                     folder,
                     schema_id,
-                    range: Range { partition: self.context.partition, first, last },
+                    range: Range {
+                        partition: self.context.partition,
+                        first,
+                        last,
+                    },
                     encoding: Arc::new(parking_lot::Mutex::new(encoding)),
                     bytes: 0,
                     records: 0,
@@ -296,27 +385,48 @@ impl ObjectWriter {
         open.range.last = last;
         open.bytes += (0..taken).map(|at| payload(run, at)).sum::<usize>();
         open.records += taken;
-        self.rejected.extend(rejected.into_iter().map(|(place, message)| (run.offsets[place], message)));
+        self.rejected.extend(
+            rejected
+                .into_iter()
+                .map(|(place, message)| (run.offsets[place], message)),
+        );
         self.next = last + 1;
         Ok(taken)
     }
 
-    /// Writes the open object. After an error the object stays open, and the next attempt writes it unchanged.
+    /// Writes the open object. After an error the object stays open, and the next attempt writes it
+    /// unchanged.
     async fn roll(&mut self) -> Result<(), OperatorError> {
-        let Some(open) = &self.open else { return Ok(()) };
-        let (folder, range, encoding) = (open.folder.clone(), open.range, open.encoding.clone());
-        let encoded = self.context.runtime.compute.run(async move { encoding.lock().finish() }).await;
-        let content = encoded.map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))??;
+        let Some(open) = &self.open else {
+            return Ok(());
+        };
+        let folder = open.folder.clone();
+        let range = open.range;
+        let encoding = open.encoding.clone();
+        let encoded = self
+            .context
+            .runtime
+            .compute
+            .run(async move { encoding.lock().finish() })
+            .await;
+        let content = encoded
+            .map_err(|lost| OperatorError::new(ErrorKind::Unavailable, lost.to_string()))??;
         if let Some(content) = content {
             let name = range.name(self.settings.format.suffix());
-            let there = self.destination().await?.create(&folder, &name, content.clone()).await?;
+            let there = self
+                .destination()
+                .await?
+                .create(&folder, &name, content.clone())
+                .await?;
             if let Some(there) = there.filter(|there| *there != content) {
-                // An earlier attempt may have created the object and lost the response. That object has the same records,
-                // possibly in different batches.
+                // An earlier attempt may have created the object and lost the response. That object
+                // has the same records, possibly in different batches.
                 let read = |object| Content::read(self.settings.format, object);
                 let is_same = read(there).and_then(|mut there| Ok(there.take(&read(content)?)));
                 if !is_same.as_ref().is_ok_and(|same| *same) {
-                    let why = is_same.err().unwrap_or_else(|| "its records are different".to_owned());
+                    let why = is_same
+                        .err()
+                        .unwrap_or_else(|| "its records are different".to_owned());
                     return Err(self.conflict_error(&folder, &name, &why));
                 }
             }
@@ -329,7 +439,8 @@ impl ObjectWriter {
         if let Some(destination) = &self.destination {
             return Ok(destination.clone());
         }
-        let opened = Arc::new(Destination::open(&self.settings, self.context.runtime.disk.clone()).await?);
+        let opened =
+            Arc::new(Destination::open(&self.settings, self.context.runtime.disk.clone()).await?);
         self.destination = Some(opened.clone());
         Ok(opened)
     }

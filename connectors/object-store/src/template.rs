@@ -15,18 +15,32 @@ enum Part {
     Time(&'static str),
 }
 
-const NAMES: [(&str, &str); 5] = [("date", "%Y-%m-%d"), ("year", "%Y"), ("month", "%m"), ("day", "%d"), ("hour", "%H")];
+const NAMES: [(&str, &str); 5] = [
+    ("date", "%Y-%m-%d"),
+    ("year", "%Y"),
+    ("month", "%m"),
+    ("day", "%d"),
+    ("hour", "%H"),
+];
 
 impl Template {
     /// Parses a path. The error says what was expected.
     pub fn parse(path: &str) -> Result<Self, String> {
-        if path.is_empty() || path.split('/').any(|folder| matches!(folder, "" | "." | "..")) {
-            return Err("folders separated by single slashes, none of them empty, . or ..".to_owned());
+        if path.is_empty()
+            || path
+                .split('/')
+                .any(|folder| matches!(folder, "" | "." | ".."))
+        {
+            return Err(
+                "folders separated by single slashes, none of them empty, . or ..".to_owned(),
+            );
         }
         let mut parts = Vec::new();
         let mut rest = path;
         while let Some((before, after)) = rest.split_once('{') {
-            let (name, after) = after.split_once('}').ok_or("a closing brace for each opening one")?;
+            let (name, after) = after
+                .split_once('}')
+                .ok_or("a closing brace for each opening one")?;
             if !before.is_empty() {
                 parts.push(Part::Text(before.to_owned()));
             }
@@ -58,8 +72,8 @@ impl Template {
         self.0.iter().map(part).collect()
     }
 
-    /// Returns the time span in milliseconds within which the path of a partition stays the same, or `None` if it never
-    /// changes.
+    /// Returns the time span in milliseconds within which the path of a partition stays the same,
+    /// or `None` if it never changes.
     pub fn window_ms(&self) -> Option<i64> {
         const HOUR: i64 = 3_600_000;
         let form = |part: &Part| match part {
@@ -78,9 +92,20 @@ mod tests {
 
     #[test]
     fn placeholders_are_filled_from_the_record() {
-        let template = Template::parse("a/{topic}/y={year}/m={month}/d={day}/h={hour}/{date}-p{partition}").unwrap();
-        assert_eq!(template.render("t", 3, 1_357_034_400_000), "a/t/y=2013/m=01/d=01/h=10/2013-01-01-p3");
-        assert_eq!((template.window_ms(), Template::parse("x/{topic}").unwrap().window_ms()), (Some(3_600_000), None));
+        let template =
+            Template::parse("a/{topic}/y={year}/m={month}/d={day}/h={hour}/{date}-p{partition}")
+                .unwrap();
+        assert_eq!(
+            template.render("t", 3, 1_357_034_400_000),
+            "a/t/y=2013/m=01/d=01/h=10/2013-01-01-p3"
+        );
+        assert_eq!(
+            (
+                template.window_ms(),
+                Template::parse("x/{topic}").unwrap().window_ms()
+            ),
+            (Some(3_600_000), None)
+        );
     }
 
     #[test]
@@ -92,7 +117,10 @@ mod tests {
             ("../a", "folders"),
             ("", "folders"),
         ] {
-            assert!(Template::parse(path).unwrap_err().starts_with(expected), "{path}");
+            assert!(
+                Template::parse(path).unwrap_err().starts_with(expected),
+                "{path}"
+            );
         }
     }
 

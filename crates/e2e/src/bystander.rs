@@ -11,13 +11,14 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// Timeout for any operation. Generous because the machine is shared, but a hanging node is still detected.
+/// Timeout for any operation. Generous because the machine is shared, but a hanging node is still
+/// detected.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of an acknowledgement while the node handles errors.
 const ACK_MS_MAX: f64 = 20_000.0;
 
-/// An idempotent librdkafka producer with acks=all. It writes a sequence of numbers to its own topic, one record every
-/// few milliseconds.
+/// An idempotent librdkafka producer with acks=all. It writes a sequence of numbers to its own
+/// topic, one record every few milliseconds.
 pub struct Bystander {
     process: Child,
     stdin: Option<ChildStdin>,
@@ -58,24 +59,37 @@ impl Bystander {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                if sender.send(serde_json::from_str(&line).expect("the program prints JSON")).is_err() {
+                if sender
+                    .send(serde_json::from_str(&line).expect("the program prints JSON"))
+                    .is_err()
+                {
                     return;
                 }
             }
         });
-        let mut bystander = Self { process, stdin, lines, topic, acked: 0 };
+        let mut bystander = Self {
+            process,
+            stdin,
+            lines,
+            topic,
+            acked: 0,
+        };
         bystander.wait_for_progress();
         bystander
     }
 
-    /// Waits until further records are acknowledged, which shows that the node currently serves the producer.
+    /// Waits until further records are acknowledged, which shows that the node currently serves the
+    /// producer.
     pub fn wait_for_progress(&mut self) {
         while let Ok(line) = self.lines.try_recv() {
             self.note(&line);
         }
         let enough = self.acked + 10;
         while self.acked < enough {
-            let line = self.lines.recv_timeout(TIMEOUT).expect("the bystander stopped getting acknowledgements");
+            let line = self
+                .lines
+                .recv_timeout(TIMEOUT)
+                .expect("the bystander stopped getting acknowledgements");
             self.note(&line);
         }
     }
@@ -89,7 +103,10 @@ impl Bystander {
     pub fn end(&mut self) -> Outcome {
         self.stdin = None;
         loop {
-            let line = self.lines.recv_timeout(2 * TIMEOUT).expect("the bystander ends with what it saw");
+            let line = self
+                .lines
+                .recv_timeout(2 * TIMEOUT)
+                .expect("the bystander ends with what it saw");
             if line.get("done").is_none() {
                 continue;
             }
@@ -98,22 +115,42 @@ impl Bystander {
             return Outcome {
                 acked: numbers.iter().filter_map(Value::as_u64).collect(),
                 sent: line["sent"].as_u64().expect("a number"),
-                errors: errors.iter().map(|error| error.as_str().unwrap_or_default().to_owned()).collect(),
+                errors: errors
+                    .iter()
+                    .map(|error| error.as_str().unwrap_or_default().to_owned())
+                    .collect(),
                 slowest_ms: line["slowest_ms"].as_f64().expect("a number"),
             };
         }
     }
 
-    /// Stops the producer and checks that it was not affected: no errors, no missing or slow acknowledgement, and
-    /// another client reads every record once and in order.
+    /// Stops the producer and checks that it was not affected: no errors, no missing or slow
+    /// acknowledgement, and another client reads every record once and in order.
     pub fn assert_unaffected(mut self, node: &Node) {
         self.wait_for_progress();
         let seen = self.end();
-        assert!(seen.errors.is_empty(), "the bystander saw errors: {:?}\nthe node's log:\n{}", seen.errors, node.log());
-        assert_eq!(seen.acked.len() as u64, seen.sent, "every record is acknowledged");
-        assert!(seen.slowest_ms < ACK_MS_MAX, "one acknowledgement took {} ms", seen.slowest_ms);
+        assert!(
+            seen.errors.is_empty(),
+            "the bystander saw errors: {:?}\nthe node's log:\n{}",
+            seen.errors,
+            node.log()
+        );
+        assert_eq!(
+            seen.acked.len() as u64,
+            seen.sent,
+            "every record is acknowledged"
+        );
+        assert!(
+            seen.slowest_ms < ACK_MS_MAX,
+            "one acknowledgement took {} ms",
+            seen.slowest_ms
+        );
         let expected: Vec<u64> = (0..seen.sent).collect();
-        assert_eq!(self.read_back(node), expected, "what was acknowledged is there once and in order");
+        assert_eq!(
+            self.read_back(node),
+            expected,
+            "what was acknowledged is there once and in order"
+        );
     }
 
     /// Reads the whole topic with another client.
@@ -122,17 +159,27 @@ impl Bystander {
         // The loop ends when the last record is also committed.
         let count = eventually("the bystander's topic is listed", TIMEOUT, || {
             let listed = node.ok(&["topic", "list", "-o", "json"]);
-            let rows = listed.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            let row = rows.into_iter().find(|row| row["name"] == self.topic.as_str())?;
+            let rows = listed
+                .lines()
+                .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            let row = rows
+                .into_iter()
+                .find(|row| row["name"] == self.topic.as_str())?;
             row["records"].as_u64()
         });
-        let records =
-            Family::FranzGo.consume(&node.kafka, &self.topic, usize::try_from(count).expect("a small number"));
+        let records = Family::FranzGo.consume(
+            &node.kafka,
+            &self.topic,
+            usize::try_from(count).expect("a small number"),
+        );
         let number = |record: &Value| {
             let value = STANDARD.decode(record["value"].as_str()?).ok()?;
             String::from_utf8(value).ok()?.parse().ok()
         };
-        records.iter().map(|record| number(record).expect("the bystander writes numbers")).collect()
+        records
+            .iter()
+            .map(|record| number(record).expect("the bystander writes numbers"))
+            .collect()
     }
 }
 

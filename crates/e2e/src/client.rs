@@ -1,4 +1,5 @@
-//! Real Kafka clients: one program per client family, all with the same commands (`clients/README.md`).
+//! Real Kafka clients: one program per client family, all with the same commands
+//! (`clients/README.md`).
 
 use crate::program::run;
 use serde_json::{Value, json};
@@ -7,21 +8,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-/// Returns the folder into which `cargo xtask test` has installed the clients. Panics if it is missing: a test must not
-/// pass by skipping.
+/// Returns the folder into which `cargo xtask test` has installed the clients. Panics if it is
+/// missing: a test must not pass by skipping.
 #[must_use]
 pub fn clients_folder() -> PathBuf {
     let folder = std::env::var_os("MILLSTREAM_E2E_CLIENTS").map(PathBuf::from);
     folder.expect("the real clients are missing: run `cargo xtask test`, which installs them and says where they are")
 }
 
-/// Creates the command for a program of `clients/python` or `clients/node`, chosen by its file extension.
+/// Creates the command for a program of `clients/python` or `clients/node`, chosen by its file
+/// extension.
 fn script(program: &str) -> Command {
     let clients = clients_folder();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients");
     if program.ends_with(".js") {
         let mut command = Command::new("node");
-        command.arg(sources.join("node").join(program)).env("NODE_PATH", clients.join("node/node_modules"));
+        command
+            .arg(sources.join("node").join(program))
+            .env("NODE_PATH", clients.join("node/node_modules"));
         return command;
     }
     let mut command = Command::new(clients.join("python/bin/python"));
@@ -29,13 +33,15 @@ fn script(program: &str) -> Command {
     command
 }
 
-/// Runs a program of `clients/python` or `clients/node` with `lines` as standard input, and returns the JSON lines of
-/// its output.
+/// Runs a program of `clients/python` or `clients/node` with `lines` as standard input, and returns
+/// the JSON lines of its output.
 #[must_use]
 pub fn run_script(program: &str, args: &[&str], lines: &[Value]) -> Vec<Value> {
     let input: String = lines.iter().map(|line| format!("{line}\n")).collect();
     let output = run(script(program).args(args), &input);
-    let parsed = |line: &str| serde_json::from_str(line).unwrap_or_else(|error| panic!("{program}: {line:?}: {error}"));
+    let parsed = |line: &str| {
+        serde_json::from_str(line).unwrap_or_else(|error| panic!("{program}: {line:?}: {error}"))
+    };
     output.lines().map(parsed).collect()
 }
 
@@ -63,23 +69,32 @@ pub type Record = Value;
 
 impl Family {
     /// All client families.
-    pub const ALL: [Self; 7] =
-        [Self::Librdkafka, Self::KafkaPython, Self::Aiokafka, Self::Kafkajs, Self::FranzGo, Self::Sarama, Self::Java];
+    pub const ALL: [Self; 7] = [
+        Self::Librdkafka,
+        Self::KafkaPython,
+        Self::Aiokafka,
+        Self::Kafkajs,
+        Self::FranzGo,
+        Self::Sarama,
+        Self::Java,
+    ];
 
-    /// Returns whether the client preserves the order of headers with repeated names. kafkajs stores headers in an
-    /// object, which groups them by name.
+    /// Returns whether the client preserves the order of headers with repeated names. kafkajs
+    /// stores headers in an object, which groups them by name.
     #[must_use]
     pub fn keeps_header_order(self) -> bool {
         self != Self::Kafkajs
     }
 
-    /// Returns whether the client can send a record without a key and a value. kafka-python and aiokafka refuse it.
+    /// Returns whether the client can send a record without a key and a value. kafka-python and
+    /// aiokafka refuse it.
     #[must_use]
     pub fn sends_records_without_key_and_value(self) -> bool {
         !matches!(self, Self::KafkaPython | Self::Aiokafka)
     }
 
-    /// Returns whether the client can send a header with a null value. kafka-python and kafkajs refuse it.
+    /// Returns whether the client can send a header with a null value. kafka-python and kafkajs
+    /// refuse it.
     #[must_use]
     pub fn sends_null_headers(self) -> bool {
         !matches!(self, Self::KafkaPython | Self::Kafkajs)
@@ -107,7 +122,10 @@ impl Family {
 
     fn run(self, args: &[&str], input: &str) -> Vec<Value> {
         let output = run(self.command().args(args), input);
-        output.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|_| json!({"text": line}))).collect()
+        output
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap_or_else(|_| json!({"text": line})))
+            .collect()
     }
 
     /// Produces records to `topic` and returns when all are acknowledged.
@@ -124,23 +142,38 @@ impl Family {
         records
     }
 
-    /// Produces each record to the topic in its `"topic"` field, all from one process. `topics` maps each topic to its
-    /// compression codec.
+    /// Produces each record to the topic in its `"topic"` field, all from one process. `topics`
+    /// maps each topic to its compression codec.
     pub fn produce_each(self, bootstrap: &str, topics: &[(&str, &str)], records: &[Record]) {
         let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
         let args = topics.iter().flat_map(|(topic, codec)| [*topic, *codec]);
-        self.run(&["produce", bootstrap].into_iter().chain(args).collect::<Vec<_>>(), &lines);
+        self.run(
+            &["produce", bootstrap]
+                .into_iter()
+                .chain(args)
+                .collect::<Vec<_>>(),
+            &lines,
+        );
     }
 
-    /// Reads the given number of records from each topic in one process, sorted by topic, partition and offset.
+    /// Reads the given number of records from each topic in one process, sorted by topic, partition
+    /// and offset.
     #[must_use]
     pub fn consume_each(self, bootstrap: &str, topics: &[(&str, usize)]) -> Vec<Record> {
-        let args: Vec<String> =
-            topics.iter().flat_map(|(topic, count)| [(*topic).to_owned(), count.to_string()]).collect();
-        let args = ["consume", bootstrap].into_iter().chain(args.iter().map(String::as_str));
+        let args: Vec<String> = topics
+            .iter()
+            .flat_map(|(topic, count)| [(*topic).to_owned(), count.to_string()])
+            .collect();
+        let args = ["consume", bootstrap]
+            .into_iter()
+            .chain(args.iter().map(String::as_str));
         let mut records = self.run(&args.collect::<Vec<_>>(), "");
         let position = |record: &Record| {
-            (record["topic"].as_str().map(str::to_owned), record["partition"].as_i64(), record["offset"].as_i64())
+            (
+                record["topic"].as_str().map(str::to_owned),
+                record["partition"].as_i64(),
+                record["offset"].as_i64(),
+            )
         };
         records.sort_by_cached_key(position);
         records
@@ -158,15 +191,21 @@ impl Family {
         self.spawn_interactive(&["group", bootstrap, topic, group])
     }
 
-    /// Starts a member of a consumer group with the given group protocol: `classic` or `consumer`. Supported by the
-    /// librdkafka and Java programs.
+    /// Starts a member of a consumer group with the given group protocol: `classic` or `consumer`.
+    /// Supported by the librdkafka and Java programs.
     #[must_use]
-    pub fn group_with(self, bootstrap: &str, topic: &str, group: &str, protocol: &str) -> Interactive {
+    pub fn group_with(
+        self,
+        bootstrap: &str,
+        topic: &str,
+        group: &str,
+        protocol: &str,
+    ) -> Interactive {
         self.spawn_interactive(&["group", bootstrap, topic, group, protocol])
     }
 
-    /// Starts the workload of the fault tests with `BOOTSTRAP TOPIC PAUSE_MS`. `runner` is a program that runs its
-    /// arguments.
+    /// Starts the workload of the fault tests with `BOOTSTRAP TOPIC PAUSE_MS`. `runner` is a
+    /// program that runs its arguments.
     #[must_use]
     pub fn history(self, mut runner: Command, args: &[&str]) -> Interactive {
         let (program, verb) = match self {
@@ -174,9 +213,14 @@ impl Family {
             Self::KafkaPython => (script("history.py"), Some("kafka-python")),
             Self::FranzGo => (self.command(), Some("history")),
             Self::Java => (crate::kafka::java("-Xmx256m", "History"), None),
-            Self::Aiokafka | Self::Kafkajs | Self::Sarama => panic!("{self:?} has no such workload"),
+            Self::Aiokafka | Self::Kafkajs | Self::Sarama => {
+                panic!("{self:?} has no such workload")
+            }
         };
-        runner.arg(program.get_program()).args(program.get_args()).args(verb);
+        runner
+            .arg(program.get_program())
+            .args(program.get_args())
+            .args(verb);
         Interactive::of(runner, args)
     }
 
@@ -193,16 +237,30 @@ pub struct Interactive {
 }
 
 impl Interactive {
-    /// Starts a member of a share group with Kafka's own client (`clients/java/.../ShareMember.java`). `mode` is the
-    /// acknowledgement mode, `implicit` or `explicit`. The group's `options` are set first.
+    /// Starts a member of a share group with Kafka's own client
+    /// (`clients/java/.../ShareMember.java`). `mode` is the acknowledgement mode, `implicit` or
+    /// `explicit`. The group's `options` are set first.
     #[must_use]
-    pub fn share_member(bootstrap: &str, topic: &str, group: &str, mode: &str, options: &[&str]) -> Self {
-        let args: Vec<&str> = [bootstrap, topic, group, mode].into_iter().chain(options.iter().copied()).collect();
+    pub fn share_member(
+        bootstrap: &str,
+        topic: &str,
+        group: &str,
+        mode: &str,
+        options: &[&str],
+    ) -> Self {
+        let args: Vec<&str> = [bootstrap, topic, group, mode]
+            .into_iter()
+            .chain(options.iter().copied())
+            .collect();
         Self::of(crate::kafka::java("-Xmx256m", "ShareMember"), &args)
     }
 
     fn of(mut command: Command, args: &[&str]) -> Self {
-        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
+        command
+            .args(args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::inherit());
         Self::start(command)
     }
 
@@ -219,13 +277,20 @@ impl Interactive {
                 }
             }
         });
-        Self { process, stdin, lines }
+        Self {
+            process,
+            stdin,
+            lines,
+        }
     }
 
     /// Returns all output lines so far.
     #[must_use]
     pub fn seen(&self) -> Vec<Value> {
-        self.lines.lock().expect("the reader does not panic").clone()
+        self.lines
+            .lock()
+            .expect("the reader does not panic")
+            .clone()
     }
 
     /// Removes the output lines so far and returns them.
@@ -242,15 +307,25 @@ impl Interactive {
     /// Returns the records received so far.
     #[must_use]
     pub fn records(&self) -> Vec<Record> {
-        self.seen().into_iter().filter(|line| line.get("offset").is_some()).collect()
+        self.seen()
+            .into_iter()
+            .filter(|line| line.get("offset").is_some())
+            .collect()
     }
 
     /// Returns the currently assigned partitions, sorted.
     #[must_use]
     pub fn assigned(&self) -> Vec<i64> {
         let seen = self.seen();
-        let last = seen.iter().rev().find_map(|line| line.get("assigned")?.as_array().cloned());
-        let mut partitions: Vec<i64> = last.unwrap_or_default().iter().filter_map(Value::as_i64).collect();
+        let last = seen
+            .iter()
+            .rev()
+            .find_map(|line| line.get("assigned")?.as_array().cloned());
+        let mut partitions: Vec<i64> = last
+            .unwrap_or_default()
+            .iter()
+            .filter_map(Value::as_i64)
+            .collect();
         partitions.sort_unstable();
         partitions
     }

@@ -28,7 +28,11 @@ impl Cluster {
         let data = self.nodes[0].data().display().to_string();
         let token = self.nodes[0].ok(&["cluster", "join-token", "--data-dir", &data]);
         let token = format!("cluster.join.token={}", token.trim());
-        let settings: Vec<&str> = settings.iter().copied().chain([join.as_str(), token.as_str()]).collect();
+        let settings: Vec<&str> = settings
+            .iter()
+            .copied()
+            .chain([join.as_str(), token.as_str()])
+            .collect();
         while self.nodes.len() < size {
             self.nodes.push(Node::start(&settings));
         }
@@ -38,15 +42,25 @@ impl Cluster {
     /// Addresses of all Kafka listeners, for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
-        self.nodes.iter().map(|node| node.kafka.as_str()).collect::<Vec<_>>().join(",")
+        self.nodes
+            .iter()
+            .map(|node| node.kafka.as_str())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
-    /// Waits until `size` nodes run, all their replicas are in sync, and the cluster can survive the loss of any one.
+    /// Waits until `size` nodes run, all their replicas are in sync, and the cluster can survive
+    /// the loss of any one.
     pub fn until_in_sync(&self, size: usize) {
         eventually(&format!("{size} nodes are in sync"), TIMEOUT, || {
-            let rows =
-                status(self.nodes.iter().find_map(|node| node.run_if_alive(&["cluster", "status", "-o", "json"]))?);
-            let is_fine = |row: &Value| row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == "";
+            let rows = status(
+                self.nodes
+                    .iter()
+                    .find_map(|node| node.run_if_alive(&["cluster", "status", "-o", "json"]))?,
+            );
+            let is_fine = |row: &Value| {
+                row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == ""
+            };
             (rows.iter().filter(|row| is_fine(row)).count() == size).then_some(())
         });
     }
@@ -55,13 +69,21 @@ impl Cluster {
     #[must_use]
     pub fn home(&self, observer: usize) -> usize {
         eventually("the cluster has a home node", TIMEOUT, || {
-            let rows = status(self.nodes[observer].run_if_alive(&["cluster", "status", "-o", "json"])?);
-            let home = rows.iter().find(|row| row["home"] == true && row["fenced"] == false)?;
-            self.nodes.iter().position(|node| home["address"] == node.kafka.as_str())
+            let rows =
+                status(self.nodes[observer].run_if_alive(&["cluster", "status", "-o", "json"])?);
+            let home = rows
+                .iter()
+                .find(|row| row["home"] == true && row["fenced"] == false)?;
+            self.nodes
+                .iter()
+                .position(|node| home["address"] == node.kafka.as_str())
         })
     }
 }
 
 fn status(output: String) -> Vec<Value> {
-    output.lines().map(|line| serde_json::from_str(line).expect("JSON lines")).collect()
+    output
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON lines"))
+        .collect()
 }

@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Cluster id of the Kafka node.
 const CLUSTER_ID: &str = "MillstreamPeerAAAAAAAA";
 
-/// Settings of the Kafka node, and of Millstream nodes that are compared with it. Internal topics have one partition,
-/// so the location of their records is known, and timeouts are short.
+/// Settings of the Kafka node, and of Millstream nodes that are compared with it. Internal topics
+/// have one partition, so the location of their records is known, and timeouts are short.
 pub const SETTINGS: [&str; 14] = [
     "node.id=1",
     "offsets.topic.num.partitions=1",
@@ -35,8 +35,8 @@ pub const SETTINGS: [&str; 14] = [
     "group.share.min.heartbeat.interval.ms=500",
     "group.share.min.record.lock.duration.ms=1000",
 ];
-/// Settings for a listener `AUTH` with SASL authentication. Failed logins are answered without a delay because the
-/// tests make many of them.
+/// Settings for a listener `AUTH` with SASL authentication. Failed logins are answered without a
+/// delay because the tests make many of them.
 pub const SASL_SETTINGS: [&str; 3] = [
     "listener.name.auth.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
     "listener.name.auth.connections.max.reauth.ms=3600000",
@@ -46,9 +46,17 @@ pub const SASL_SETTINGS: [&str; 3] = [
 /// Creates the command for a Java program of Apache Kafka or of the clients folder.
 pub(crate) fn java(heap: &str, class: &str) -> Command {
     let java = clients_folder().join("java");
-    let path = format!("{}:{}/*", java.join("programs.jar").display(), java.join("libs").display());
-    // Class data sharing loads the classes from an archive. A JVM that cannot use the archive ignores it silently.
-    let archive = format!("-XX:SharedArchiveFile={}", java.join("programs.jsa").display());
+    let path = format!(
+        "{}:{}/*",
+        java.join("programs.jar").display(),
+        java.join("libs").display()
+    );
+    // Class data sharing loads the classes from an archive. A JVM that cannot use the archive
+    // ignores it silently.
+    let archive = format!(
+        "-XX:SharedArchiveFile={}",
+        java.join("programs.jsa").display()
+    );
     let mut command = Command::new("java");
     command.args([
         heap,
@@ -74,41 +82,71 @@ pub fn kafka_tool_with_input(class: &str, args: &[&str], input: &str) -> String 
     run(java("-Xmx512m", class).args(args), input)
 }
 
-/// Runs several tools of Apache Kafka in one process (`clients/java/.../Tools.java`), each given as class, arguments
-/// and input. Returns their exit codes and outputs.
+/// Runs several tools of Apache Kafka in one process (`clients/java/.../Tools.java`), each given as
+/// class, arguments and input. Returns their exit codes and outputs.
 #[must_use]
 pub fn kafka_tools(calls: &[(&str, Vec<String>, &str)]) -> Vec<(i64, String)> {
     let line = |(class, args, input): &(&str, Vec<String>, &str)| json!({"class": class, "args": args, "input": input});
-    let lines: String = calls.iter().map(|call| format!("{}\n", line(call))).collect();
+    let lines: String = calls
+        .iter()
+        .map(|call| format!("{}\n", line(call)))
+        .collect();
     let output = run(&mut java("-Xmx256m", "Tools"), &lines);
     let answer = |line: &str| serde_json::from_str::<Value>(line).expect("it prints JSON");
     let ended = |answer: Value| {
-        (answer["status"].as_i64().expect("a number"), answer["output"].as_str().expect("a text").to_owned())
+        (
+            answer["status"].as_i64().expect("a number"),
+            answer["output"].as_str().expect("a text").to_owned(),
+        )
     };
     output.lines().map(answer).map(ended).collect()
 }
 
-/// Matches event patterns by Event Ruler (`clients/java/event-ruler`). Each case is a pattern and its events. Each answer has a 1 or a 0 for
-/// each event, or `refused: ` and the reason.
+/// Matches event patterns by Event Ruler (`clients/java/event-ruler`). Each case is a pattern and
+/// its events. Each answer has a 1 or a 0 for each event, or `refused: ` and the reason.
 #[must_use]
 pub fn event_ruler(cases: &[Vec<String>]) -> Vec<String> {
     let folder = clients_folder().join("java/event-ruler");
-    let path = format!("{}:{}/*", folder.join("classes").display(), folder.join("libs").display());
+    let path = format!(
+        "{}:{}/*",
+        folder.join("classes").display(),
+        folder.join("libs").display()
+    );
     let mut command = Command::new("java");
-    command.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &path, "EventRuler"]);
-    let lines: String = cases.iter().map(|case| format!("{}\n", json!(case))).collect();
-    run(&mut command, &lines).lines().map(str::to_owned).collect()
+    command.args([
+        "-Xmx256m",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:+UseSerialGC",
+        "-cp",
+        &path,
+        "EventRuler",
+    ]);
+    let lines: String = cases
+        .iter()
+        .map(|case| format!("{}\n", json!(case)))
+        .collect();
+    run(&mut command, &lines)
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
-/// A Java program of Apache Kafka or of the clients folder that runs until its standard input is closed. Dropping it
-/// kills it.
+/// A Java program of Apache Kafka or of the clients folder that runs until its standard input is
+/// closed. Dropping it kills it.
 pub struct JavaProgram(Child);
 
 impl JavaProgram {
     #[must_use]
     pub fn start(class: &str, args: &[&str]) -> Self {
         let mut command = java("-Xmx256m", class);
-        Self(command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("java can be started"))
+        Self(
+            command
+                .args(args)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .spawn()
+                .expect("java can be started"),
+        )
     }
 }
 
@@ -120,10 +158,14 @@ impl Drop for JavaProgram {
     }
 }
 
-/// Runs `clients/java/.../Batches.java`, which sends byte-identical batches to every broker, and returns its output.
+/// Runs `clients/java/.../Batches.java`, which sends byte-identical batches to every broker, and
+/// returns its output.
 pub fn batches(args: &[&str]) -> Vec<Value> {
     let output = run(java("-Xmx512m", "Batches").args(args), "");
-    output.lines().map(|line| serde_json::from_str(line).expect("it prints JSON")).collect()
+    output
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("it prints JSON"))
+        .collect()
 }
 
 /// An Apache Kafka node, broker and controller in one process.
@@ -143,8 +185,9 @@ impl Kafka {
         Self::start_with_users(None, &[])
     }
 
-    /// Starts a node with an additional SASL listener over plaintext (PLAIN and both SCRAM mechanisms). `users` are the
-    /// names and passwords for PLAIN, and `settings` further properties.
+    /// Starts a node with an additional SASL listener over plaintext (PLAIN and both SCRAM
+    /// mechanisms). `users` are the names and passwords for PLAIN, and `settings` further
+    /// properties.
     #[must_use]
     pub fn start_with_sasl(users: &[(&str, &str)], settings: &[&str]) -> Self {
         Self::start_with_users(Some(users), settings)
@@ -158,11 +201,24 @@ impl Kafka {
             properties.push_str(&sasl_properties((broker, controller, sasl), users));
         }
         properties.push_str(&settings.join("\n"));
-        std::fs::write(folder.path().join("server.properties"), properties).expect("the folder is writable");
-        let (bootstrap, sasl_bootstrap) = (format!("127.0.0.1:{broker}"), users.map(|_| format!("127.0.0.1:{sasl}")));
-        let mut node = Self { process: None, folder, bootstrap, sasl_bootstrap };
+        std::fs::write(folder.path().join("server.properties"), properties)
+            .expect("the folder is writable");
+        let bootstrap = format!("127.0.0.1:{broker}");
+        let sasl_bootstrap = users.map(|_| format!("127.0.0.1:{sasl}"));
+        let mut node = Self {
+            process: None,
+            folder,
+            bootstrap,
+            sasl_bootstrap,
+        };
         let settings = node.settings();
-        let format = ["format", "-t", CLUSTER_ID, "-c", settings.to_str().expect("it is UTF-8")];
+        let format = [
+            "format",
+            "-t",
+            CLUSTER_ID,
+            "-c",
+            settings.to_str().expect("it is UTF-8"),
+        ];
         let _ = kafka_tool("kafka.tools.StorageTool", &format);
         node.restart();
         node
@@ -181,25 +237,48 @@ impl Kafka {
     /// Starts the node again after [`Self::stop`], with the same ports and folder.
     pub fn restart(&mut self) {
         let out = self.folder.path().join("out");
-        let log = File::options().create(true).append(true).open(&out).expect("the folder is writable");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&out)
+            .expect("the folder is writable");
         let errors = log.try_clone().expect("a file can be opened twice");
         let mut command = java("-Xmx512m", "kafka.Kafka");
-        command.arg(self.settings()).stdin(Stdio::null()).stdout(log).stderr(errors);
-        let process = self.process.insert(command.spawn().expect("java can be started"));
+        command
+            .arg(self.settings())
+            .stdin(Stdio::null())
+            .stdout(log)
+            .stderr(errors);
+        let process = self
+            .process
+            .insert(command.spawn().expect("java can be started"));
         eventually("Apache Kafka takes part in its cluster", TIMEOUT, || {
             let ended = process.try_wait().expect("the child can be polled");
-            assert!(ended.is_none(), "Apache Kafka ended:\n{}", std::fs::read_to_string(&out).unwrap_or_default());
+            assert!(
+                ended.is_none(),
+                "Apache Kafka ended:\n{}",
+                std::fs::read_to_string(&out).unwrap_or_default()
+            );
             has_brokers(&self.bootstrap).unwrap_or(false).then_some(())
         });
     }
 
-    /// Shuts the node down with SIGTERM and waits for its end. Its log files are then complete and marked as cleanly
-    /// closed.
+    /// Shuts the node down with SIGTERM and waits for its end. Its log files are then complete and
+    /// marked as cleanly closed.
     pub fn stop(&mut self) {
         let mut process = self.process.take().expect("it runs");
-        let sent = Command::new("kill").arg(process.id().to_string()).status().expect("kill can be run");
-        assert!(sent.success(), "Apache Kafka was not running any more:\n{}", self.log());
-        eventually("Apache Kafka stops", TIMEOUT, || process.try_wait().expect("the child can be polled"));
+        let sent = Command::new("kill")
+            .arg(process.id().to_string())
+            .status()
+            .expect("kill can be run");
+        assert!(
+            sent.success(),
+            "Apache Kafka was not running any more:\n{}",
+            self.log()
+        );
+        eventually("Apache Kafka stops", TIMEOUT, || {
+            process.try_wait().expect("the child can be polled")
+        });
     }
 
     /// Kills the node with SIGKILL and starts it again.
@@ -229,10 +308,11 @@ impl Drop for Kafka {
     }
 }
 
-/// Returns free ports below the range of outgoing connections, since a JVM may take a while before it listens.
+/// Returns free ports below the range of outgoing connections, since a JVM may take a while before
+/// it listens.
 fn free_ports() -> [u16; 3] {
-    // Test programs that start together have consecutive process ids, so each gets its own range of ports. So does
-    // each broker of one program.
+    // Test programs that start together have consecutive process ids, so each gets its own range of
+    // ports. So does each broker of one program.
     static TAKEN: AtomicU32 = AtomicU32::new(0);
     let first = (std::process::id() * 8 + TAKEN.fetch_add(1_004, Ordering::Relaxed)) % 10_000;
     let ports = (0..10_000).map(|at| 20_000 + (first + at) % 10_000);
@@ -242,11 +322,11 @@ fn free_ports() -> [u16; 3] {
     [0, 1, 2].map(|at| held[at].local_addr().expect("it is bound").port())
 }
 
-/// Returns whether the metadata contains a broker. A Kafka node listens before its controller has registered it, and
-/// refuses to create topics until then.
+/// Returns whether the metadata contains a broker. A Kafka node listens before its controller has
+/// registered it, and refuses to create topics until then.
 fn has_brokers(address: &str) -> std::io::Result<bool> {
-    // Metadata request of version 1 without topics: length, API key, version, correlation id, null client id, no
-    // topics.
+    // Metadata request of version 1 without topics: length, API key, version, correlation id, null
+    // client id, no topics.
     let request = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 255, 255, 0, 0, 0, 0];
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -257,11 +337,14 @@ fn has_brokers(address: &str) -> std::io::Result<bool> {
     Ok(head[8..] != [0; 4])
 }
 
-/// Returns the properties for the SASL listener. They override earlier ones, because the last value of a repeated
-/// property counts.
+/// Returns the properties for the SASL listener. They override earlier ones, because the last value
+/// of a repeated property counts.
 fn sasl_properties((broker, controller, sasl): (u16, u16, u16), users: &[(&str, &str)]) -> String {
     let login = "org.apache.kafka.common.security";
-    let users: String = users.iter().map(|(name, password)| format!(" user_{name}=\"{password}\"")).collect();
+    let users: String = users
+        .iter()
+        .map(|(name, password)| format!(" user_{name}=\"{password}\""))
+        .collect();
     format!(
         "listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller},AUTH://127.0.0.1:{sasl}
 advertised.listeners=PLAINTEXT://127.0.0.1:{broker},AUTH://127.0.0.1:{sasl}

@@ -1,5 +1,5 @@
-//! Shared parts of the end-to-end tests: the real binary as a node, real clients as programs, and Apache Kafka for
-//! comparison.
+//! Shared parts of the end-to-end tests: the real binary as a node, real clients as programs, and
+//! Apache Kafka for comparison.
 
 #![allow(
     clippy::panic,
@@ -23,7 +23,8 @@ pub use bystander::{Bystander, Outcome};
 pub use client::{Family, Interactive, Record, clients_folder, run_script};
 pub use cluster::Cluster;
 pub use kafka::{
-    JavaProgram, Kafka, SASL_SETTINGS, SETTINGS, batches, event_ruler, kafka_tool, kafka_tool_with_input, kafka_tools,
+    JavaProgram, Kafka, SASL_SETTINGS, SETTINGS, batches, event_ruler, kafka_tool,
+    kafka_tool_with_input, kafka_tools,
 };
 pub use meter::Meter;
 pub use moto::Moto;

@@ -18,12 +18,15 @@ impl Meter {
     pub fn in_front_of(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let (sent, server) = (Arc::new(AtomicU64::new(0)), server.to_owned());
+        let sent = Arc::new(AtomicU64::new(0));
+        let server = server.to_owned();
         let counter = sent.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // The server is gone. Dropping the client's connection closes it.
-                let Ok(upstream) = TcpStream::connect(&server) else { continue };
+                let Ok(upstream) = TcpStream::connect(&server) else {
+                    continue;
+                };
                 relay(client, upstream, counter.clone());
             }
         });
@@ -41,7 +44,9 @@ fn relay(client: TcpStream, upstream: TcpStream, sent: Arc<AtomicU64>) {
     // Without this, small messages would be delayed.
     let _ = client.set_nodelay(true);
     let _ = upstream.set_nodelay(true);
-    let (Ok(from_client), Ok(to_upstream)) = (client.try_clone(), upstream.try_clone()) else { return };
+    let (Ok(from_client), Ok(to_upstream)) = (client.try_clone(), upstream.try_clone()) else {
+        return;
+    };
     std::thread::spawn(move || pump(from_client, to_upstream, |_| {}));
     std::thread::spawn(move || {
         pump(upstream, client, |bytes| {

@@ -27,8 +27,10 @@ impl Moto {
             .spawn()
             .expect("moto can be started");
         let address = format!("127.0.0.1:{port}");
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime can be made");
         eventually("moto makes a bucket", Duration::from_secs(60), || {
             let bucket = format!("http://{address}/cold");
             let made = runtime.block_on(async { reqwest::Client::new().put(bucket).send().await });
@@ -37,8 +39,8 @@ impl Moto {
         Self { process, address }
     }
 
-    /// Returns the settings of a node that uses the bucket for cold storage. `address` is that of the server or of a
-    /// relay.
+    /// Returns the settings of a node that uses the bucket for cold storage. `address` is that of
+    /// the server or of a relay.
     #[must_use]
     pub fn settings(address: &str) -> Vec<String> {
         vec![

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpSocket;
 
-/// Makes nodes choose a free port for their cluster listener. A node that got the default port could lose it to another test
-/// during a restart, and its members would not find it again.
+/// Makes nodes choose a free port for their cluster listener. A node that got the default port
+/// could lose it to another test during a restart, and its members would not find it again.
 fn occupy_default_cluster_port() {
     static LISTENER: OnceLock<TcpListener> = OnceLock::new();
     // The port is in use already if this fails.
@@ -18,17 +18,24 @@ fn occupy_default_cluster_port() {
     }
 }
 
-/// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this test. Panics if
-/// there is none, so run `cargo build` first.
+/// Returns the binary under test: `MILLSTREAM_BINARY`, or the one that cargo has built next to this
+/// test. Panics if there is none, so run `cargo build` first.
 #[must_use]
 pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("MILLSTREAM_BINARY") {
         return PathBuf::from(path);
     }
     let test = std::env::current_exe().expect("a running test has a path");
-    let folder = test.ancestors().nth(2).expect("cargo puts tests two folders below the binaries");
+    let folder = test
+        .ancestors()
+        .nth(2)
+        .expect("cargo puts tests two folders below the binaries");
     let path = folder.join("millstream");
-    assert!(path.exists(), "{} is missing: `cargo build` makes it", path.display());
+    assert!(
+        path.exists(),
+        "{} is missing: `cargo build` makes it",
+        path.display()
+    );
     path
 }
 
@@ -41,14 +48,29 @@ fn serve(folder: &tempfile::TempDir, options: &StartOptions, kafka: &str, http: 
             command
         }
     };
-    command.arg("serve").arg("--data-dir").arg(folder.path().join("data")).args(["--http", http]);
-    if !options.settings.iter().any(|setting| setting.starts_with("listeners=")) {
+    command
+        .arg("serve")
+        .arg("--data-dir")
+        .arg(folder.path().join("data"))
+        .args(["--http", http]);
+    if !options
+        .settings
+        .iter()
+        .any(|setting| setting.starts_with("listeners="))
+    {
         command.args(["--kafka", kafka]);
-    } else if !options.settings.iter().any(|setting| setting.starts_with("cluster.listener=")) {
-        // On the default port, the nodes of another test could take this one for a member that has lost its disk.
+    } else if !options
+        .settings
+        .iter()
+        .any(|setting| setting.starts_with("cluster.listener="))
+    {
+        // On the default port, the nodes of another test could take this one for a member that has
+        // lost its disk.
         command.args(["--set", "cluster.listener=127.0.0.1:0"]);
     }
-    command.args(["--set", "group.initial.rebalance.delay.ms=0"]).stdin(Stdio::null());
+    command
+        .args(["--set", "group.initial.rebalance.delay.ms=0"])
+        .stdin(Stdio::null());
     for setting in &options.settings {
         command.args(["--set", setting]);
     }
@@ -66,7 +88,10 @@ struct StartOptions {
 
 impl StartOptions {
     fn new(settings: &[&str]) -> Self {
-        Self { settings: settings.iter().map(|text| (*text).to_owned()).collect(), runner: Vec::new() }
+        Self {
+            settings: settings.iter().map(|text| (*text).to_owned()).collect(),
+            runner: Vec::new(),
+        }
     }
 }
 
@@ -90,23 +115,37 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node with an empty data folder and waits until it is ready. `settings` are `NAME=VALUE`.
+    /// Starts a node with an empty data folder and waits until it is ready. `settings` are
+    /// `NAME=VALUE`.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        Self::start_in(folder, StartOptions::new(settings), "127.0.0.1:0", "127.0.0.1:0")
+        Self::start_in(
+            folder,
+            StartOptions::new(settings),
+            "127.0.0.1:0",
+            "127.0.0.1:0",
+        )
     }
 
-    /// Starts a node through another program. `runner` gets the folder of the test, which will contain the data folder
-    /// `data`, and returns the program with its arguments.
+    /// Starts a node through another program. `runner` gets the folder of the test, which will
+    /// contain the data folder `data`, and returns the program with its arguments.
     #[must_use]
     pub fn start_with_runner(runner: impl FnOnce(&Path) -> Vec<String>, settings: &[&str]) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a temporary folder can be made"));
-        let options = StartOptions { runner: runner(folder.path()), ..StartOptions::new(settings) };
+        let options = StartOptions {
+            runner: runner(folder.path()),
+            ..StartOptions::new(settings)
+        };
         Self::start_in(folder, options, "127.0.0.1:0", "127.0.0.1:0")
     }
 
-    fn start_in(folder: Arc<tempfile::TempDir>, options: StartOptions, kafka: &str, http: &str) -> Self {
+    fn start_in(
+        folder: Arc<tempfile::TempDir>,
+        options: StartOptions,
+        kafka: &str,
+        http: &str,
+    ) -> Self {
         let log = std::fs::File::options()
             .create(true)
             .append(true)
@@ -114,9 +153,15 @@ impl Node {
             .expect("a log file can be made");
         occupy_default_cluster_port();
         let mut command = serve(&folder, &options, kafka, http);
-        let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the binary can be started");
+        let mut process = command
+            .stdout(Stdio::piped())
+            .stderr(log)
+            .spawn()
+            .expect("the binary can be started");
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
-        let (mut listeners, mut cluster, mut postgres) = (Vec::new(), String::new(), String::new());
+        let mut listeners = Vec::new();
+        let mut cluster = String::new();
+        let mut postgres = String::new();
         let http = loop {
             let line = lines.next().and_then(Result::ok);
             let parsed = line.as_deref().and_then(|line| line.split_once(' '));
@@ -126,7 +171,8 @@ impl Node {
                 Some(("postgres", address)) => address.clone_into(&mut postgres),
                 Some(("http", address)) if !listeners.is_empty() => break address.to_owned(),
                 _ => {
-                    let log = std::fs::read_to_string(folder.path().join("node.log")).unwrap_or_default();
+                    let log =
+                        std::fs::read_to_string(folder.path().join("node.log")).unwrap_or_default();
                     panic!("the node did not say where it listens but {line:?}; its log:\n{log}")
                 }
             }
@@ -157,19 +203,27 @@ impl Node {
         self.reserve_ports();
     }
 
-    /// Binds the node's ports without listening: connections are refused, and a restarted node can bind them again.
+    /// Binds the node's ports without listening: connections are refused, and a restarted node can
+    /// bind them again.
     fn reserve_ports(&mut self) {
         let reserve = |address: &String| {
             let socket = TcpSocket::new_v4().ok()?;
             socket.set_reuseaddr(true).ok()?;
             socket.bind(address.parse().ok()?).ok().map(|()| socket)
         };
-        self.reserved = self.listeners.iter().chain([&self.http, &self.cluster]).filter_map(reserve).collect();
+        self.reserved = self
+            .listeners
+            .iter()
+            .chain([&self.http, &self.cluster])
+            .filter_map(reserve)
+            .collect();
     }
 
-    /// Starts the node again after it was killed or stopped, with the same settings, folder and ports.
+    /// Starts the node again after it was killed or stopped, with the same settings, folder and
+    /// ports.
     pub fn restart(&mut self) {
-        let (kafka, http) = (self.kafka.clone(), self.http.clone());
+        let kafka = self.kafka.clone();
+        let http = self.http.clone();
         let next = Self::start_in(self.folder.clone(), self.options.clone(), &kafka, &http);
         *self = next;
     }
@@ -182,27 +236,35 @@ impl Node {
 
     /// Sends a signal such as `STOP` or `CONT`.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args(["-s", name, &self.pid().to_string()]).status().expect("kill can be run");
+        let sent = Command::new("kill")
+            .args(["-s", name, &self.pid().to_string()])
+            .status()
+            .expect("kill can be run");
         assert!(sent.success(), "the node was not running any more");
     }
 
-    /// Starts the node with the same folder and ports, and kills it with SIGKILL after `moment`, even during startup.
-    /// The node must not be running.
+    /// Starts the node with the same folder and ports, and kills it with SIGKILL after `moment`,
+    /// even during startup. The node must not be running.
     pub fn start_and_kill(&mut self, moment: Duration) {
         let mut command = serve(&self.folder, &self.options, &self.kafka, &self.http);
-        self.process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary can be started");
+        self.process = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("the binary can be started");
         std::thread::sleep(moment);
         self.kill();
     }
 
-    /// Shuts the node down with SIGTERM and waits for its end. Returns whether it exited successfully.
+    /// Shuts the node down with SIGTERM and waits for its end. Returns whether it exited
+    /// successfully.
     pub fn stop(&mut self) -> bool {
         self.signal("TERM");
         self.wait_for_success()
     }
 
-    /// Waits for the end of a process that the test has shut down in another way. Returns whether it exited
-    /// successfully.
+    /// Waits for the end of a process that the test has shut down in another way. Returns whether
+    /// it exited successfully.
     pub fn wait_for_success(&mut self) -> bool {
         let status = self.process.wait().expect("a stopped child ends");
         self.reserve_ports();
@@ -232,39 +294,64 @@ impl Node {
         std::fs::read_to_string(self.folder.path().join("node.log")).unwrap_or_default()
     }
 
-    /// Returns the sum of all time series in `/metrics` that start with `series`: a metric name with optional labels.
+    /// Returns the sum of all time series in `/metrics` that start with `series`: a metric name
+    /// with optional labels.
     #[must_use]
     pub fn metric(&self, series: &str) -> u64 {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime can be made");
         let address = format!("http://{}/metrics", self.http);
         let mut request = reqwest::Client::new().get(address);
         if let Some((user, password)) = self.first_user() {
             request = request.basic_auth(user, Some(password));
         }
-        let text = runtime.block_on(async { request.send().await?.text().await }).expect("the node answers");
-        let values = text.lines().filter(|line| line.starts_with(series)).filter_map(|line| line.rsplit(' ').next());
-        values.map(|value| value.parse::<u64>().expect("a counter is a whole number")).sum()
+        let text = runtime
+            .block_on(async { request.send().await?.text().await })
+            .expect("the node answers");
+        let values = text
+            .lines()
+            .filter(|line| line.starts_with(series))
+            .filter_map(|line| line.rsplit(' ').next());
+        values
+            .map(|value| value.parse::<u64>().expect("a counter is a whole number"))
+            .sum()
     }
 
     /// Returns the name and password of the first user in the node's settings.
     fn first_user(&self) -> Option<(String, String)> {
-        let users = self.options.settings.iter().find_map(|setting| match setting.split_once('=')? {
-            ("sasl.users", users) => Some(users.replace(',', "\n")),
-            ("sasl.users.file", path) => std::fs::read_to_string(path).ok(),
-            _ => None,
-        })?;
-        users.lines().next()?.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
+        let users =
+            self.options
+                .settings
+                .iter()
+                .find_map(|setting| match setting.split_once('=')? {
+                    ("sasl.users", users) => Some(users.replace(',', "\n")),
+                    ("sasl.users.file", path) => std::fs::read_to_string(path).ok(),
+                    _ => None,
+                })?;
+        users
+            .lines()
+            .next()?
+            .split_once(':')
+            .map(|(user, password)| (user.to_owned(), password.to_owned()))
     }
 
-    /// Runs a command of the binary against this node, as the first user in its settings if it has one.
+    /// Runs a command of the binary against this node, as the first user in its settings if it has
+    /// one.
     #[must_use]
     pub fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(binary());
         if let Some((user, password)) = self.first_user() {
-            command.env("MILLSTREAM_USER", user).env("MILLSTREAM_PASSWORD", password);
+            command
+                .env("MILLSTREAM_USER", user)
+                .env("MILLSTREAM_PASSWORD", password);
         }
-        command.args(args).env("MILLSTREAM_HTTP", &self.http).output().expect("the binary can be run")
+        command
+            .args(args)
+            .env("MILLSTREAM_HTTP", &self.http)
+            .output()
+            .expect("the binary can be run")
     }
 
     /// Runs a command that must succeed, and returns its standard output.
@@ -284,14 +371,21 @@ impl Node {
     #[must_use]
     pub fn run_if_alive(&self, args: &[&str]) -> Option<String> {
         let output = self.run(args);
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Runs a command that must fail, and returns its standard error.
     #[must_use]
     pub fn fails(&self, args: &[&str]) -> String {
         let output = self.run(args);
-        assert!(!output.status.success(), "millstream {} should have failed", args.join(" "));
+        assert!(
+            !output.status.success(),
+            "millstream {} should have failed",
+            args.join(" ")
+        );
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 }

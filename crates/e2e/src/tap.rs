@@ -1,5 +1,5 @@
-//! A proxy between clients and a node. It forwards whole frames and records the produce requests that a killed node has
-//! not answered.
+//! A proxy between clients and a node. It forwards whole frames and records the produce requests
+//! that a killed node has not answered.
 
 use crate::eventually;
 use std::collections::HashMap;
@@ -62,13 +62,15 @@ impl Tap {
         self.shared.loses_next.store(true, Ordering::SeqCst);
     }
 
-    /// Returns the produce requests that were completely sent to the node and never answered. Call it after the node
-    /// was killed.
+    /// Returns the produce requests that were completely sent to the node and never answered. Call
+    /// it after the node was killed.
     #[must_use]
     pub fn unanswered(&self) -> Vec<Vec<u8>> {
-        eventually("a dead node's connections are closed", CLOSE_TIMEOUT, || {
-            (self.shared.open.load(Ordering::SeqCst) == 0).then_some(())
-        });
+        eventually(
+            "a dead node's connections are closed",
+            CLOSE_TIMEOUT,
+            || (self.shared.open.load(Ordering::SeqCst) == 0).then_some(()),
+        );
         std::mem::take(&mut *self.shared.lost.lock().expect("the lock is not poisoned"))
     }
 }
@@ -83,8 +85,12 @@ impl Shared {
     fn serve(self: Arc<Self>, client: TcpStream) {
         let address = self.node.lock().expect("the lock is not poisoned").clone();
         // Without a node, the client's connection is closed, and the client retries.
-        let Some(Ok(node)) = address.map(TcpStream::connect) else { return };
-        let (Ok(to_client), Ok(to_node)) = (client.try_clone(), node.try_clone()) else { return };
+        let Some(Ok(node)) = address.map(TcpStream::connect) else {
+            return;
+        };
+        let (Ok(to_client), Ok(to_node)) = (client.try_clone(), node.try_clone()) else {
+            return;
+        };
         let _ = (client.set_nodelay(true), node.set_nodelay(true));
         self.open.fetch_add(1, Ordering::SeqCst);
         let waiting = Unanswered::default();
@@ -97,7 +103,10 @@ impl Shared {
             forward_responses(node, &to_client, &waiting, &self.loses_next);
             let _ = to_client.shutdown(Shutdown::Both);
             let left = std::mem::take(&mut *waiting.lock().expect("the lock is not poisoned"));
-            self.lost.lock().expect("the lock is not poisoned").extend(left.into_values());
+            self.lost
+                .lock()
+                .expect("the lock is not poisoned")
+                .extend(left.into_values());
             self.open.fetch_sub(1, Ordering::SeqCst);
         });
     }
@@ -114,32 +123,54 @@ fn frame(from: &mut TcpStream) -> Option<Vec<u8>> {
 }
 
 fn correlation(bytes: &[u8]) -> i32 {
-    bytes.get(..4).map_or(-1, |bytes| i32::from_be_bytes(bytes.try_into().expect("four bytes")))
+    bytes.get(..4).map_or(-1, |bytes| {
+        i32::from_be_bytes(bytes.try_into().expect("four bytes"))
+    })
 }
 
 fn forward_requests(mut client: TcpStream, mut node: &TcpStream, waiting: &Unanswered) {
     while let Some(frame) = frame(&mut client) {
-        let is_produce = frame.get(4..6).is_some_and(|key| key == PRODUCE.to_be_bytes());
+        let is_produce = frame
+            .get(4..6)
+            .is_some_and(|key| key == PRODUCE.to_be_bytes());
         let id = correlation(frame.get(8..).unwrap_or_default());
         if is_produce {
-            // The request is recorded before it is sent, because the response may arrive before this thread continues.
-            waiting.lock().expect("the lock is not poisoned").insert(id, frame.clone());
+            // The request is recorded before it is sent, because the response may arrive before
+            // this thread continues.
+            waiting
+                .lock()
+                .expect("the lock is not poisoned")
+                .insert(id, frame.clone());
         }
         if node.write_all(&frame).is_err() {
-            waiting.lock().expect("the lock is not poisoned").remove(&id);
+            waiting
+                .lock()
+                .expect("the lock is not poisoned")
+                .remove(&id);
             return;
         }
     }
 }
 
-fn forward_responses(mut node: TcpStream, mut client: &TcpStream, waiting: &Unanswered, loses_next: &AtomicBool) {
+fn forward_responses(
+    mut node: TcpStream,
+    mut client: &TcpStream,
+    waiting: &Unanswered,
+    loses_next: &AtomicBool,
+) {
     while let Some(frame) = frame(&mut node) {
         let id = correlation(&frame[4..]);
-        let is_produce = waiting.lock().expect("the lock is not poisoned").contains_key(&id);
+        let is_produce = waiting
+            .lock()
+            .expect("the lock is not poisoned")
+            .contains_key(&id);
         if is_produce && loses_next.swap(false, Ordering::SeqCst) {
             return;
         }
-        waiting.lock().expect("the lock is not poisoned").remove(&id);
+        waiting
+            .lock()
+            .expect("the lock is not poisoned")
+            .remove(&id);
         if client.write_all(&frame).is_err() {
             return;
         }

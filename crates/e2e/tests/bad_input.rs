@@ -1,6 +1,6 @@
-//! Invalid input: the sender gets an error, and no other client is affected. In every test, an idempotent librdkafka
-//! producer with acks=all runs in the background. It must see no error, and its acknowledged records must be read once
-//! and in order.
+//! Invalid input: the sender gets an error, and no other client is affected. In every test, an
+//! idempotent librdkafka producer with acks=all runs in the background. It must see no error, and
+//! its acknowledged records must be read once and in order.
 
 mod batches;
 mod connectors;

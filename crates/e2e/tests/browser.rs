@@ -5,14 +5,17 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Returns the path of Chromium: `MILLSTREAM_CHROMIUM`, or the program on `PATH`, where `cargo xtask test` installs it.
+/// Returns the path of Chromium: `MILLSTREAM_CHROMIUM`, or the program on `PATH`, where
+/// `cargo xtask test` installs it.
 fn chromium() -> PathBuf {
     if let Some(path) = std::env::var_os("MILLSTREAM_CHROMIUM") {
         return path.into();
     }
     let folders: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap()).collect();
     let names = ["chromium", "chromium-browser", "google-chrome"];
-    let found = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
+    let found = names
+        .iter()
+        .flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
     found
         .into_iter()
         .find(|path| path.is_file())
@@ -21,28 +24,50 @@ fn chromium() -> PathBuf {
 
 #[test]
 fn everyday_jobs_in_the_console() {
-    let (node, for_demo) = (Node::start(&[]), Node::start(&[]));
+    let node = Node::start(&[]);
+    let for_demo = Node::start(&[]);
     let pictures = node.folder().join("pictures");
     std::fs::create_dir_all(&pictures).unwrap();
-    let component = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../functions/flights-enrich/flights-enrich.wasm");
+    let component = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../functions/flights-enrich/flights-enrich.wasm");
     let paths = [pictures, chromium(), component];
     let [pictures, chromium, component] = paths.each_ref().map(|path| path.to_str().unwrap());
-    let jobs =
-        run_script("console.js", &[node.http.as_str(), for_demo.http.as_str(), pictures, chromium, component], &[]);
+    let jobs = run_script(
+        "console.js",
+        &[
+            node.http.as_str(),
+            for_demo.http.as_str(),
+            pictures,
+            chromium,
+            component,
+        ],
+        &[],
+    );
     assert_eq!(jobs.len(), 18, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.
 fn load_demo(folder: &Path) {
-    let (data, sample) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data"), tempfile::tempdir().unwrap());
-    for name in ["airlines", "airports", "weather", "flights"].map(|name| format!("{name}.csv.zst")) {
-        let file = BufReader::new(zstd::Decoder::new(std::fs::File::open(data.join(&name)).unwrap()).unwrap());
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data");
+    let sample = tempfile::tempdir().unwrap();
+    for name in ["airlines", "airports", "weather", "flights"].map(|name| format!("{name}.csv.zst"))
+    {
+        let file = BufReader::new(
+            zstd::Decoder::new(std::fs::File::open(data.join(&name)).unwrap()).unwrap(),
+        );
         let rows: Vec<String> = file.lines().take(3_000).map(Result::unwrap).collect();
-        std::fs::write(sample.path().join(name), zstd::encode_all(rows.join("\n").as_bytes(), 1).unwrap()).unwrap();
+        std::fs::write(
+            sample.path().join(name),
+            zstd::encode_all(rows.join("\n").as_bytes(), 1).unwrap(),
+        )
+        .unwrap();
     }
     run_program(
-        Command::new(binary()).args(["demo", "--flights"]).arg(sample.path()).arg("--data-dir").arg(folder),
+        Command::new(binary())
+            .args(["demo", "--flights"])
+            .arg(sample.path())
+            .arg("--data-dir")
+            .arg(folder),
         "",
     );
 }
@@ -53,7 +78,16 @@ fn every_page_as_admin_and_as_other_users() {
     let folder = tempfile::tempdir().unwrap();
     load_demo(folder.path());
     let pictures = std::env::var_os("MILLSTREAM_PICTURES").unwrap_or_default();
-    let paths = [binary(), folder.path().to_owned(), pictures.into(), chromium()];
-    let jobs = run_script("console-users.js", &paths.each_ref().map(|path| path.to_str().unwrap()), &[]);
+    let paths = [
+        binary(),
+        folder.path().to_owned(),
+        pictures.into(),
+        chromium(),
+    ];
+    let jobs = run_script(
+        "console-users.js",
+        &paths.each_ref().map(|path| path.to_str().unwrap()),
+        &[],
+    );
     assert_eq!(jobs.len(), 13, "{jobs:?}");
 }

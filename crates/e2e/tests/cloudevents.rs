@@ -1,5 +1,5 @@
-//! The CloudEvents SDKs for Python and JavaScript: events posted in every supported mode arrive unchanged, rules route
-//! them, and the SDKs read the same events from the topic of the bus.
+//! The CloudEvents SDKs for Python and JavaScript: events posted in every supported mode arrive
+//! unchanged, rules route them, and the SDKs read the same events from the topic of the bus.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -28,12 +28,16 @@ impl Mode {
     }
 }
 
-/// Returns events with every attribute, with extensions, and with every kind of data that the mode of the SDK supports,
-/// in structured form.
+/// Returns events with every attribute, with extensions, and with every kind of data that the mode
+/// of the SDK supports, in structured form.
 fn events(program: &str, mode: Mode) -> Vec<Value> {
     // The JavaScript SDK copies attributes unencoded into HTTP headers, which only allow ASCII.
     let ascii_only = program == "events.js" && mode == Mode::Binary;
-    let subject = if ascii_only { "orders/1" } else { "Z\u{fc}rich \u{2192} 100% \"now\" \u{1f600}" };
+    let subject = if ascii_only {
+        "orders/1"
+    } else {
+        "Z\u{fc}rich \u{2192} 100% \"now\" \u{1f600}"
+    };
     let mut made = vec![
         json!({"type": "order", "subject": subject, "time": "2026-01-31T12:00:00.250Z", "datacontenttype": "application/json",
             "dataschema": "https://example.org/order.json", "traceparent": "00-aa-bb-01", "count": 7,
@@ -59,14 +63,24 @@ fn events(program: &str, mode: Mode) -> Vec<Value> {
 /// Normalizes a timestamp: `.250000+00:00` and `.250Z` are the same time.
 fn normalized_time(text: &str) -> String {
     let text = text.replace("+00:00", "Z");
-    let Some((whole, fraction)) = text.trim_end_matches('Z').split_once('.') else { return text };
+    let Some((whole, fraction)) = text.trim_end_matches('Z').split_once('.') else {
+        return text;
+    };
     let fraction = fraction.trim_end_matches('0');
-    if fraction.is_empty() { format!("{whole}Z") } else { format!("{whole}.{fraction}Z") }
+    if fraction.is_empty() {
+        format!("{whole}Z")
+    } else {
+        format!("{whole}.{fraction}Z")
+    }
 }
 
 /// Normalizes an event for comparison.
 fn normalized(mut event: Value) -> Value {
-    if let Some(time) = event.get("time").and_then(Value::as_str).map(normalized_time) {
+    if let Some(time) = event
+        .get("time")
+        .and_then(Value::as_str)
+        .map(normalized_time)
+    {
         event["time"] = json!(time);
     }
     event
@@ -89,13 +103,17 @@ fn value_of(record: &Record) -> Value {
 
 /// Returns the events of one source, sorted by id.
 fn of_source(events: &[Value], source: &Value) -> Vec<Value> {
-    let mut found: Vec<Value> = events.iter().filter(|event| event["source"] == *source).cloned().collect();
+    let mut found: Vec<Value> = events
+        .iter()
+        .filter(|event| event["source"] == *source)
+        .cloned()
+        .collect();
     found.sort_by_key(|event| event["id"].as_str().map(str::to_owned));
     found
 }
 
-/// Returns whether JavaScript can represent the event. Its numbers are doubles, and its SDK decodes bytes as 32-bit
-/// numbers.
+/// Returns whether JavaScript can represent the event. Its numbers are doubles, and its SDK decodes
+/// bytes as 32-bit numbers.
 fn is_for_javascript(event: &Value) -> bool {
     event["data"]["big"] != 9_007_199_254_740_993_i64 && event.get("data_base64").is_none()
 }
@@ -104,33 +122,75 @@ fn is_for_javascript(event: &Value) -> bool {
 fn sdk_events_round_trip_and_are_routed() {
     let node = Node::start(&[]);
     node.ok(&["bus", "create", "shop", "--partitions", "3"]);
-    let pattern = json!({"type": ["order"], "data": {"amount": [{"numeric": [">", 100]}]}}).to_string();
-    node.ok(&["rule", "create", "large", "--bus", "shop", "--pattern", &pattern, "--to-topic", "large-orders"]);
+    let pattern =
+        json!({"type": ["order"], "data": {"amount": [{"numeric": [">", 100]}]}}).to_string();
+    node.ok(&[
+        "rule",
+        "create",
+        "large",
+        "--bus",
+        "shop",
+        "--pattern",
+        &pattern,
+        "--to-topic",
+        "large-orders",
+    ]);
     let posted = post_all(&node);
     let records = Family::Librdkafka.consume(&node.kafka, "bus.shop", posted);
     let rows = node.ok(&["topic", "list", "-o", "json"]);
     assert!(
-        rows.lines().any(|row| row.contains("\"bus.shop\"") && row.contains(&format!("\"records\":{posted}"))),
+        rows.lines()
+            .any(|row| row.contains("\"bus.shop\"")
+                && row.contains(&format!("\"records\":{posted}"))),
         "{rows}"
     );
     let routed = routed_events(&node);
     let stored: Vec<Value> = records.iter().map(value_of).map(normalized).collect();
-    let by_python: Vec<Value> = run_script("events.py", &["read"], &records).into_iter().map(normalized).collect();
-    let scripted: Vec<Record> = records.iter().filter(|record| is_for_javascript(&value_of(record))).cloned().collect();
-    let by_javascript: Vec<Value> = run_script("events.js", &["read"], &scripted).into_iter().map(normalized).collect();
+    let by_python: Vec<Value> = run_script("events.py", &["read"], &records)
+        .into_iter()
+        .map(normalized)
+        .collect();
+    let scripted: Vec<Record> = records
+        .iter()
+        .filter(|record| is_for_javascript(&value_of(record)))
+        .cloned()
+        .collect();
+    let by_javascript: Vec<Value> = run_script("events.js", &["read"], &scripted)
+        .into_iter()
+        .map(normalized)
+        .collect();
     for program in ["events.py", "events.js"] {
         for mode in Mode::ALL {
-            let expected: Vec<Value> = events(program, mode).iter().map(|event| expected_event(mode, event)).collect();
+            let expected: Vec<Value> = events(program, mode)
+                .iter()
+                .map(|event| expected_event(mode, event))
+                .collect();
             let source = &expected[0]["source"];
-            assert_eq!(of_source(&stored, source), expected, "{program} {mode:?}: as it lies in the topic");
-            assert_eq!(of_source(&by_python, source), expected, "{program} {mode:?}: as the Python SDK reads it");
-            let readable: Vec<Value> = expected.iter().filter(|event| is_for_javascript(event)).cloned().collect();
+            assert_eq!(
+                of_source(&stored, source),
+                expected,
+                "{program} {mode:?}: as it lies in the topic"
+            );
+            assert_eq!(
+                of_source(&by_python, source),
+                expected,
+                "{program} {mode:?}: as the Python SDK reads it"
+            );
+            let readable: Vec<Value> = expected
+                .iter()
+                .filter(|event| is_for_javascript(event))
+                .cloned()
+                .collect();
             assert_eq!(
                 of_source(&by_javascript, source),
                 readable,
                 "{program} {mode:?}: as the JavaScript SDK reads it"
             );
-            assert_eq!(of_source(&routed, source), expected[..1], "{program} {mode:?}: as the rule routed it");
+            assert_eq!(
+                of_source(&routed, source),
+                expected[..1],
+                "{program} {mode:?}: as the rule routed it"
+            );
         }
     }
 }
@@ -145,7 +205,12 @@ fn post_all(node: &Node) -> usize {
             // A repeated event with the same source and id is a duplicate.
             let with_first_again = [&events[..], &events[..1]].concat();
             let answers = run_script(program, &["post", &url, mode.name()], &with_first_again);
-            let sum = |field: &str| answers.iter().map(|answer| answer[field].as_u64().unwrap()).sum::<u64>();
+            let sum = |field: &str| {
+                answers
+                    .iter()
+                    .map(|answer| answer[field].as_u64().unwrap())
+                    .sum::<u64>()
+            };
             assert_eq!(
                 (sum("accepted"), sum("duplicates")),
                 (events.len() as u64, 1),
@@ -162,5 +227,8 @@ fn routed_events(node: &Node) -> Vec<Value> {
         let lines = node.ok(&["topic", "consume", "large-orders"]);
         (lines.lines().count() == 6).then_some(lines)
     });
-    routed.lines().map(|line| normalized(serde_json::from_str(line).unwrap())).collect()
+    routed
+        .lines()
+        .map(|line| normalized(serde_json::from_str(line).unwrap()))
+        .collect()
 }

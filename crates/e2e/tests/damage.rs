@@ -1,5 +1,5 @@
-//! A changed byte on disk: every reader gets an error, the damaged record is not copied, and a command repairs the
-//! partition.
+//! A changed byte on disk: every reader gets an error, the damaged record is not copied, and a
+//! command repairs the partition.
 
 use millstream_e2e::{Node, binary, eventually, run_program};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,10 @@ fn damage(node: &Node, value: &str) {
 
 fn replace_byte(path: &Path, value: &str) {
     let mut content = std::fs::read(path).unwrap();
-    let at = content.windows(value.len()).position(|bytes| bytes == value.as_bytes()).unwrap();
+    let at = content
+        .windows(value.len())
+        .position(|bytes| bytes == value.as_bytes())
+        .unwrap();
     content[at] = b'X';
     std::fs::write(path, content).unwrap();
 }
@@ -29,16 +32,28 @@ fn damaged_records_are_reported_skipped_and_repaired() {
     let mut node = Node::start(&[]);
     node.ok(&["topic", "create", "orders", "--partitions", "1"]);
     for value in VALUES {
-        run_program(Command::new(binary()).args(["topic", "produce", "orders", "--http", &node.http]), value);
+        run_program(
+            Command::new(binary()).args(["topic", "produce", "orders", "--http", &node.http]),
+            value,
+        );
     }
     assert!(node.stop());
     damage(&node, "first");
     node.restart();
-    for reader in [&["topic", "consume", "orders"][..], &["sql", "-c", "SELECT * FROM orders"]] {
+    for reader in [
+        &["topic", "consume", "orders"][..],
+        &["sql", "-c", "SELECT * FROM orders"],
+    ] {
         let error = node.fails(reader);
-        assert!(error.contains("orders-0") && error.contains("(offset 0)"), "{reader:?}: {error}");
+        assert!(
+            error.contains("orders-0") && error.contains("(offset 0)"),
+            "{reader:?}: {error}"
+        );
     }
-    assert_eq!(node.ok(&["topic", "consume", "orders", "--from", "1"]), "second\nthird\n");
+    assert_eq!(
+        node.ok(&["topic", "consume", "orders", "--from", "1"]),
+        "second\nthird\n"
+    );
     assert_eq!(node.metric("millstream_log_damaged_batches"), 1);
 
     // The last batch is checked at every start. Until it is repaired, its partition stays offline.
@@ -47,17 +62,25 @@ fn damaged_records_are_reported_skipped_and_repaired() {
     node.restart();
     let data = node.data().display().to_string();
     let advice = format!("`millstream log check {data}/orders-0`");
-    eventually("the log names the command", Duration::from_secs(10), || node.log().contains(&advice).then_some(()));
+    eventually("the log names the command", Duration::from_secs(10), || {
+        node.log().contains(&advice).then_some(())
+    });
     let refused = node.fails(&["log", "repair", &data, "--yes"]);
     assert!(refused.contains("a node is running in"), "{refused}");
     assert!(node.stop());
     let listed = node.fails(&["log", "check", &data]);
-    assert!(listed.contains("damaged ranges: 2, in partitions: 1"), "{listed}");
+    assert!(
+        listed.contains("damaged ranges: 2, in partitions: 1"),
+        "{listed}"
+    );
     let repaired = node.ok(&["log", "repair", &data, "--yes"]);
     assert_eq!(repaired.matches("removed").count(), 2, "{repaired}");
     assert!(node.ok(&["log", "check", &data]).contains("no damage"));
     node.restart();
-    run_program(Command::new(binary()).args(["topic", "produce", "orders", "--http", &node.http]), "fourth");
+    run_program(
+        Command::new(binary()).args(["topic", "produce", "orders", "--http", &node.http]),
+        "fourth",
+    );
     assert_eq!(node.ok(&["topic", "consume", "orders"]), "second\nfourth\n");
 }
 
@@ -65,43 +88,79 @@ fn damaged_records_are_reported_skipped_and_repaired() {
 fn offline_group_is_not_reported_as_missing() {
     let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
-    node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
-    assert!(node.fails(&["group", "describe", "other"]).contains("does not exist"));
+    node.ok(&[
+        "group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes",
+    ]);
+    assert!(
+        node.fails(&["group", "describe", "other"])
+            .contains("does not exist")
+    );
     assert!(node.stop());
-    replace_byte(&node.data().join("__consumer_offsets-0/00000000000000000000.log"), "billing");
+    replace_byte(
+        &node
+            .data()
+            .join("__consumer_offsets-0/00000000000000000000.log"),
+        "billing",
+    );
     node.restart();
     let error = node.fails(&["group", "describe", "billing"]);
-    assert!(error.contains("partition 0 of __consumer_offsets") && !error.contains("does not exist"), "{error}");
+    assert!(
+        error.contains("partition 0 of __consumer_offsets") && !error.contains("does not exist"),
+        "{error}"
+    );
 }
 
 #[test]
 fn groups_with_deleted_files_are_not_reported_as_missing() {
     let mut node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
-    node.ok(&["group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes"]);
+    node.ok(&[
+        "group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--create", "--yes",
+    ]);
     assert!(node.stop());
     std::fs::remove_dir_all(node.data().join("__consumer_offsets-0")).unwrap();
     node.restart();
-    eventually("the loss is named", Duration::from_secs(30), || describe_fails_with(&node, "deleted or lost"));
+    eventually("the loss is named", Duration::from_secs(30), || {
+        describe_fails_with(&node, "deleted or lost")
+    });
     assert!(node.stop());
     node.ok(&["log", "repair", &node.data().display().to_string(), "--yes"]);
     node.restart();
-    eventually("the loss is accepted", Duration::from_secs(30), || describe_fails_with(&node, "does not exist"));
+    eventually("the loss is accepted", Duration::from_secs(30), || {
+        describe_fails_with(&node, "does not exist")
+    });
 }
 
 fn describe_fails_with(node: &Node, words: &str) -> Option<()> {
-    node.fails(&["group", "describe", "billing"]).contains(words).then_some(())
+    node.fails(&["group", "describe", "billing"])
+        .contains(words)
+        .then_some(())
 }
 
 #[test]
 fn secrets_leak_neither_on_disk_nor_in_errors() {
     use std::os::unix::fs::PermissionsExt;
     let node = Node::start(&[]);
-    assert_eq!(std::fs::metadata(node.data().join("metadata")).unwrap().permissions().mode() & 0o777, 0o700);
+    assert_eq!(
+        std::fs::metadata(node.data().join("metadata"))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777,
+        0o700
+    );
     for args in [&["topic", "list"][..], &["topic", "list", "--help"]] {
-        let output =
-            Command::new(binary()).args(args).env("MILLSTREAM_HTTP", "http://a:hush@127.0.0.1:1").output().unwrap();
-        assert!(!String::from_utf8([output.stdout, output.stderr].concat()).unwrap().contains("hush"), "{args:?}");
+        let output = Command::new(binary())
+            .args(args)
+            .env("MILLSTREAM_HTTP", "http://a:hush@127.0.0.1:1")
+            .output()
+            .unwrap();
+        assert!(
+            !String::from_utf8([output.stdout, output.stderr].concat())
+                .unwrap()
+                .contains("hush"),
+            "{args:?}"
+        );
     }
 }
 
@@ -112,10 +171,27 @@ admin = AdminClient({'bootstrap.servers': sys.argv[1]})
 print(admin.delete_topics(['__consumer_offsets'])['__consumer_offsets'].exception())";
     let node = Node::start(&["offsets.topic.num.partitions=1"]);
     node.ok(&["topic", "create", "orders"]);
-    node.ok(&["rule", "create", "all", "--topic", "orders", "--pattern", r#"{"id":[1]}"#, "--to-topic", "copy"]);
+    node.ok(&[
+        "rule",
+        "create",
+        "all",
+        "--topic",
+        "orders",
+        "--pattern",
+        r#"{"id":[1]}"#,
+        "--to-topic",
+        "copy",
+    ]);
     let delete = || {
         let python = millstream_e2e::clients_folder().join("python/bin/python");
-        String::from_utf8(Command::new(python).args(["-c", DELETE, &node.kafka]).output().unwrap().stdout).unwrap()
+        String::from_utf8(
+            Command::new(python)
+                .args(["-c", DELETE, &node.kafka])
+                .output()
+                .unwrap()
+                .stdout,
+        )
+        .unwrap()
     };
     let refused = delete();
     assert!(refused.contains("TOPIC_EXCEPTION"), "{refused}");

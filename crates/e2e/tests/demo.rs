@@ -1,5 +1,6 @@
-//! The demo succeeds, leaves no files behind, and returns the same results as DuckDB, both for its built-in files and
-//! for a randomly modified sample. `MILLSTREAM_DEMO_SEED` sets the seed. By default it is random.
+//! The demo succeeds, leaves no files behind, and returns the same results as DuckDB, both for its
+//! built-in files and for a randomly modified sample. `MILLSTREAM_DEMO_SEED` sets the seed. By
+//! default it is random.
 
 use millstream_e2e::{binary, clients_folder};
 use std::hash::{BuildHasher, RandomState};
@@ -22,7 +23,11 @@ fn tables(output: &str) -> Vec<Table> {
             }
             rules %= 3;
         } else if line.starts_with('|') && rules == 2 {
-            let cells = line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect();
+            let cells = line
+                .trim_matches('|')
+                .split('|')
+                .map(|cell| cell.trim().to_owned())
+                .collect();
             tables.last_mut().unwrap().push(cells);
         }
     }
@@ -31,9 +36,22 @@ fn tables(output: &str) -> Vec<Table> {
 
 fn python(program: &str, args: &[&Path], seed: Option<u64>) -> String {
     let mut command = Command::new(clients_folder().join("python/bin/python"));
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python").join(program)).args(args);
-    let output = command.args(seed.map(|seed| seed.to_string())).output().unwrap();
-    assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
+    command
+        .arg(
+            Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("clients/python")
+                .join(program),
+        )
+        .args(args);
+    let output = command
+        .args(seed.map(|seed| seed.to_string()))
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{program}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -45,34 +63,64 @@ fn builtin_data() -> PathBuf {
 /// Only one demo runs at a time, because its timings assume that it has the machine to itself.
 static MACHINE: Mutex<()> = Mutex::new(());
 
-/// Returns the seconds per core that the machine has spent on other programs than this test's finished children.
+/// Returns the seconds per core that the machine has spent on other programs than this test's
+/// finished children.
 fn seconds_of_others() -> f64 {
     const TICKS_PER_SECOND: f64 = 100.0;
     let sum = |line: &str, fields: &[usize]| -> f64 {
-        fields.iter().map(|at| line.split_whitespace().nth(*at).unwrap().parse::<f64>().unwrap()).sum()
+        fields
+            .iter()
+            .map(|at| {
+                line.split_whitespace()
+                    .nth(*at)
+                    .unwrap()
+                    .parse::<f64>()
+                    .unwrap()
+            })
+            .sum()
     };
-    let [machine, own] = ["/proc/stat", "/proc/self/stat"].map(|path| std::fs::read_to_string(path).unwrap());
-    let cores = machine.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    let [machine, own] =
+        ["/proc/stat", "/proc/self/stat"].map(|path| std::fs::read_to_string(path).unwrap());
+    let cores = machine
+        .lines()
+        .skip(1)
+        .filter(|line| line.starts_with("cpu"))
+        .count();
     // The fields are user, nice, system and steal, and then cutime and cstime: see proc(5).
     let ticks = sum(&machine, &[1, 2, 3, 8]) - sum(own.rsplit_once(')').unwrap().1, &[13, 14]);
     ticks / TICKS_PER_SECOND / f64::from(u32::try_from(cores).unwrap())
 }
 
-/// Runs the demo, which must succeed. Returns its output, and the CPU seconds per core that other programs used meanwhile.
+/// Runs the demo, which must succeed. Returns its output, and the CPU seconds per core that other
+/// programs used meanwhile.
 fn demo(args: &[&str], temporary: &Path) -> (String, f64) {
     let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     let before = seconds_of_others();
-    let output = Command::new(binary()).arg("demo").args(args).env("TMPDIR", temporary).output().unwrap();
+    let output = Command::new(binary())
+        .arg("demo")
+        .args(args)
+        .env("TMPDIR", temporary)
+        .output()
+        .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{text}\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     (text, (seconds_of_others() - before).max(0.0))
 }
 
 /// Checks that the counts and results of the demo match those of DuckDB for the files in `data`.
 fn assert_matches_duckdb(text: &str, data: &Path) {
     let answers = python("answers.py", &[data], None);
-    let expected: Vec<Table> = answers.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let [flights, cancelled, rejected, long, alerts] = expected[0][0].as_slice() else { panic!("{:?}", expected[0]) };
+    let expected: Vec<Table> = answers
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let [flights, cancelled, rejected, long, alerts] = expected[0][0].as_slice() else {
+        panic!("{:?}", expected[0])
+    };
     for counted in [
         format!("{flights} flights, {cancelled} cancelled, {rejected} rejected"),
         format!("{long} long delays, {alerts} alerts"),
@@ -89,45 +137,77 @@ fn assert_matches_duckdb(text: &str, data: &Path) {
 /// Checks that the flights were read from the store after their local segments were deleted.
 fn assert_read_from_the_store(text: &str) {
     let output = text.lines().find_map(|line| {
-        let rest = line.trim().strip_prefix("For these answers the object store was read ")?;
-        rest.strip_suffix(" bytes.")?.split_once(" times; the local logs of flights hold ")
+        let rest = line
+            .trim()
+            .strip_prefix("For these answers the object store was read ")?;
+        rest.strip_suffix(" bytes.")?
+            .split_once(" times; the local logs of flights hold ")
     });
-    let (reads, local) = output.unwrap_or_else(|| panic!("the demo should tell of its reads:\n{text}"));
+    let (reads, local) =
+        output.unwrap_or_else(|| panic!("the demo should tell of its reads:\n{text}"));
     // Each partition needs at least one read for the chunk index and one for a chunk.
     assert!(reads.parse::<u32>().unwrap() >= 8, "{text}");
     assert_eq!(local, "0", "{text}");
-    assert!(text.contains("0.0 MiB hot"), "the local copies should be gone:\n{text}");
+    assert!(
+        text.contains("0.0 MiB hot"),
+        "the local copies should be gone:\n{text}"
+    );
 }
 
 #[test]
 fn demo_results_match_duckdb() {
     let temporary = tempfile::tempdir().unwrap();
     let (text, lost) = demo(&[], temporary.path());
-    assert!(text.contains("328521 flights, 8255 cancelled, 0 rejected"), "{text}");
-    assert!(text.contains("late_airlines now: "), "the view should be shown while records arrive:\n{text}");
-    let took =
-        text.lines().find_map(|line| line.strip_prefix("All of it took ")?.strip_suffix(" s.")?.parse::<f64>().ok());
+    assert!(
+        text.contains("328521 flights, 8255 cancelled, 0 rejected"),
+        "{text}"
+    );
+    assert!(
+        text.contains("late_airlines now: "),
+        "the view should be shown while records arrive:\n{text}"
+    );
+    let took = text.lines().find_map(|line| {
+        line.strip_prefix("All of it took ")?
+            .strip_suffix(" s.")?
+            .parse::<f64>()
+            .ok()
+    });
     assert!(
         took.is_some_and(|seconds| seconds - lost < 60.0),
         "a newcomer waits for less than a minute (other programs took {lost} s):\n{text}"
     );
     assert_read_from_the_store(&text);
     assert!(text.contains("its temporary folder is removed"), "{text}");
-    assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0, "the temporary folder should be gone");
+    assert_eq!(
+        std::fs::read_dir(temporary.path()).unwrap().count(),
+        0,
+        "the temporary folder should be gone"
+    );
     assert_matches_duckdb(&text, &builtin_data());
 }
 
 #[test]
 fn demo_results_match_duckdb_on_a_perturbed_sample() {
     let given = std::env::var("MILLSTREAM_DEMO_SEED").ok();
-    let seed = given.map_or_else(|| RandomState::new().hash_one(0), |seed| seed.parse().unwrap());
+    let seed = given.map_or_else(
+        || RandomState::new().hash_one(0),
+        |seed| seed.parse().unwrap(),
+    );
     println!("MILLSTREAM_DEMO_SEED={seed} runs this again");
     let temporary = tempfile::tempdir().unwrap();
-    let (sample, data) = (temporary.path().join("sample"), temporary.path().join("data"));
+    let sample = temporary.path().join("sample");
+    let data = temporary.path().join("data");
     std::fs::create_dir(&sample).unwrap();
     python("perturb.py", &[&builtin_data(), &sample], Some(seed));
-    let (text, _) =
-        demo(&["--flights", sample.to_str().unwrap(), "--data-dir", data.to_str().unwrap()], &std::env::temp_dir());
+    let (text, _) = demo(
+        &[
+            "--flights",
+            sample.to_str().unwrap(),
+            "--data-dir",
+            data.to_str().unwrap(),
+        ],
+        &std::env::temp_dir(),
+    );
     assert_matches_duckdb(&text, &sample);
     assert_read_from_the_store(&text);
 }

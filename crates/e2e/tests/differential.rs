@@ -1,8 +1,9 @@
-//! Sends the same random requests to Apache Kafka and to Millstream over raw sockets (`clients/python/differential`).
-//! Every difference in the responses must be documented in `docs/reference/kafka-compatibility.md`. Both nodes are killed and
-//! restarted halfway.
+//! Sends the same random requests to Apache Kafka and to Millstream over raw sockets
+//! (`clients/python/differential`). Every difference in the responses must be documented in
+//! `docs/reference/kafka-compatibility.md`. Both nodes are killed and restarted halfway.
 //!
-//! `MILLSTREAM_DIFFERENTIAL` sets the number of requests per API version, `MILLSTREAM_DIFFERENTIAL_SEED` the seed.
+//! `MILLSTREAM_DIFFERENTIAL` sets the number of requests per API version,
+//! `MILLSTREAM_DIFFERENTIAL_SEED` the seed.
 
 use millstream_e2e::{Kafka, Node, SASL_SETTINGS, SETTINGS, clients_folder, run_script};
 use serde_json::Value;
@@ -24,7 +25,10 @@ fn setting(name: &str, default: &str) -> String {
 
 /// Starts both brokers with a plaintext and a SASL listener.
 fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
-    let entries: Vec<String> = users.iter().map(|(name, password)| format!("{name}:{password}")).collect();
+    let entries: Vec<String> = users
+        .iter()
+        .map(|(name, password)| format!("{name}:{password}"))
+        .collect();
     let own = [
         "listeners=PLAINTEXT://127.0.0.1:0,AUTH://127.0.0.1:0",
         "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,AUTH:SASL_PLAINTEXT",
@@ -33,22 +37,40 @@ fn start(users: &[(&str, &str)], settings: &[&str]) -> (Node, Kafka) {
         "audit.log.enable=false",
     ];
     let kafka = Kafka::start_with_sasl(users, settings);
-    (Node::start(&[&SETTINGS[..], &SASL_SETTINGS, &own, settings].concat()), kafka)
+    (
+        Node::start(&[&SETTINGS[..], &SASL_SETTINGS, &own, settings].concat()),
+        kafka,
+    )
 }
 
 /// Runs a script with its own first argument and those that all scripts take.
 fn compare(script: &str, first: &str, node: &Node, kafka: &Kafka) -> Vec<Value> {
-    let (seed, requests) =
-        (setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED), setting("MILLSTREAM_DIFFERENTIAL", REQUESTS));
-    let document =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join("docs/reference/kafka-compatibility.md");
+    let seed = setting("MILLSTREAM_DIFFERENTIAL_SEED", SEED);
+    let requests = setting("MILLSTREAM_DIFFERENTIAL", REQUESTS);
+    let document = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .unwrap()
+        .join("docs/reference/kafka-compatibility.md");
     let libs = clients_folder().join("java/libs");
     let ours = node.listeners.join(",");
-    let theirs = format!("{},{}", kafka.bootstrap, kafka.sasl_bootstrap.as_deref().unwrap());
+    let theirs = format!(
+        "{},{}",
+        kafka.bootstrap,
+        kafka.sasl_bootstrap.as_deref().unwrap()
+    );
     eprintln!("{script}: seed {seed}");
     run_script(
         script,
-        &[first, &ours, &theirs, libs.to_str().unwrap(), &seed, &requests, document.to_str().unwrap()],
+        &[
+            first,
+            &ours,
+            &theirs,
+            libs.to_str().unwrap(),
+            &seed,
+            &requests,
+            document.to_str().unwrap(),
+        ],
         &[],
     )
 }
@@ -68,21 +90,34 @@ fn responses_differ_from_kafka_only_as_documented() {
 fn acls_are_enforced_as_by_kafkas_standard_authorizer() {
     let names: Vec<String> = (0..12).map(|number| format!("user{number}")).collect();
     let users: Vec<(&str, &str)> = names.iter().map(|name| (&**name, &**name)).collect();
-    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let (node, kafka) = start(&users, &[authorizer, "super.users=User:ANONYMOUS"]);
     let printed = compare("differential/acls.py", &names.join(","), &node, &kafka);
     assert_explained(&printed);
     let denied = printed.last().unwrap()["denied"].as_array().unwrap();
-    assert!(denied.len() >= DENIED_APIS_MIN, "only these APIs refused a request: {denied:?}");
+    assert!(
+        denied.len() >= DENIED_APIS_MIN,
+        "only these APIs refused a request: {denied:?}"
+    );
 }
 
 fn assert_explained(printed: &[Value]) {
-    let (differences, totals): (Vec<&Value>, Vec<&Value>) =
-        printed.iter().partition(|line| line.get("difference").is_some());
+    let (differences, totals): (Vec<&Value>, Vec<&Value>) = printed
+        .iter()
+        .partition(|line| line.get("difference").is_some());
     totals.iter().for_each(|totals| eprintln!("{totals}"));
     let totals = totals.last().expect("it ends with what it asked");
-    assert!(totals["versions"].as_u64().unwrap() >= VERSIONS_MIN, "{totals}");
-    let output = differences.iter().take(20).map(|line| line.to_string()).collect::<Vec<_>>().join("\n");
+    assert!(
+        totals["versions"].as_u64().unwrap() >= VERSIONS_MIN,
+        "{totals}"
+    );
+    let output = differences
+        .iter()
+        .take(20)
+        .map(|line| line.to_string())
+        .collect::<Vec<_>>()
+        .join("\n");
     assert!(
         differences.is_empty(),
         "{} differences that no row of the document explains:\n{output}",

@@ -6,9 +6,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Returns the command of a program that uses libpq, without the connection settings of this machine.
+/// Returns the command of a program that uses libpq, without the connection settings of this
+/// machine.
 fn client(program: impl AsRef<OsStr>, node: &Node) -> Command {
-    let (mut command, (host, port)) = (Command::new(program), node.postgres.split_once(':').unwrap());
+    let mut command = Command::new(program);
+    let (host, port) = node.postgres.split_once(':').unwrap();
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PG")) {
         command.env_remove(name);
     }
@@ -24,13 +26,25 @@ fn client(program: impl AsRef<OsStr>, node: &Node) -> Command {
 
 fn psql(node: &Node, options: &str) -> Command {
     let mut command = client("psql", node);
-    command.args(["-XAtw", "-v", "ON_ERROR_STOP=1", &format!("dbname=any {options}")]);
+    command.args([
+        "-XAtw",
+        "-v",
+        "ON_ERROR_STOP=1",
+        &format!("dbname=any {options}"),
+    ]);
     command
 }
 
 fn script(node: &Node, name: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/postgres").join(name);
-    run_program(client(clients_folder().join("python/bin/python"), node).arg("-B").arg(path), "");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("clients/python/postgres")
+        .join(name);
+    run_program(
+        client(clients_folder().join("python/bin/python"), node)
+            .arg("-B")
+            .arg(path),
+        "",
+    );
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
 
@@ -46,11 +60,26 @@ fn psql_describes_and_queries_topics() {
     let columns = "who|text|||\namount|double precision|||\n_partition|integer||not null|\n_offset|bigint||not null|\n\
         _timestamp|timestamp with time zone||not null|\n_key|text|||\n_headers|json||not null|\n";
     let session = [
-        ("CREATE TABLE orders (who text, amount float8);", "CREATE TABLE\n"),
-        ("INSERT INTO orders VALUES ('ada', 120.5), ('bob', 80);", "INSERT 0 2\n"),
-        ("CREATE VIEW large AS SELECT who FROM orders WHERE amount > 100;", "CREATE VIEW\n"),
-        ("BEGIN; SELECT * FROM large; COMMIT;", "BEGIN\nada\nCOMMIT\n"),
-        (r"\d", "public|large|view|ANONYMOUS\npublic|orders|table|ANONYMOUS\n"),
+        (
+            "CREATE TABLE orders (who text, amount float8);",
+            "CREATE TABLE\n",
+        ),
+        (
+            "INSERT INTO orders VALUES ('ada', 120.5), ('bob', 80);",
+            "INSERT 0 2\n",
+        ),
+        (
+            "CREATE VIEW large AS SELECT who FROM orders WHERE amount > 100;",
+            "CREATE VIEW\n",
+        ),
+        (
+            "BEGIN; SELECT * FROM large; COMMIT;",
+            "BEGIN\nada\nCOMMIT\n",
+        ),
+        (
+            r"\d",
+            "public|large|view|ANONYMOUS\npublic|orders|table|ANONYMOUS\n",
+        ),
         (r"\dt", "public|orders|table|ANONYMOUS\n"),
         (r"\dt+ ord*", "public|orders|table|ANONYMOUS|permanent|||\n"),
         (r"\d orders", columns),
@@ -59,16 +88,28 @@ fn psql_describes_and_queries_topics() {
         (r"\df", ""),
     ];
     let input = session.map(|(typed, _)| typed).join("\n");
-    assert_eq!(run_program(&mut psql(&node, ""), &input), session.map(|(_, printed)| printed).concat());
-    assert!(run_program(&mut psql(&node, ""), "\\l\n\\du").starts_with("millstream|ANONYMOUS|UTF8|"));
+    assert_eq!(
+        run_program(&mut psql(&node, ""), &input),
+        session.map(|(_, printed)| printed).concat()
+    );
+    assert!(
+        run_program(&mut psql(&node, ""), "\\l\n\\du").starts_with("millstream|ANONYMOUS|UTF8|")
+    );
 }
 
 #[test]
 fn jdbc_logs_in_and_reads_metadata_and_cursors() {
-    let (node, jdbc) = (Node::start(&["sasl.users=root:secret"]), clients_folder().join("java/jdbc"));
+    let node = Node::start(&["sasl.users=root:secret"]);
+    let jdbc = clients_folder().join("java/jdbc");
     let path = format!("{0}/classes:{0}/libs/*", jdbc.display());
-    let url = format!("jdbc:postgresql://{}/millstream?user=root&password=secret", node.postgres);
-    run_program(Command::new("java").args(["-XX:TieredStopAtLevel=1", "-cp", &path, "Jdbc", &url]), "");
+    let url = format!(
+        "jdbc:postgresql://{}/millstream?user=root&password=secret",
+        node.postgres
+    );
+    run_program(
+        Command::new("java").args(["-XX:TieredStopAtLevel=1", "-cp", &path, "Jdbc", &url]),
+        "",
+    );
 }
 
 #[test]
@@ -84,7 +125,10 @@ fn statements_create_write_and_list() {
     script(&node, "statements.py");
     node.kill_and_restart();
     assert!(node.ok(&["sql", "-c", "SHOW VIEWS"]).contains("top"));
-    assert_eq!(run_program(&mut psql(&node, ""), "SELECT id FROM items ORDER BY id"), "1\n2\n3\n");
+    assert_eq!(
+        run_program(&mut psql(&node, ""), "SELECT id FROM items ORDER BY id"),
+        "1\n2\n3\n"
+    );
 }
 
 #[test]
@@ -94,20 +138,35 @@ fn sessions_are_relayed_and_views_outlive_the_home_node() {
     let other = (home + 1) % 3;
     script(&cluster.nodes[other], "session.py");
     assert!(cluster.nodes[home].stop());
-    eventually("another node answers from the view", Duration::from_secs(60), || {
-        let output = psql(&cluster.nodes[other], "").args(["-c", "SELECT n FROM one"]).output().unwrap();
-        (output.stdout == b"a\n").then_some(())
-    });
+    eventually(
+        "another node answers from the view",
+        Duration::from_secs(60),
+        || {
+            let output = psql(&cluster.nodes[other], "")
+                .args(["-c", "SELECT n FROM one"])
+                .output()
+                .unwrap();
+            (output.stdout == b"a\n").then_some(())
+        },
+    );
 }
 
 #[test]
 fn users_log_in_over_tls_and_have_only_their_rights() {
-    let (key, pem) = (rcgen::KeyPair::generate().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let key = rcgen::KeyPair::generate().unwrap();
+    let pem = tempfile::NamedTempFile::new().unwrap();
     let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
-    params.distinguished_name.push(rcgen::DnType::CommonName, "app");
-    std::fs::write(&pem, key.serialize_pem() + &params.self_signed(&key).unwrap().pem()).unwrap();
+    params
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "app");
+    std::fs::write(
+        &pem,
+        key.serialize_pem() + &params.self_signed(&key).unwrap().pem(),
+    )
+    .unwrap();
     let pem = pem.path().display();
-    let [keys, trust] = ["key", "trust"].map(|store| format!("listener.name.postgres.ssl.{store}store.location={pem}"));
+    let [keys, trust] = ["key", "trust"]
+        .map(|store| format!("listener.name.postgres.ssl.{store}store.location={pem}"));
     let node = Node::start(&[
         "sasl.users=root:secret,ann:other",
         "super.users=User:root",
@@ -116,34 +175,71 @@ fn users_log_in_over_tls_and_have_only_their_rights() {
         &trust,
     ]);
     let user = |options: &str| {
-        let options = format!("host=localhost hostaddr=127.0.0.1 sslmode=verify-full sslrootcert={pem} {options}");
+        let options = format!(
+            "host=localhost hostaddr=127.0.0.1 sslmode=verify-full sslrootcert={pem} {options}"
+        );
         run_program(&mut psql(&node, &options), "SELECT current_user")
     };
     assert_eq!(user("user=ann password=other"), "ann\n");
-    assert_eq!(user(&format!("user=root sslcert={pem} sslkey={pem}")), "CN=app\n");
+    assert_eq!(
+        user(&format!("user=root sslcert={pem} sslkey={pem}")),
+        "CN=app\n"
+    );
     for (options, words) in [
         ("user=ann password=secret", "password authentication failed"),
-        ("user=nobody password=secret", "password authentication failed"),
+        (
+            "user=nobody password=secret",
+            "password authentication failed",
+        ),
         ("user=ann", "no password supplied"),
         ("user=ann password=other sslmode=disable", "needs TLS"),
     ] {
-        assert!(refusal(&mut psql(&node, options)).contains(words), "{options}");
+        assert!(
+            refusal(&mut psql(&node, options)).contains(words),
+            "{options}"
+        );
     }
     for (operation, topic) in [("read", "open"), ("describe", "listed"), ("all", "ann_")] {
-        node.ok(&["acl", "create", "ann", "--operation", operation, "--topic", topic, "--prefixed"]);
+        node.ok(&[
+            "acl",
+            "create",
+            "ann",
+            "--operation",
+            operation,
+            "--topic",
+            topic,
+            "--prefixed",
+        ]);
     }
     script(&node, "permissions.py");
 }
 
 #[test]
 fn only_the_default_port_falls_back_and_remote_clients_need_users() {
-    let nodes = [Node::start(&[]), Node::start(&[]), Node::start(&["postgres.listener=off"])];
+    let nodes = [
+        Node::start(&[]),
+        Node::start(&[]),
+        Node::start(&["postgres.listener=off"]),
+    ];
     assert!(nodes[0].postgres != nodes[1].postgres && nodes[2].postgres.is_empty());
-    for (address, words) in
-        [(nodes[0].postgres.as_str(), "--postgres HOST:PORT"), ("0.0.0.0:0", "without authentication")]
-    {
+    for (address, words) in [
+        (nodes[0].postgres.as_str(), "--postgres HOST:PORT"),
+        ("0.0.0.0:0", "without authentication"),
+    ] {
         let mut serve = Command::new(binary());
-        serve.args(["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--postgres", address, "--data-dir"]);
-        assert!(refusal(serve.arg(nodes[0].folder().join("other"))).contains(words), "{address}");
+        serve.args([
+            "serve",
+            "--kafka",
+            "127.0.0.1:0",
+            "--http",
+            "127.0.0.1:0",
+            "--postgres",
+            address,
+            "--data-dir",
+        ]);
+        assert!(
+            refusal(serve.arg(nodes[0].folder().join("other"))).contains(words),
+            "{address}"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! The Avro and JSON Schema serializers of confluent-kafka with Millstream's schema registry, and SQL over their
-//! records.
+//! The Avro and JSON Schema serializers of confluent-kafka with Millstream's schema registry, and
+//! SQL over their records.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,8 @@ struct Versions {
 
 /// Returns Avro schemas with every type that JSON can represent.
 fn avro() -> Versions {
-    let home = json!({"type": "record", "name": "Home", "fields": [{"name": "city", "type": "string"}]});
+    let home =
+        json!({"type": "record", "name": "Home", "fields": [{"name": "city", "type": "string"}]});
     let fields = vec![
         json!({"name": "name", "type": "string"}),
         json!({"name": "age", "type": "int"}),
@@ -47,15 +48,24 @@ fn json_schema() -> Versions {
             "limits": {"type": "object", "additionalProperties": {"type": "integer"}},
             "home": {"type": ["object", "null"], "properties": {"city": {"type": "string"}}},
         });
-        properties.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        properties
+            .as_object_mut()
+            .unwrap()
+            .extend(more.as_object().unwrap().clone());
         json!({"$schema": "http://json-schema.org/draft-07/schema#", "title": "Person", "type": "object",
             "properties": properties, "required": required, "additionalProperties": false})
     };
     Versions {
         kind: "json",
         first: schema(json!({}), json!(["name"])),
-        wider: schema(json!({"nick": {"type": "string", "default": "none"}}), json!(["name"])),
-        refused: schema(json!({"shoe": {"type": "integer"}}), json!(["name", "shoe"])),
+        wider: schema(
+            json!({"nick": {"type": "string", "default": "none"}}),
+            json!(["name"]),
+        ),
+        refused: schema(
+            json!({"shoe": {"type": "integer"}}),
+            json!(["name", "shoe"]),
+        ),
     }
 }
 
@@ -70,7 +80,13 @@ fn people() -> Vec<Value> {
 
 /// Returns the schema id in the header of a value: a zero byte, then four bytes of the id.
 fn schema_id(line: &Value) -> u32 {
-    let bytes = STANDARD.decode(line["bytes"].as_str().unwrap_or_else(|| panic!("not written: {line}"))).unwrap();
+    let bytes = STANDARD
+        .decode(
+            line["bytes"]
+                .as_str()
+                .unwrap_or_else(|| panic!("not written: {line}")),
+        )
+        .unwrap();
     assert_eq!(bytes[0], 0);
     u32::from_be_bytes(bytes[1..5].try_into().unwrap())
 }
@@ -85,26 +101,53 @@ impl Registry<'_> {
     fn write(&self, topic: &str, schema: &Value, options: &Value, values: &[Value]) -> Vec<Value> {
         let file = self.node.folder().join("schema");
         std::fs::write(&file, schema.to_string()).unwrap();
-        let (file, options) = (file.to_str().unwrap(), options.to_string());
-        run_script("serializers.py", &["write", self.kind, &self.node.kafka, &self.url, topic, file, &options], values)
+        let file = file.to_str().unwrap();
+        let options = options.to_string();
+        run_script(
+            "serializers.py",
+            &[
+                "write",
+                self.kind,
+                &self.node.kafka,
+                &self.url,
+                topic,
+                file,
+                &options,
+            ],
+            values,
+        )
     }
 
     /// Reads values in a new process that only has the address of the registry.
     fn read(&self, topic: &str, count: usize, schema: Option<&Value>) -> Vec<Value> {
         let count = count.to_string();
-        let mut args = vec!["read", self.kind, &self.node.kafka, &self.url, topic, &count];
+        let mut args = vec![
+            "read",
+            self.kind,
+            &self.node.kafka,
+            &self.url,
+            topic,
+            &count,
+        ];
         let file = self.node.folder().join("reader");
         if let Some(schema) = schema {
             std::fs::write(&file, schema.to_string()).unwrap();
             args.push(file.to_str().unwrap());
         }
-        run_script("serializers.py", &args, &[]).into_iter().map(|line| line["value"].clone()).collect()
+        run_script("serializers.py", &args, &[])
+            .into_iter()
+            .map(|line| line["value"].clone())
+            .collect()
     }
 }
 
 fn round_trips(versions: &Versions) {
     let node = Node::start(&[]);
-    let registry = Registry { node: &node, kind: versions.kind, url: format!("http://{}", node.http) };
+    let registry = Registry {
+        node: &node,
+        kind: versions.kind,
+        url: format!("http://{}", node.http),
+    };
     let topic = "people";
     node.ok(&["topic", "create", topic]);
     let written = auto_register_and_evolve(versions, &registry, topic);
@@ -113,7 +156,11 @@ fn round_trips(versions: &Versions) {
 }
 
 /// Serializers register schemas automatically. Returns the written values.
-fn auto_register_and_evolve(versions: &Versions, registry: &Registry<'_>, topic: &str) -> Vec<Value> {
+fn auto_register_and_evolve(
+    versions: &Versions,
+    registry: &Registry<'_>,
+    topic: &str,
+) -> Vec<Value> {
     let node = registry.node;
     let automatic = json!({"auto.register.schemas": true});
 
@@ -123,10 +170,18 @@ fn auto_register_and_evolve(versions: &Versions, registry: &Registry<'_>, topic:
     assert_eq!(schema_id(&written[1]), first);
     assert_eq!(registry.read(topic, 2, None), people());
 
-    // The compatible schema becomes the next version. Readers decode each value with its own schema.
+    // The compatible schema becomes the next version. Readers decode each value with its own
+    // schema.
     let mut later = people().remove(0);
     later["nick"] = json!("Countess");
-    let wider = schema_id(&registry.write(topic, &versions.wider, &automatic, std::slice::from_ref(&later))[0]);
+    let wider = schema_id(
+        &registry.write(
+            topic,
+            &versions.wider,
+            &automatic,
+            std::slice::from_ref(&later),
+        )[0],
+    );
     assert_ne!(wider, first);
     let mut all = people();
     all.push(later);
@@ -138,19 +193,29 @@ fn auto_register_and_evolve(versions: &Versions, registry: &Registry<'_>, topic:
         (&json!("people-value"), &json!(2), &json!(wider))
     );
 
-    // The registry refuses the incompatible schema with an error that names the problem, and nothing is written.
+    // The registry refuses the incompatible schema with an error that names the problem, and
+    // nothing is written.
     let mut with_shoe = people().remove(0);
     with_shoe["shoe"] = json!(38);
-    let refusal = registry.write(topic, &versions.refused, &automatic, &[with_shoe]).remove(0);
-    assert_eq!((&refusal["status"], &refusal["code"]), (&json!(409), &json!(409)), "{refusal}");
-    assert!(refusal["message"].as_str().unwrap().contains("shoe"), "{refusal}");
+    let refusal = registry
+        .write(topic, &versions.refused, &automatic, &[with_shoe])
+        .remove(0);
+    assert_eq!(
+        (&refusal["status"], &refusal["code"]),
+        (&json!(409), &json!(409)),
+        "{refusal}"
+    );
+    assert!(
+        refusal["message"].as_str().unwrap().contains("shoe"),
+        "{refusal}"
+    );
     assert_eq!(node.ok(&["topic", "consume", topic]).lines().count(), 3);
 
     all
 }
 
-/// Tests serializers that may not register schemas, and readers with their own schemas. Returns all values written so
-/// far.
+/// Tests serializers that may not register schemas, and readers with their own schemas. Returns all
+/// values written so far.
 fn use_registered_schemas(
     versions: &Versions,
     registry: &Registry<'_>,
@@ -159,59 +224,126 @@ fn use_registered_schemas(
 ) -> Vec<Value> {
     let later = all[2].clone();
     let [first, wider] = ["1", "2"].map(|version| {
-        let shown = registry.node.ok(&["schema", "show", "people-value", "--version", version, "-o", "json"]);
-        u32::try_from(serde_json::from_str::<Value>(&shown).unwrap()["id"].as_u64().unwrap()).unwrap()
+        let shown = registry.node.ok(&[
+            "schema",
+            "show",
+            "people-value",
+            "--version",
+            version,
+            "-o",
+            "json",
+        ]);
+        u32::try_from(
+            serde_json::from_str::<Value>(&shown).unwrap()["id"]
+                .as_u64()
+                .unwrap(),
+        )
+        .unwrap()
     });
-    // A producer with an old schema and `use.latest.version` writes the latest schema. Without permission to register,
-    // it must find the existing one.
+    // A producer with an old schema and `use.latest.version` writes the latest schema. Without
+    // permission to register, it must find the existing one.
     let latest = json!({"auto.register.schemas": false, "use.latest.version": true});
-    assert_eq!(schema_id(&registry.write(topic, &versions.first, &latest, std::slice::from_ref(&later))[0]), wider);
+    assert_eq!(
+        schema_id(
+            &registry.write(
+                topic,
+                &versions.first,
+                &latest,
+                std::slice::from_ref(&later)
+            )[0]
+        ),
+        wider
+    );
     let known = json!({"auto.register.schemas": false});
-    assert_eq!(schema_id(&registry.write(topic, &versions.first, &known, &people()[..1])[0]), first);
-    let unknown = registry.write("strangers", &versions.first, &known, &people()[..1]).remove(0);
-    assert_eq!((&unknown["status"], &unknown["code"]), (&json!(404), &json!(40401)), "{unknown}");
+    assert_eq!(
+        schema_id(&registry.write(topic, &versions.first, &known, &people()[..1])[0]),
+        first
+    );
+    let unknown = registry
+        .write("strangers", &versions.first, &known, &people()[..1])
+        .remove(0);
+    assert_eq!(
+        (&unknown["status"], &unknown["code"]),
+        (&json!(404), &json!(40401)),
+        "{unknown}"
+    );
     all.extend([later, people().remove(0)]);
 
     read_with_reader_schemas(versions, registry, topic, &all);
     all
 }
 
-fn read_with_reader_schemas(versions: &Versions, registry: &Registry<'_>, topic: &str, all: &[Value]) {
+fn read_with_reader_schemas(
+    versions: &Versions,
+    registry: &Registry<'_>,
+    topic: &str,
+    all: &[Value],
+) {
     if versions.kind == "avro" {
-        // Avro schema resolution: an old value gets the default of the new field, and an old reader does not see the
-        // new field.
+        // Avro schema resolution: an old value gets the default of the new field, and an old reader
+        // does not see the new field.
         let filled = |value: &Value| {
             let mut value = value.clone();
-            value.as_object_mut().unwrap().entry("nick").or_insert(json!("none"));
+            value
+                .as_object_mut()
+                .unwrap()
+                .entry("nick")
+                .or_insert(json!("none"));
             value
         };
         let widened: Vec<Value> = all.iter().map(filled).collect();
         assert_eq!(registry.read(topic, 5, Some(&versions.wider)), widened);
         let narrowed = registry.read(topic, 5, Some(&versions.first));
-        assert!(narrowed.iter().all(|value| value.get("nick").is_none() && value["tags"].is_array()), "{narrowed:?}");
+        assert!(
+            narrowed
+                .iter()
+                .all(|value| value.get("nick").is_none() && value["tags"].is_array()),
+            "{narrowed:?}"
+        );
     } else {
         assert_eq!(registry.read(topic, 5, Some(&versions.wider)), all);
     }
 }
 
 fn assert_sql_reads_fields(node: &Node, kind: &str, written: &[Value]) {
-    let query =
-        "SELECT name, age, score, visits, active, kind, tags, home['city'] AS city, nick FROM people ORDER BY _offset";
-    let rows: Vec<Value> =
-        node.ok(&["sql", "-o", "json", "-c", query]).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let query = "SELECT name, age, score, visits, active, kind, tags, home['city'] AS city, nick FROM people ORDER BY _offset";
+    let rows: Vec<Value> = node
+        .ok(&["sql", "-o", "json", "-c", query])
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     assert_eq!(rows.len(), written.len());
     for (row, value) in rows.iter().zip(written) {
         for field in ["name", "age", "score", "visits", "active", "kind", "tags"] {
             assert_eq!(row[field], value[field], "{kind} {field}: {row}");
         }
-        assert_eq!(row.get("city").unwrap_or(&Value::Null), &value["home"]["city"], "{kind}: {row}");
+        assert_eq!(
+            row.get("city").unwrap_or(&Value::Null),
+            &value["home"]["city"],
+            "{kind}: {row}"
+        );
     }
     assert_eq!(rows[2]["nick"], "Countess", "{kind}");
-    let total = node.ok(&["sql", "-o", "json", "-c", "SELECT sum(age) AS ages FROM people WHERE kind = 'MEMBER'"]);
+    let total = node.ok(&[
+        "sql",
+        "-o",
+        "json",
+        "-c",
+        "SELECT sum(age) AS ages FROM people WHERE kind = 'MEMBER'",
+    ]);
     let members = written.iter().filter(|value| value["kind"] == "MEMBER");
     let expected: i64 = members.map(|value| value["age"].as_i64().unwrap()).sum();
-    assert_eq!(serde_json::from_str::<Value>(&total).unwrap()["ages"], expected);
-    let misfits = node.ok(&["sql", "-o", "json", "-c", "SELECT count(*) AS n FROM \"people$quarantine\""]);
+    assert_eq!(
+        serde_json::from_str::<Value>(&total).unwrap()["ages"],
+        expected
+    );
+    let misfits = node.ok(&[
+        "sql",
+        "-o",
+        "json",
+        "-c",
+        "SELECT count(*) AS n FROM \"people$quarantine\"",
+    ]);
     assert_eq!(serde_json::from_str::<Value>(&misfits).unwrap()["n"], 0);
 }
 

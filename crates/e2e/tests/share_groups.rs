@@ -1,6 +1,6 @@
-//! Share groups (KIP-932) with Kafka's own share consumer and tools. Two members share a partition, and records are
-//! accepted, released, rejected and archived. One member and then the node is killed, and no acknowledged record is
-//! delivered again.
+//! Share groups (KIP-932) with Kafka's own share consumer and tools. Two members share a partition,
+//! and records are accepted, released, rejected and archived. One member and then the node is
+//! killed, and no acknowledged record is delivered again.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -41,7 +41,10 @@ fn deliveries(members: &[&Interactive]) -> BTreeMap<String, Vec<i64>> {
     let mut given: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for record in members.iter().flat_map(|member| member.records()) {
         let value = record["value"].as_str().unwrap().to_owned();
-        given.entry(value).or_default().push(record["deliveries"].as_i64().unwrap());
+        given
+            .entry(value)
+            .or_default()
+            .push(record["deliveries"].as_i64().unwrap());
     }
     given.values_mut().for_each(|counts| counts.sort_unstable());
     given
@@ -51,12 +54,15 @@ fn wait_for_deliveries(members: &[&Interactive], expected: &[(&str, &[i64])]) {
     let what = format!("{expected:?}");
     eventually(&what, TIMEOUT, || {
         let given = deliveries(members);
-        expected.iter().all(|(value, counts)| given.get(*value).is_some_and(|given| given == counts)).then_some(())
+        expected
+            .iter()
+            .all(|(value, counts)| given.get(*value).is_some_and(|given| given == counts))
+            .then_some(())
     });
 }
 
-/// Produces records one by one until `holder` acquires one and does not acknowledge it. The other member gets all
-/// previous ones.
+/// Produces records one by one until `holder` acquires one and does not acknowledge it. The other
+/// member gets all previous ones.
 fn produce_until_held(node: &Node, holder: &Interactive, other: &Interactive) -> String {
     for number in 0..50 {
         let value = format!("hold-{number}");
@@ -74,7 +80,10 @@ fn produce_until_held(node: &Node, holder: &Interactive, other: &Interactive) ->
 }
 
 fn tool(node: &Node, words: &[&str]) -> String {
-    let words: Vec<&str> = ["--bootstrap-server", &node.kafka].into_iter().chain(words.iter().copied()).collect();
+    let words: Vec<&str> = ["--bootstrap-server", &node.kafka]
+        .into_iter()
+        .chain(words.iter().copied())
+        .collect();
     kafka_tool(GROUPS_TOOL, &words)
 }
 
@@ -85,7 +94,10 @@ fn member(node: &Node, mode: &str, options: &[&str]) -> Interactive {
 #[test]
 fn acknowledged_share_records_are_never_redelivered() {
     let mut node = node();
-    produce(&node, &["reject", "release-once", "release-always", "plain"]);
+    produce(
+        &node,
+        &["reject", "release-once", "release-always", "plain"],
+    );
     let letters = format!("errors.deadletterqueue.topic.name={DEAD_LETTER_TOPIC}");
     let options = [
         "share.auto.offset.reset=earliest",
@@ -96,33 +108,56 @@ fn acknowledged_share_records_are_never_redelivered() {
     let first = member(&node, "holding", &options);
     wait_for_deliveries(
         &[&first],
-        &[("plain", &[1]), ("reject", &[1]), ("release-once", &[1, 2]), ("release-always", &[1, 2, 3])],
+        &[
+            ("plain", &[1]),
+            ("reject", &[1]),
+            ("release-once", &[1, 2]),
+            ("release-always", &[1, 2, 3]),
+        ],
     );
     assert_dead_letters(&node);
 
     let second = member(&node, "explicit", &[]);
     eventually("both are members", TIMEOUT, || {
         let described = tool(&node, &["--describe", "--group", GROUP, "--members"]);
-        // Only the start of a line is compared, because the client id of a member also contains the group name.
-        (described.lines().filter(|line| line.starts_with(GROUP)).count() == 2).then_some(())
+        // Only the start of a line is compared, because the client id of a member also contains the
+        // group name.
+        (described
+            .lines()
+            .filter(|line| line.starts_with(GROUP))
+            .count()
+            == 2)
+            .then_some(())
     });
     let held = produce_until_held(&node, &first, &second);
     first.kill();
     eventually("the other has it, and has said so", TIMEOUT, || {
-        let is_settled = second.seen().last().is_some_and(|line| line.get("settled").is_some());
+        let is_settled = second
+            .seen()
+            .last()
+            .is_some_and(|line| line.get("settled").is_some());
         (is_settled && deliveries(&[&second]).contains_key(&held)).then_some(())
     });
 
     node.kill_and_restart();
     produce(&node, &["after"]);
     wait_for_deliveries(&[&second], &[("after", &[1])]);
-    assert_eq!(deliveries(&[&second])[&held].len(), 1, "what was acknowledged before the kill was not given out again");
+    assert_eq!(
+        deliveries(&[&second])[&held].len(),
+        1,
+        "what was acknowledged before the kill was not given out again"
+    );
     second.leave();
 
     let third = member(&node, "implicit", &[]);
     produce(&node, &["last"]);
     wait_for_deliveries(&[&third], &[("last", &[1])]);
-    assert_eq!(deliveries(&[&third]).len(), 1, "and is not now: {:?}", deliveries(&[&third]));
+    assert_eq!(
+        deliveries(&[&third]).len(),
+        1,
+        "and is not now: {:?}",
+        deliveries(&[&third])
+    );
     third.leave();
     administrators_see_and_set_offsets(&node);
 }
@@ -131,28 +166,65 @@ fn assert_dead_letters(node: &Node) {
     let dead: Vec<String> = Family::Librdkafka
         .consume(&node.kafka, DEAD_LETTER_TOPIC, 2)
         .iter()
-        .map(|record| String::from_utf8(STANDARD.decode(record["value"].as_str().unwrap()).unwrap()).unwrap())
+        .map(|record| {
+            String::from_utf8(STANDARD.decode(record["value"].as_str().unwrap()).unwrap()).unwrap()
+        })
         .collect();
-    assert_eq!(dead, ["reject", "release-always"], "what was given up is kept for somebody to look at");
+    assert_eq!(
+        dead,
+        ["reject", "release-always"],
+        "what was given up is kept for somebody to look at"
+    );
 }
 
 /// The group has no members left and has read everything.
 fn administrators_see_and_set_offsets(node: &Node) {
     assert!(tool(node, &["--list", "--state"]).contains(GROUP));
     let described = tool(node, &["--describe", "--group", GROUP]);
-    let row: Vec<&str> = described.lines().find(|line| line.contains(TOPIC)).unwrap().split_whitespace().collect();
-    assert_eq!((row[..3].to_vec(), row[4]), (vec![GROUP, TOPIC, "0"], "0"), "nothing is left: {described}");
+    let row: Vec<&str> = described
+        .lines()
+        .find(|line| line.contains(TOPIC))
+        .unwrap()
+        .split_whitespace()
+        .collect();
+    assert_eq!(
+        (row[..3].to_vec(), row[4]),
+        (vec![GROUP, TOPIC, "0"], "0"),
+        "nothing is left: {described}"
+    );
 
-    tool(node, &["--reset-offsets", "--group", GROUP, "--topic", TOPIC, "--to-earliest", "--execute"]);
+    tool(
+        node,
+        &[
+            "--reset-offsets",
+            "--group",
+            GROUP,
+            "--topic",
+            TOPIC,
+            "--to-earliest",
+            "--execute",
+        ],
+    );
     let described = tool(node, &["--describe", "--group", GROUP]);
-    let row: Vec<&str> = described.lines().find(|line| line.contains(TOPIC)).unwrap().split_whitespace().collect();
+    let row: Vec<&str> = described
+        .lines()
+        .find(|line| line.contains(TOPIC))
+        .unwrap()
+        .split_whitespace()
+        .collect();
     assert_eq!(row[..4], [GROUP, TOPIC, "0", "0"], "{described}");
-    assert!(row[4].parse::<usize>().unwrap() >= 7, "all is left: {described}");
+    assert!(
+        row[4].parse::<usize>().unwrap() >= 7,
+        "all is left: {described}"
+    );
     let again = member(node, "implicit", &[]);
     wait_for_deliveries(&[&again], &[("plain", &[1]), ("last", &[1])]);
     again.leave();
 
-    tool(node, &["--delete-offsets", "--group", GROUP, "--topic", TOPIC]);
+    tool(
+        node,
+        &["--delete-offsets", "--group", GROUP, "--topic", TOPIC],
+    );
     let described = tool(node, &["--describe", "--group", GROUP]);
     assert!(!described.contains(TOPIC), "{described}");
     tool(node, &["--delete", "--group", GROUP]);

@@ -1,9 +1,10 @@
-//! Runs the test suites of other projects against a node: Apache Kafka's tests, which start a Millstream node in place
-//! of a broker (`clients/java/kafka-tests`), and those of franz-go.
+//! Runs the test suites of other projects against a node: Apache Kafka's tests, which start a
+//! Millstream node in place of a broker (`clients/java/kafka-tests`), and those of franz-go.
 //!
-//! `MILLSTREAM_SUITES=all` includes the slow tests. Any other value selects the runs of Kafka's tests that have a class
-//! whose name contains it. `MILLSTREAM_WIRE` names a file that records the traffic between their clients and nodes. The
-//! suites have short timeouts, which a busy machine may miss, so a failed run is repeated once.
+//! `MILLSTREAM_SUITES=all` includes the slow tests. Any other value selects the runs of Kafka's
+//! tests that have a class whose name contains it. `MILLSTREAM_WIRE` names a file that records the
+//! traffic between their clients and nodes. The suites have short timeouts, which a busy machine
+//! may miss, so a failed run is repeated once.
 
 use millstream_e2e::{Node, binary, clients_folder};
 use std::path::Path;
@@ -11,8 +12,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-/// Test classes that run one after another, and the minimum number of tests that must pass. The remaining tests access
-/// the internals of a broker in their own process.
+/// Test classes that run one after another, and the minimum number of tests that must pass. The
+/// remaining tests access the internals of a broker in their own process.
 struct Run {
     classes: &'static [&'static str],
     passes: usize,
@@ -61,7 +62,13 @@ const RUNS: &[Run] = &[
         19,
     ),
     long(&["kafka.server.ShareFetchAcknowledgeRequestTest"], 48),
-    long(&["kafka.api.TransactionsTest", "kafka.api.TransactionsBounceTest"], 29),
+    long(
+        &[
+            "kafka.api.TransactionsTest",
+            "kafka.api.TransactionsBounceTest",
+        ],
+        29,
+    ),
     long(
         &[
             "kafka.api.PlaintextConsumerTest",
@@ -71,10 +78,16 @@ const RUNS: &[Run] = &[
         59,
     ),
     long(
-        &["org.apache.kafka.tools.TransactionsCommandTest", "org.apache.kafka.tools.consumer.ConsoleShareConsumerTest"],
+        &[
+            "org.apache.kafka.tools.TransactionsCommandTest",
+            "org.apache.kafka.tools.consumer.ConsoleShareConsumerTest",
+        ],
         34,
     ),
-    long(&["org.apache.kafka.tools.consumer.group.DescribeConsumerGroupTest"], 35),
+    long(
+        &["org.apache.kafka.tools.consumer.group.DescribeConsumerGroupTest"],
+        35,
+    ),
     long(
         &[
             "org.apache.kafka.tools.consumer.group.ListConsumerGroupTest",
@@ -87,35 +100,88 @@ const RUNS: &[Run] = &[
 ];
 
 const fn short(classes: &'static [&str], passes: usize) -> Run {
-    Run { classes, passes, is_long: false }
+    Run {
+        classes,
+        passes,
+        is_long: false,
+    }
 }
 
 const fn long(classes: &'static [&str], passes: usize) -> Run {
-    Run { classes, passes, is_long: true }
+    Run {
+        classes,
+        passes,
+        is_long: true,
+    }
 }
 
 /// Tests that a node does not pass, by name pattern, with the reason.
 const EXCLUDED: &[(&str, &str)] = &[
     // The error messages of Millstream differ.
-    ("ConsumerProtocolMigrationTest#testOnlineMigrationWithNonEmptyUserDataInAssignment", "the text of an error"),
-    ("ConsumerGroupHeartbeatRequestTest#testEmptyConsumerGroupId", "the text of an error"),
-    ("CreateTopicsRequestTest#test(Error|CreateClusterMetadata).*", "the text of an error"),
-    ("AlterUserScramCredentialsRequestTest#testAlter(Empty|Too|Unknown).*", "the text of an error"),
-    ("ClientQuotasRequestTest#test.*(BadIp|Invalid.*Combination)", "the text of an error"),
-    ("PlaintextConsumerAssignorsTest#testRemoteAssignorInvalid", "the text of an error"),
-    ("DescribeConsumerGroupTest#testDescribeNonExistingGroup", "the text of an error"),
-    ("DescribeConsumerGroupTest#testDescribeConsumerGroupWithoutLeaders", "several brokers"),
-    ("ResetConsumerGroupOffsetTest#testResetOffsetsWith(OfflinePartition|PartitionNoneLeader).*", "several brokers"),
-    ("CreateTopicsRequestTest#testValidCreateTopicsRequests", "several brokers"),
-    ("ListOffsetsRequestTest#test(ListOffsetsErrorCodes|CurrentEpochValidation)", "several brokers"),
-    ("PlaintextProducerSendTest#testSendToPartitionWithFollower.*", "several brokers"),
-    ("ShareFetchAcknowledgeRequestTest#testShareFetchRequestToNonLeaderReplica", "several brokers"),
+    (
+        "ConsumerProtocolMigrationTest#testOnlineMigrationWithNonEmptyUserDataInAssignment",
+        "the text of an error",
+    ),
+    (
+        "ConsumerGroupHeartbeatRequestTest#testEmptyConsumerGroupId",
+        "the text of an error",
+    ),
+    (
+        "CreateTopicsRequestTest#test(Error|CreateClusterMetadata).*",
+        "the text of an error",
+    ),
+    (
+        "AlterUserScramCredentialsRequestTest#testAlter(Empty|Too|Unknown).*",
+        "the text of an error",
+    ),
+    (
+        "ClientQuotasRequestTest#test.*(BadIp|Invalid.*Combination)",
+        "the text of an error",
+    ),
+    (
+        "PlaintextConsumerAssignorsTest#testRemoteAssignorInvalid",
+        "the text of an error",
+    ),
+    (
+        "DescribeConsumerGroupTest#testDescribeNonExistingGroup",
+        "the text of an error",
+    ),
+    (
+        "DescribeConsumerGroupTest#testDescribeConsumerGroupWithoutLeaders",
+        "several brokers",
+    ),
+    (
+        "ResetConsumerGroupOffsetTest#testResetOffsetsWith(OfflinePartition|PartitionNoneLeader).*",
+        "several brokers",
+    ),
+    (
+        "CreateTopicsRequestTest#testValidCreateTopicsRequests",
+        "several brokers",
+    ),
+    (
+        "ListOffsetsRequestTest#test(ListOffsetsErrorCodes|CurrentEpochValidation)",
+        "several brokers",
+    ),
+    (
+        "PlaintextProducerSendTest#testSendToPartitionWithFollower.*",
+        "several brokers",
+    ),
+    (
+        "ShareFetchAcknowledgeRequestTest#testShareFetchRequestToNonLeaderReplica",
+        "several brokers",
+    ),
     (
         ".*#test.*(FeatureFlagNotEnabled|ConfigsDisabled|DisabledByStaticConfig)",
         "a cluster without groups of a protocol",
     ),
-    ("AlterUserScramCredentialsRequestTest#testMetadataVersionTooLow", "an older cluster"),
-    ("ClientQuotasRequestTest#testAlterIpQuotasRequest", "quotas as a broker's own objects tell them"),
+    (
+        "AlterUserScramCredentialsRequestTest#testMetadataVersionTooLow",
+        "an older cluster",
+    ),
+    (
+        "ClientQuotasRequestTest#testAlterIpQuotasRequest",
+        "quotas as a broker's own objects tell them",
+    ),
 ];
 
 /// Number of JVMs that run in parallel. They mostly wait.
@@ -140,7 +206,10 @@ fn apache_kafkas_own_tests_pass() {
     };
     let failures: Vec<String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..PARALLEL_RUNS).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().unwrap())
+            .collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -157,48 +226,88 @@ fn failure(run: &Run) -> Option<String> {
     let folder = tempfile::tempdir().unwrap();
     let output = java(run.classes, folder.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
-    let passed = printed.lines().find_map(|line| match *line.split_whitespace().collect::<Vec<_>>() {
-        ["[", count, "tests", "successful", "]"] => count.parse().ok(),
-        _ => None,
-    });
+    let passed =
+        printed
+            .lines()
+            .find_map(|line| match *line.split_whitespace().collect::<Vec<_>>() {
+                ["[", count, "tests", "successful", "]"] => count.parse().ok(),
+                _ => None,
+            });
     let passed: usize = passed.unwrap_or(0);
-    eprintln!("{:?}: {passed} tests passed in {} s", run.classes, began.elapsed().as_secs());
+    eprintln!(
+        "{:?}: {passed} tests passed in {} s",
+        run.classes,
+        began.elapsed().as_secs()
+    );
     if output.status.success() && passed >= run.passes {
         return None;
     }
     let nodes = std::fs::read_to_string(folder.path().join("nodes.log")).unwrap_or_default();
     let errors = String::from_utf8_lossy(&output.stderr);
-    Some(format!("{:?}: {passed} passed, {} do\n{printed}\n{errors}\n{nodes}", run.classes, run.passes))
+    Some(format!(
+        "{:?}: {passed} passed, {} do\n{printed}\n{errors}\n{nodes}",
+        run.classes, run.passes
+    ))
 }
 
 fn java(classes: &[&str], folder: &Path) -> Command {
     let java = clients_folder().join("java");
     let tests = java.join("kafka-tests");
     // The classes that start a Millstream node come before Kafka's in the class path.
-    let path = [tests.join("classes"), tests.join("libs/*"), java.join("libs/*")]
-        .map(|path| path.display().to_string())
-        .join(":");
+    let path = [
+        tests.join("classes"),
+        tests.join("libs/*"),
+        java.join("libs/*"),
+    ]
+    .map(|path| path.display().to_string())
+    .join(":");
     let mut command = Command::new("java");
-    command.arg(format!("-javaagent:{}", tests.join("node-for-broker.jar").display()));
-    command.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"]);
+    command.arg(format!(
+        "-javaagent:{}",
+        tests.join("node-for-broker.jar").display()
+    ));
+    command.args([
+        "-Xmx512m",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:+UseSerialGC",
+        "-Xlog:disable",
+    ]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=off");
     command.arg(format!("-Djava.io.tmpdir={}", folder.display()));
     command.arg(format!("-Dmillstream.binary={}", binary().display()));
-    command.arg(format!("-Dmillstream.log={}", folder.join("nodes.log").display()));
+    command.arg(format!(
+        "-Dmillstream.log={}",
+        folder.join("nodes.log").display()
+    ));
     if let Ok(wire) = std::env::var("MILLSTREAM_WIRE") {
         command.arg(format!("-Dmillstream.wire={wire}"));
     }
-    command.args(["-cp", &path, "org.junit.platform.console.ConsoleLauncher", "execute", "--disable-banner"]);
+    command.args([
+        "-cp",
+        &path,
+        "org.junit.platform.console.ConsoleLauncher",
+        "execute",
+        "--disable-banner",
+    ]);
     command.args(["--disable-ansi-colors", "--details=summary"]);
     command.arg("--config=junit.jupiter.extensions.autodetection.enabled=true");
-    command.args(classes.iter().map(|class| format!("--select-class={class}")));
-    command.args(EXCLUDED.iter().map(|(name, _)| format!("--exclude-methodname=.*{name}")));
+    command.args(
+        classes
+            .iter()
+            .map(|class| format!("--select-class={class}")),
+    );
+    command.args(
+        EXCLUDED
+            .iter()
+            .map(|(name, _)| format!("--exclude-methodname=.*{name}")),
+    );
     command.current_dir(folder);
     command
 }
 
 /// One of these franz-go tests reads its own source code, and the others take longest.
-const FRANZ_GO_LONG: &str = "^(TestOptValuesCoversEveryOption|TestGroupETL|TestIssue434|TestIssue337)$";
+const FRANZ_GO_LONG: &str =
+    "^(TestOptValuesCoversEveryOption|TestGroupETL|TestIssue434|TestIssue337)$";
 const FRANZ_GO_SOURCE: &str = "^TestOptValuesCoversEveryOption$";
 /// Number of records in the longer tests. The default is 500,000.
 const FRANZ_GO_RECORDS: &str = "5000";
@@ -214,9 +323,18 @@ fn franz_gos_own_tests_pass() {
         let node = Node::start(&[]);
         let mut tests = Command::new(clients_folder().join("go/franz-go.test"));
         tests.args(["-test.timeout=5m", "-test.skip", skipped]);
-        tests.env("KGO_SEEDS", &node.kafka).env("KGO_TEST_RF", "1").env("KGO_TEST_RECORDS", FRANZ_GO_RECORDS);
+        tests
+            .env("KGO_SEEDS", &node.kafka)
+            .env("KGO_TEST_RF", "1")
+            .env("KGO_TEST_RECORDS", FRANZ_GO_RECORDS);
         let output = tests.env("KGO_LOG_LEVEL", "none").output().unwrap();
-        (!output.status.success()).then(|| format!("{}\n{}", String::from_utf8_lossy(&output.stdout), node.log()))
+        (!output.status.success()).then(|| {
+            format!(
+                "{}\n{}",
+                String::from_utf8_lossy(&output.stdout),
+                node.log()
+            )
+        })
     });
     assert_eq!(failure, None);
 }

@@ -1,5 +1,5 @@
-//! Apache Kafka's own console tools, each against one node, and Kafka Connect standalone with its file source and sink,
-//! killed and resumed.
+//! Apache Kafka's own console tools, each against one node, and Kafka Connect standalone with its
+//! file source and sink, killed and resumed.
 
 use millstream_e2e::{JavaProgram, Node, eventually, kafka_tool, kafka_tools};
 use std::io::Write;
@@ -10,15 +10,20 @@ use std::time::Duration;
 struct Call {
     /// Java class. A leading dot stands for `org.apache.kafka.tools`.
     class: &'static str,
-    /// Arguments. `@` stands for the bootstrap option with the node's address, and `{name}` for the path of the file
-    /// with that name.
+    /// Arguments. `@` stands for the bootstrap option with the node's address, and `{name}` for the
+    /// path of the file with that name.
     args: &'static str,
     input: &'static str,
     prints: &'static [&'static str],
 }
 
 const fn call(class: &'static str, args: &'static str, prints: &'static [&'static str]) -> Call {
-    Call { class, args, input: "", prints }
+    Call {
+        class,
+        args,
+        input: "",
+        prints,
+    }
 }
 
 const TOPICS: &str = ".TopicCommand";
@@ -31,20 +36,37 @@ const TRANSACTIONS: &str = ".TransactionsCommand";
 
 /// Input files of the tools.
 const FILES: &[(&str, &str)] = &[
-    ("election", r#"{"partitions":[{"topic":"t","partition":0}]}"#),
-    ("deletion", r#"{"version":1,"partitions":[{"topic":"t","partition":1,"offset":1}]}"#),
-    ("assignment", r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#),
+    (
+        "election",
+        r#"{"partitions":[{"topic":"t","partition":0}]}"#,
+    ),
+    (
+        "deletion",
+        r#"{"version":1,"partitions":[{"topic":"t","partition":1,"offset":1}]}"#,
+    ),
+    (
+        "assignment",
+        r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#,
+    ),
 ];
 
 /// The order matters: each call uses the results of the previous ones.
 const CALLS: &[Call] = &[
-    call(TOPICS, "@ --create --topic t --partitions 2 --config retention.ms=-1", &["Created topic t."]),
+    call(
+        TOPICS,
+        "@ --create --topic t --partitions 2 --config retention.ms=-1",
+        &["Created topic t."],
+    ),
     call(TOPICS, "@ --list", &["t verified"]),
     call(TOPICS, "@ --alter --topic t --partitions 3", &[]),
     call(
         TOPICS,
         "@ --describe --topic t",
-        &["PartitionCount: 3", "Configs: retention.ms=-1", "Partition: 2 Leader: 1 Replicas: 1 Isr: 1"],
+        &[
+            "PartitionCount: 3",
+            "Configs: retention.ms=-1",
+            "Partition: 2 Leader: 1 Replicas: 1 Isr: 1",
+        ],
     ),
     Call {
         class: ".ConsoleProducer",
@@ -67,19 +89,55 @@ const CALLS: &[Call] = &[
         "@ --topic t --group s --max-messages 3 --formatter-property print.key=true --timeout-ms 60000",
         &["a 1", "b 2", "c 3", "Processed a total of 3 messages"],
     ),
-    call(".consumer.group.ShareGroupCommand", "@ --describe --group s --state", &["Empty 0"]),
-    call(".GetOffsetShell", "@ --topic t", &["t:0:0", "t:1:2", "t:2:1"]),
-    call(".GetOffsetShell", "@ --topic t --time earliest", &["t:0:0", "t:1:0", "t:2:0"]),
-    call(".GetOffsetShell", "@ --topic t --time max-timestamp", &["t:1:1", "t:2:0"]),
+    call(
+        ".consumer.group.ShareGroupCommand",
+        "@ --describe --group s --state",
+        &["Empty 0"],
+    ),
+    call(
+        ".GetOffsetShell",
+        "@ --topic t",
+        &["t:0:0", "t:1:2", "t:2:1"],
+    ),
+    call(
+        ".GetOffsetShell",
+        "@ --topic t --time earliest",
+        &["t:0:0", "t:1:0", "t:2:0"],
+    ),
+    call(
+        ".GetOffsetShell",
+        "@ --topic t --time max-timestamp",
+        &["t:1:1", "t:2:0"],
+    ),
     call(GROUPS, "@ --list", &["g"]),
-    call(GROUPS, "@ --describe --group g", &["has no active members", "g t 1 2 2 0 - - -"]),
-    call(GROUPS, "@ --describe --group g --members", &["has no active members"]),
+    call(
+        GROUPS,
+        "@ --describe --group g",
+        &["has no active members", "g t 1 2 2 0 - - -"],
+    ),
+    call(
+        GROUPS,
+        "@ --describe --group g --members",
+        &["has no active members"],
+    ),
     call(GROUPS, "@ --describe --group g --state", &["Empty 0"]),
-    call(GROUPS, "@ --group g --topic t --reset-offsets --to-earliest --execute", &["g t 1 0"]),
+    call(
+        GROUPS,
+        "@ --group g --topic t --reset-offsets --to-earliest --execute",
+        &["g t 1 0"],
+    ),
     call(GROUPS, "@ --describe --group g", &["g t 1 0 2 2 - - -"]),
     call(".GroupsCommand", "@ --list", &["g Classic consumer"]),
-    call(GROUPS, "@ --group g --topic t --delete-offsets", &["t 1 Successful"]),
-    call(GROUPS, "@ --delete --group g", &["Deletion of requested consumer groups ('g') was successful."]),
+    call(
+        GROUPS,
+        "@ --group g --topic t --delete-offsets",
+        &["t 1 Successful"],
+    ),
+    call(
+        GROUPS,
+        "@ --delete --group g",
+        &["Deletion of requested consumer groups ('g') was successful."],
+    ),
     call(
         CONFIGS,
         "@ --alter --entity-type topics --entity-name t --add-config max.message.bytes=2000000",
@@ -88,7 +146,9 @@ const CALLS: &[Call] = &[
     call(
         CONFIGS,
         "@ --describe --entity-type topics --entity-name t",
-        &["synonyms={DYNAMIC_TOPIC_CONFIG:max.message.bytes=2000000, DEFAULT_CONFIG:message.max.bytes=1048588}"],
+        &[
+            "synonyms={DYNAMIC_TOPIC_CONFIG:max.message.bytes=2000000, DEFAULT_CONFIG:message.max.bytes=1048588}",
+        ],
     ),
     call(
         CONFIGS,
@@ -110,7 +170,11 @@ const CALLS: &[Call] = &[
         "@ --alter --entity-type users --entity-name ann --add-config SCRAM-SHA-256=[password=pw]",
         &["Completed updating"],
     ),
-    call(CONFIGS, "@ --describe --entity-type users --entity-name ann", &["'ann' are SCRAM-SHA-256=iterations=4096"]),
+    call(
+        CONFIGS,
+        "@ --describe --entity-type users --entity-name ann",
+        &["'ann' are SCRAM-SHA-256=iterations=4096"],
+    ),
     // While the node has a user, its HTTP API needs a login.
     call(
         CONFIGS,
@@ -122,11 +186,26 @@ const CALLS: &[Call] = &[
         "@ --alter --name m --metrics org.apache.kafka.producer. --interval 5000",
         &["Altered client metrics config for m."],
     ),
-    call(METRICS, "@ --describe --name m", &["interval.ms=5000", "metrics=org.apache.kafka.producer."]),
-    call(METRICS, "@ --delete --name m", &["Deleted client metrics config for m."]),
+    call(
+        METRICS,
+        "@ --describe --name m",
+        &["interval.ms=5000", "metrics=org.apache.kafka.producer."],
+    ),
+    call(
+        METRICS,
+        "@ --delete --name m",
+        &["Deleted client metrics config for m."],
+    ),
     call(".ClusterTool", "cluster-id @", &["Cluster ID: "]),
     call(".ClusterTool", "list-endpoints @", &["unfenced broker"]),
-    call(".BrokerApiVersionsCommand", "@", &["Produce(0): 0 to 13 [usable: 13]", "Fetch(1): 4 to 18 [usable: 18]"]),
+    call(
+        ".BrokerApiVersionsCommand",
+        "@",
+        &[
+            "Produce(0): 0 to 13 [usable: 13]",
+            "Fetch(1): 4 to 18 [usable: 18]",
+        ],
+    ),
     call(
         ".FeatureCommand",
         "@ describe",
@@ -135,7 +214,11 @@ const CALLS: &[Call] = &[
             "transaction.version SupportedMinVersion: 0 SupportedMaxVersion: 2 FinalizedVersionLevel: 2",
         ],
     ),
-    call(QUORUM, "@ describe --status", &["LeaderId: 1", "MaxFollowerLag: 0"]),
+    call(
+        QUORUM,
+        "@ describe --status",
+        &["LeaderId: 1", "MaxFollowerLag: 0"],
+    ),
     call(QUORUM, "@ describe --replication", &["Leader"]),
     call(
         ".LogDirsCommand",
@@ -147,7 +230,11 @@ const CALLS: &[Call] = &[
         "@ --election-type preferred --path-to-json-file {election}",
         &["Valid replica already elected for partitions t-0"],
     ),
-    call(".DeleteRecordsCommand", "@ --offset-json-file {deletion}", &["partition: t-1 low_watermark: 1"]),
+    call(
+        ".DeleteRecordsCommand",
+        "@ --offset-json-file {deletion}",
+        &["partition: t-1 low_watermark: 1"],
+    ),
     call(
         REASSIGN,
         "@ --reassignment-json-file {assignment} --execute",
@@ -164,7 +251,11 @@ const CALLS: &[Call] = &[
         "@ --topic t --num-records 2000 --record-size 100 --throughput -1 --transactional-id p --transaction-duration-ms 1000",
         &["2000 records sent"],
     ),
-    call(".ConsumerPerformance", "@ --topic t --num-records 2000 --timeout 60000", &[", 2000, "]),
+    call(
+        ".ConsumerPerformance",
+        "@ --topic t --num-records 2000 --timeout 60000",
+        &[", 2000, "],
+    ),
     call(
         ".VerifiableConsumer",
         "@ --topic verified --group-id v --max-messages 5 --reset-policy earliest",
@@ -176,13 +267,28 @@ const CALLS: &[Call] = &[
         &["Percentiles: 50th = "],
     ),
     call(TRANSACTIONS, "@ list", &["p 1 ", " CompleteCommit"]),
-    call(TRANSACTIONS, "@ describe --transactional-id p", &["CompleteCommit 60000"]),
-    call(TRANSACTIONS, "@ describe-producers --topic t --partition 0", &["ProducerId ProducerEpoch", "None"]),
-    call(TRANSACTIONS, "@ find-hanging --broker-id 1", &["Topic Partition ProducerId"]),
+    call(
+        TRANSACTIONS,
+        "@ describe --transactional-id p",
+        &["CompleteCommit 60000"],
+    ),
+    call(
+        TRANSACTIONS,
+        "@ describe-producers --topic t --partition 0",
+        &["ProducerId ProducerEpoch", "None"],
+    ),
+    call(
+        TRANSACTIONS,
+        "@ find-hanging --broker-id 1",
+        &["Topic Partition ProducerId"],
+    ),
     call(
         "org.apache.kafka.tools.StreamsResetter",
         "@ --application-id v --input-topics verified --force",
-        &["Topic: verified Partition: 0 Offset: 0", "Deleting inferred internal topics []"],
+        &[
+            "Topic: verified Partition: 0 Offset: 0",
+            "Deleting inferred internal topics []",
+        ],
     ),
     call(TOPICS, "@ --delete --topic t", &[]),
 ];
@@ -201,7 +307,14 @@ fn kafka_console_tools_work() {
     node.ok(&["topic", "create", "verified"]);
     let produced = kafka_tool(
         "org.apache.kafka.tools.VerifiableProducer",
-        &["--bootstrap-server", &node.kafka, "--topic", "verified", "--max-messages", "5"],
+        &[
+            "--bootstrap-server",
+            &node.kafka,
+            "--topic",
+            "verified",
+            "--max-messages",
+            "5",
+        ],
     );
     assert!(produced.contains(r#""sent":5,"acked":5"#), "{produced}");
     let calls: Vec<(String, Vec<String>, &str)> = CALLS
@@ -212,22 +325,40 @@ fn kafka_console_tools_work() {
             } else {
                 call.class.to_owned()
             };
-            let args = filled.iter().fold(call.args.to_owned(), |args, (name, value)| args.replace(name, value));
-            (class, args.split(' ').map(str::to_owned).collect(), call.input)
+            let args = filled
+                .iter()
+                .fold(call.args.to_owned(), |args, (name, value)| {
+                    args.replace(name, value)
+                });
+            (
+                class,
+                args.split(' ').map(str::to_owned).collect(),
+                call.input,
+            )
         })
         .collect();
-    let calls: Vec<(&str, Vec<String>, &str)> =
-        calls.iter().map(|(class, args, input)| (class.as_str(), args.clone(), *input)).collect();
+    let calls: Vec<(&str, Vec<String>, &str)> = calls
+        .iter()
+        .map(|(class, args, input)| (class.as_str(), args.clone(), *input))
+        .collect();
     let ended = kafka_tools(&calls);
     assert_eq!(ended.len(), CALLS.len());
     for (call, (status, printed)) in CALLS.iter().zip(ended) {
         assert_eq!(status, 0, "{} {}:\n{printed}", call.class, call.args);
         let found = printed.split_whitespace().collect::<Vec<_>>().join(" ");
         for words in call.prints {
-            assert!(found.contains(words), "{} {} does not print {words:?}:\n{printed}", call.class, call.args);
+            assert!(
+                found.contains(words),
+                "{} {} does not print {words:?}:\n{printed}",
+                call.class,
+                call.args
+            );
         }
     }
-    assert!(!node.ok(&["topic", "list"]).contains("\nt "), "the last tool deleted it");
+    assert!(
+        !node.ok(&["topic", "list"]).contains("\nt "),
+        "the last tool deleted it"
+    );
 }
 
 /// Starts Kafka Connect.
@@ -236,8 +367,8 @@ fn connect(settings: &[PathBuf]) -> JavaProgram {
     JavaProgram::start("org.apache.kafka.connect.cli.ConnectStandalone", &settings)
 }
 
-/// Returns the settings of a worker, of a source that reads `in` into the topic `lines`, and of a sink that writes the
-/// topic to `out`.
+/// Returns the settings of a worker, of a source that reads `in` into the topic `lines`, and of a
+/// sink that writes the topic to `out`.
 fn settings(folder: &Path, bootstrap: &str) -> Vec<PathBuf> {
     let location = folder.display();
     let worker = format!(
@@ -253,8 +384,14 @@ fn settings(folder: &Path, bootstrap: &str) -> Vec<PathBuf> {
     };
     let files = [
         ("worker", worker),
-        ("source", connector("Source", &format!("file={location}/in\ntopic=lines"))),
-        ("sink", connector("Sink", &format!("file={location}/out\ntopics=lines"))),
+        (
+            "source",
+            connector("Source", &format!("file={location}/in\ntopic=lines")),
+        ),
+        (
+            "sink",
+            connector("Sink", &format!("file={location}/out\ntopics=lines")),
+        ),
     ];
     files
         .into_iter()
@@ -271,7 +408,11 @@ fn kafka_connect_copies_a_file_across_kills() {
     let mut node = Node::start(&["group.initial.rebalance.delay.ms=0"]);
     node.ok(&["topic", "create", "lines", "--partitions", "1"]);
     let folder = node.folder().to_owned();
-    let lines = |numbers: std::ops::Range<u32>| numbers.map(|number| format!("line {number}\n")).collect::<String>();
+    let lines = |numbers: std::ops::Range<u32>| {
+        numbers
+            .map(|number| format!("line {number}\n"))
+            .collect::<String>()
+    };
     let mut input = std::fs::File::create(folder.join("in")).unwrap();
     let mut add = |numbers| input.write_all(lines(numbers).as_bytes()).unwrap();
     add(0..500);
@@ -280,7 +421,9 @@ fn kafka_connect_copies_a_file_across_kills() {
         eventually("the sink has every line", Duration::from_secs(120), || {
             let out = std::fs::read_to_string(folder.join("out")).unwrap_or_default();
             // Delivery is at least once: a killed worker may write uncommitted lines again.
-            (0..count).all(|number| out.contains(&format!("line {number}\n"))).then_some(out)
+            (0..count)
+                .all(|number| out.contains(&format!("line {number}\n")))
+                .then_some(out)
         })
     };
     let worker = connect(&settings);
@@ -293,8 +436,15 @@ fn kafka_connect_copies_a_file_across_kills() {
     let _worker = connect(&settings);
     wait_for_lines(1_500);
     let topic = node.ok(&["topic", "consume", "lines"]);
-    let mut seen: Vec<u32> = topic.lines().map(|line| line.strip_prefix("line ").unwrap().parse().unwrap()).collect();
+    let mut seen: Vec<u32> = topic
+        .lines()
+        .map(|line| line.strip_prefix("line ").unwrap().parse().unwrap())
+        .collect();
     seen.sort_unstable();
     seen.dedup();
-    assert_eq!(seen, (0..1_500).collect::<Vec<_>>(), "the topic has every line");
+    assert_eq!(
+        seen,
+        (0..1_500).collect::<Vec<_>>(),
+        "the topic has every line"
+    );
 }

@@ -1,6 +1,7 @@
-//! Runs the documentation as printed: the README, the tutorial, every page in `docs/guides`, and the procedure that
-//! secures a node. Each page starts in an empty folder. The commands of its `sh` blocks run in order, and their output must
-//! match the `text` block that follows. `cluster.rs` runs the block with three nodes.
+//! Runs the documentation as printed: the README, the tutorial, every page in `docs/guides`, and
+//! the procedure that secures a node. Each page starts in an empty folder. The commands of its `sh`
+//! blocks run in order, and their output must match the `text` block that follows. `cluster.rs`
+//! runs the block with three nodes.
 
 pub mod markdown;
 pub mod network;
@@ -14,14 +15,33 @@ const README: &str = "README.md";
 const TUTORIAL: &str = "docs/tutorial.md";
 const GUIDES: &str = "docs/guides";
 
-/// Commands that these tests do not run, with the reason. A command that no page has any more fails a test.
+/// Commands that these tests do not run, with the reason. A command that no page has any more fails
+/// a test.
 const NOT_RUN: [(&str, &str); 7] = [
-    ("cargo run -- demo", "tests/demo.rs runs it and checks its output"),
-    ("cargo xtask test", "it runs this test; .ci/run calls it on a fresh clone"),
-    ("cargo build", "cargo has built the binary before it runs this test"),
-    ("export PATH=\"$PWD/target/debug:$PATH\"", "PATH leads to the binary under test"),
-    ("mkdir ~/millstream-tour && cd ~/millstream-tour", "the folder is a temporary one"),
-    ("pip install 'moto[server]'", "`cargo xtask test` has installed it; the next command starts it"),
+    (
+        "cargo run -- demo",
+        "tests/demo.rs runs it and checks its output",
+    ),
+    (
+        "cargo xtask test",
+        "it runs this test; .ci/run calls it on a fresh clone",
+    ),
+    (
+        "cargo build",
+        "cargo has built the binary before it runs this test",
+    ),
+    (
+        "export PATH=\"$PWD/target/debug:$PATH\"",
+        "PATH leads to the binary under test",
+    ),
+    (
+        "mkdir ~/millstream-tour && cd ~/millstream-tour",
+        "the folder is a temporary one",
+    ),
+    (
+        "pip install 'moto[server]'",
+        "`cargo xtask test` has installed it; the next command starts it",
+    ),
     (
         "connect-mirror-maker.sh examples/from-kafka/mirror.properties",
         "tests/migration.rs runs it, with a Kafka beside it",
@@ -50,8 +70,13 @@ fn guides_open_with_an_example() {
     for guide in guides() {
         let text = markdown::read(&guide);
         let opening = blocks(text.split("\n## ").next().unwrap());
-        let has_example = opening.iter().any(|block| !runnable_commands(block).is_empty());
-        assert!(has_example, "{guide} needs a command that this test runs before its first section");
+        let has_example = opening
+            .iter()
+            .any(|block| !runnable_commands(block).is_empty());
+        assert!(
+            has_example,
+            "{guide} needs a command that this test runs before its first section"
+        );
     }
 }
 
@@ -63,12 +88,15 @@ fn secure_procedure_opens_a_node_with_tls_and_a_user() {
         'sasl.password': sys.argv[1]}).list_topics('private', timeout=60).topics))";
     let page = markdown::read("docs/operating/secure.md");
     let steps = blocks(page.split("\n## ").nth(1).unwrap());
-    let of_language = |language: &'static str| steps.iter().filter(move |block| block.language == language);
+    let of_language =
+        |language: &'static str| steps.iter().filter(move |block| block.language == language);
     let script = format!(
         "set -e; trap 'kill %1; wait' EXIT\n{}millstream topic create private\n{} -c \"{KAFKA}\" $PASSWORD\n\
          for path in healthz '' metrics v1/topics subjects openapi.json unknown; do \
          curl -s --cacert node.crt -o /dev/null -w '%{{http_code}} ' https://localhost:9080/$path; done",
-        of_language("sh").map(|block| block.text.as_str()).collect::<String>(),
+        of_language("sh")
+            .map(|block| block.text.as_str())
+            .collect::<String>(),
         clients_folder().join("python/bin/python").display()
     );
     let output = Terminal::open().run(&script);
@@ -79,7 +107,10 @@ fn secure_procedure_opens_a_node_with_tls_and_a_user() {
         String::from_utf8_lossy(&output.stderr)
     );
     for expected in of_language("text") {
-        assert!(printed.lines().any(|line| line == expected.text.trim_end()), "{expected:?}\n{printed}");
+        assert!(
+            printed.lines().any(|line| line == expected.text.trim_end()),
+            "{expected:?}\n{printed}"
+        );
     }
 }
 
@@ -87,7 +118,10 @@ fn secure_procedure_opens_a_node_with_tls_and_a_user() {
 #[test]
 fn blocks_are_commands_or_their_output() {
     let mut all_commands = Vec::new();
-    for page in [README.to_owned(), TUTORIAL.to_owned()].into_iter().chain(guides()) {
+    for page in [README.to_owned(), TUTORIAL.to_owned()]
+        .into_iter()
+        .chain(guides())
+    {
         let blocks = blocks(&markdown::read(&page));
         for (at, block) in blocks.iter().enumerate() {
             let is_known = match block.language.as_str() {
@@ -96,9 +130,18 @@ fn blocks_are_commands_or_their_output() {
                 "sql" | "toml" | "json" => page.starts_with(GUIDES),
                 _ => false,
             };
-            assert!(is_known, "{page}:{} is neither `sh` nor the `text` after one: nothing tests it", block.line);
+            assert!(
+                is_known,
+                "{page}:{} is neither `sh` nor the `text` after one: nothing tests it",
+                block.line
+            );
         }
-        all_commands.extend(blocks.iter().filter(|block| block.language == "sh").flat_map(commands));
+        all_commands.extend(
+            blocks
+                .iter()
+                .filter(|block| block.language == "sh")
+                .flat_map(commands),
+        );
     }
     for (command, reason) in NOT_RUN {
         assert!(
@@ -107,15 +150,23 @@ fn blocks_are_commands_or_their_output() {
         );
     }
     let installed = include_str!("../clients/python/requirements.txt");
-    assert!(installed.contains("moto[server]"), "requirements.txt must list the package that the tutorial installs");
+    assert!(
+        installed.contains("moto[server]"),
+        "requirements.txt must list the package that the tutorial installs"
+    );
 }
 
 /// Returns the paths of all guides in the repository.
 fn guides() -> Vec<String> {
     let entries = std::fs::read_dir(markdown::root().join(GUIDES)).unwrap();
-    let mut pages: Vec<String> =
-        entries.map(|entry| format!("{GUIDES}/{}", entry.unwrap().file_name().display())).collect();
-    pages.retain(|page| std::path::Path::new(page).extension().is_some_and(|extension| extension == "md"));
+    let mut pages: Vec<String> = entries
+        .map(|entry| format!("{GUIDES}/{}", entry.unwrap().file_name().display()))
+        .collect();
+    pages.retain(|page| {
+        std::path::Path::new(page)
+            .extension()
+            .is_some_and(|extension| extension == "md")
+    });
     pages.sort();
     assert!(!pages.is_empty(), "{GUIDES} has no pages");
     pages
@@ -131,14 +182,22 @@ fn run_page(page: &str) {
     for (at, block) in blocks.iter().enumerate() {
         let output = blocks.get(at + 1).filter(|next| next.language == "text");
         let place = format!("{page}:{}", block.line);
-        terminal.paste(&place, &runnable_commands(block), output.map(|output| output.text.as_str()));
+        terminal.paste(
+            &place,
+            &runnable_commands(block),
+            output.map(|output| output.text.as_str()),
+        );
     }
     terminal.stop_node();
 }
 
 /// Returns the commands of an `sh` block, except those in [`NOT_RUN`].
 fn runnable_commands(block: &Block) -> Vec<String> {
-    let mut found = if block.language == "sh" { commands(block) } else { Vec::new() };
+    let mut found = if block.language == "sh" {
+        commands(block)
+    } else {
+        Vec::new()
+    };
     found.retain(|command| NOT_RUN.iter().all(|(skipped, _)| skipped != command));
     found
 }

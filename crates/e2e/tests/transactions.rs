@@ -1,6 +1,6 @@
-//! Transactions with real clients: librdkafka, which adds partitions itself, and Kafka's own client, which leaves that
-//! to the broker. Consume-transform-produce loops must write each result exactly once, across aborts and kills of the
-//! node and of Kafka Streams.
+//! Transactions with real clients: librdkafka, which adds partitions itself, and Kafka's own
+//! client, which leaves that to the broker. Consume-transform-produce loops must write each result
+//! exactly once, across aborts and kills of the node and of Kafka Streams.
 //!
 //! `MILLSTREAM_STREAMS_KILLS` sets the number of times that Kafka Streams is killed (1 by default).
 
@@ -16,7 +16,10 @@ const RECORDS: usize = 60;
 
 fn values(node: &Node, topic: &str, isolation: &str) -> Vec<String> {
     let lines = run_script(PROGRAM, &["read", &node.kafka, topic, isolation], &[]);
-    lines.iter().map(|line| line["value"].as_str().unwrap().to_owned()).collect()
+    lines
+        .iter()
+        .map(|line| line["value"].as_str().unwrap().to_owned())
+        .collect()
 }
 
 fn numbers() -> Vec<String> {
@@ -39,27 +42,52 @@ fn node() -> Node {
 
 fn assert_copied(node: &Node, answer: &Value) {
     assert_eq!(answer, &json!({"committed": 6, "aborted": 2}));
-    eventually("the last transaction's markers", Duration::from_secs(30), || {
-        (values(node, "out", "read_committed") == numbers()).then_some(())
-    });
+    eventually(
+        "the last transaction's markers",
+        Duration::from_secs(30),
+        || (values(node, "out", "read_committed") == numbers()).then_some(()),
+    );
     let all = values(node, "out", "read_uncommitted");
-    assert_eq!(all.len(), RECORDS + 20, "what was aborted is in the log: {all:?}");
-    assert!(node.ok(&["group", "describe", "copiers"]).contains(" 60 "), "aborted offsets are not committed");
+    assert_eq!(
+        all.len(),
+        RECORDS + 20,
+        "what was aborted is in the log: {all:?}"
+    );
+    assert!(
+        node.ok(&["group", "describe", "copiers"]).contains(" 60 "),
+        "aborted offsets are not committed"
+    );
 }
 
 #[test]
 fn librdkafka_copies_exactly_once() {
     let mut node = node();
     let count = RECORDS.to_string();
-    let copy = ["copy", &node.kafka, "in", "out", "copiers", "copier", &count];
+    let copy = [
+        "copy",
+        &node.kafka,
+        "in",
+        "out",
+        "copiers",
+        "copier",
+        &count,
+    ];
     let answers = run_script(PROGRAM, &copy, &[]);
     assert_copied(&node, &answers[0]);
 
     let leave = |node: &Node| run_script(PROGRAM, &["leave", &node.kafka, "out", "leaver"], &[]);
     assert_eq!(leave(&node), [json!({"left": 10})]);
-    assert_eq!(values(&node, "out", "read_committed"), numbers(), "open records are hidden");
+    assert_eq!(
+        values(&node, "out", "read_committed"),
+        numbers(),
+        "open records are hidden"
+    );
     node.kill_and_restart();
-    assert_eq!(values(&node, "out", "read_committed"), numbers(), "also hidden after a kill");
+    assert_eq!(
+        values(&node, "out", "read_committed"),
+        numbers(),
+        "also hidden after a kill"
+    );
     // A new producer with the same transactional id aborts the open transaction of its predecessor.
     assert_eq!(leave(&node), [json!({"left": 10})]);
     assert_eq!(values(&node, "out", "read_committed"), numbers());
@@ -69,12 +97,31 @@ fn librdkafka_copies_exactly_once() {
 #[test]
 fn java_clients_copy_exactly_once() {
     let node = node();
-    let printed = kafka_tool("Transactions", &[&node.kafka, "in", "out", "copiers", "copier", &RECORDS.to_string()]);
+    let printed = kafka_tool(
+        "Transactions",
+        &[
+            &node.kafka,
+            "in",
+            "out",
+            "copiers",
+            "copier",
+            &RECORDS.to_string(),
+        ],
+    );
     assert_copied(&node, &serde_json::from_str(printed.trim()).unwrap());
     let tool = "org.apache.kafka.tools.TransactionsCommand";
     let listed = kafka_tool(tool, &["--bootstrap-server", &node.kafka, "list"]);
     assert!(listed.contains("copier"), "{listed}");
-    let described = kafka_tool(tool, &["--bootstrap-server", &node.kafka, "describe", "--transactional-id", "copier"]);
+    let described = kafka_tool(
+        tool,
+        &[
+            "--bootstrap-server",
+            &node.kafka,
+            "describe",
+            "--transactional-id",
+            "copier",
+        ],
+    );
     assert!(described.contains("CompleteCommit"), "{described}");
 }
 
@@ -82,40 +129,71 @@ const LINES: u64 = 200;
 
 /// Returns the words of a line.
 fn words(line: u64) -> [String; 3] {
-    [format!("seven{}", line % 7), format!("nine{}", line % 9), "every".to_owned()]
+    [
+        format!("seven{}", line % 7),
+        format!("nine{}", line % 9),
+        "every".to_owned(),
+    ]
 }
 
 /// Returns the counts of each word in order. All counts of a word are in one partition.
 fn counts(node: &Node) -> BTreeMap<String, Vec<u64>> {
     let mut counts: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    for line in run_script(PROGRAM, &["read", &node.kafka, "counts", "read_committed", "2"], &[]) {
-        let (word, count) = (line["key"].as_str().unwrap(), line["value"].as_str().unwrap());
-        counts.entry(word.to_owned()).or_default().push(count.parse().unwrap());
+    for line in run_script(
+        PROGRAM,
+        &["read", &node.kafka, "counts", "read_committed", "2"],
+        &[],
+    ) {
+        let word = line["key"].as_str().unwrap();
+        let count = line["value"].as_str().unwrap();
+        counts
+            .entry(word.to_owned())
+            .or_default()
+            .push(count.parse().unwrap());
     }
     counts
 }
 
 #[test]
 fn kafka_streams_counts_exactly_once_across_kills() {
-    let kills = std::env::var("MILLSTREAM_STREAMS_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
+    let kills = std::env::var("MILLSTREAM_STREAMS_KILLS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(1);
     // Open transactions of a killed instance must time out soon, because they block its successor.
     let node = Node::start(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]);
     for topic in ["lines", "counts"] {
         node.ok(&["topic", "create", topic, "--partitions", "2"]);
     }
     let state = tempfile::tempdir().unwrap();
-    let start = || JavaProgram::start("WordCount", &[&node.kafka, "lines", "counts", state.path().to_str().unwrap()]);
+    let start = || {
+        JavaProgram::start(
+            "WordCount",
+            &[
+                &node.kafka,
+                "lines",
+                "counts",
+                state.path().to_str().unwrap(),
+            ],
+        )
+    };
     let send = |lines: std::ops::Range<u64>| {
         let record = |line: u64| {
             let text = STANDARD.encode(words(line).join(" "));
             json!({"partition": line % 2, "key": null, "value": text, "headers": [], "timestamp": 1_700_000_000_000_i64})
         };
-        Family::Librdkafka.produce(&node.kafka, "lines", "none", &lines.map(record).collect::<Vec<_>>());
+        Family::Librdkafka.produce(
+            &node.kafka,
+            "lines",
+            "none",
+            &lines.map(record).collect::<Vec<_>>(),
+        );
     };
     let mut counter = start();
     for round in 0..kills {
         send(round * LINES..(round + 1) * LINES);
-        let seen = |counts: &BTreeMap<String, Vec<u64>>| counts.get("every").map_or(0, Vec::len) as u64;
+        let seen =
+            |counts: &BTreeMap<String, Vec<u64>>| counts.get("every").map_or(0, Vec::len) as u64;
         eventually("something is counted", Duration::from_secs(120), || {
             (seen(&counts(&node)) > round * LINES).then_some(())
         });
@@ -128,12 +206,22 @@ fn kafka_streams_counts_exactly_once_across_kills() {
         let counted = expected.entry(word).or_default();
         counted.push(counted.len() as u64 + 1);
     }
-    eventually("every word is counted once", Duration::from_secs(180), || {
-        let found = counts(&node);
-        for (word, found) in &found {
-            let one_by_one = found.iter().zip(1..).all(|(count, wanted)| *count == wanted);
-            assert!(one_by_one && found.len() <= expected[word].len(), "{word}: {found:?}");
-        }
-        (found == expected).then_some(())
-    });
+    eventually(
+        "every word is counted once",
+        Duration::from_secs(180),
+        || {
+            let found = counts(&node);
+            for (word, found) in &found {
+                let one_by_one = found
+                    .iter()
+                    .zip(1..)
+                    .all(|(count, wanted)| *count == wanted);
+                assert!(
+                    one_by_one && found.len() <= expected[word].len(),
+                    "{word}: {found:?}"
+                );
+            }
+            (found == expected).then_some(())
+        },
+    );
 }

@@ -1,5 +1,6 @@
-//! Runs every command and every option of the command line. The commands are read from `millstream --help`, and the
-//! test fails with the names of those that no scenario has run successfully.
+//! Runs every command and every option of the command line. The commands are read from
+//! `millstream --help`, and the test fails with the names of those that no scenario has run
+//! successfully.
 
 mod access;
 mod brokers;
@@ -17,8 +18,15 @@ use std::path::Path;
 /// Runs a node in `folder`, calls `work` with it, and stops it.
 fn with_node(line: &CommandLine, folder: &Path, settings: &[&str], work: impl FnOnce(&Shell<'_>)) {
     let data = folder.join("data");
-    let mut args =
-        vec!["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", data.to_str().unwrap()];
+    let mut args = vec![
+        "serve",
+        "--kafka",
+        "127.0.0.1:0",
+        "--http",
+        "127.0.0.1:0",
+        "--data-dir",
+        data.to_str().unwrap(),
+    ];
     args.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
     let node = Running::start(line, &args, &[], &folder.join("node.log"), "http");
     work(&Shell::new(line, folder, &node.after("http")));
@@ -34,7 +42,9 @@ fn every_command_and_option_is_run() {
         std::fs::create_dir(&folder).unwrap();
         folder
     };
-    let (first, second, third) = (of("first"), of("second"), of("third"));
+    let first = of("first");
+    let second = of("second");
+    let third = of("third");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             machine::demo(&line, &first);
@@ -62,28 +72,57 @@ fn every_command_and_option_is_run() {
             produce_consume::writing(shell);
             produce_consume::schemas(shell);
             produce_consume::copies_are_exact(shell);
-            records::groups(shell, shell.rows(&["cluster", "status"])[0]["address"].as_str().unwrap());
+            records::groups(
+                shell,
+                shell.rows(&["cluster", "status"])[0]["address"]
+                    .as_str()
+                    .unwrap(),
+            );
             records::schemas(shell);
             records::sql(shell);
         });
     });
     let missing = line.missing();
-    assert!(missing.is_empty(), "no test ran these successfully; add them to a scenario:\n{}", missing.join("\n"));
+    assert!(
+        missing.is_empty(),
+        "no test ran these successfully; add them to a scenario:\n{}",
+        missing.join("\n")
+    );
 }
 
 #[test]
 fn untested_commands_are_reported() {
     let line = CommandLine::walk();
     assert!(line.run(&["version"], "", &[]).status.success());
-    assert!(line.run(&["config", "topic", "-o", "json"], "", &[]).status.success());
-    assert!(line.run(&["topic", "list", "--help"], "", &[]).status.success());
-    assert!(!line.run(&["topic", "list", "--http", "127.0.0.1:1"], "", &[]).status.success());
+    assert!(
+        line.run(&["config", "topic", "-o", "json"], "", &[])
+            .status
+            .success()
+    );
+    assert!(
+        line.run(&["topic", "list", "--help"], "", &[])
+            .status
+            .success()
+    );
+    assert!(
+        !line
+            .run(&["topic", "list", "--http", "127.0.0.1:1"], "", &[])
+            .status
+            .success()
+    );
     let missing = line.missing();
     let has = |name: &str| missing.iter().any(|one| one == name);
     assert!(has("Any Kafka cluster: --brokers"), "{missing:?}");
-    assert!(!has("version") && !has("config") && !has("--output"), "{missing:?}");
     assert!(
-        has("config --name") && has("topic list") && has("function rollback") && has("sql") && has("--http"),
+        !has("version") && !has("config") && !has("--output"),
+        "{missing:?}"
+    );
+    assert!(
+        has("config --name")
+            && has("topic list")
+            && has("function rollback")
+            && has("sql")
+            && has("--http"),
         "{missing:?}"
     );
 }

@@ -1,12 +1,17 @@
-//! Fuzzes record batches: produced and stored batches must be accepted or refused without a panic, even with a valid
-//! CRC.
+//! Fuzzes record batches: produced and stored batches must be accepted or refused without a panic,
+//! even with a valid CRC.
 
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split};
+use millstream_record::{
+    BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split,
+};
 use millstream_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// Limits for reading a batch, which bound the cost of a malicious one.
-const LIMITS: Limits = Limits { decompressed_bytes_max: 1 << 18, records_max: 1 << 14 };
+const LIMITS: Limits = Limits {
+    decompressed_bytes_max: 1 << 18,
+    records_max: 1 << 14,
+};
 
 /// Runs the target with `bytes` as input.
 pub fn run(bytes: &[u8]) {
@@ -25,19 +30,34 @@ fn with_valid_crc(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) {
-    if let Ok(batches) = check(Bytes::copy_from_slice(bytes), &ValidationRules::client(1 << 20)) {
-        let stored: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
+    if let Ok(batches) = check(
+        Bytes::copy_from_slice(bytes),
+        &ValidationRules::client(1 << 20),
+    ) {
+        let stored: Vec<u8> = batches
+            .iter()
+            .flat_map(|batch| batch.bytes().to_vec())
+            .collect();
         let found = split(stored.into()).map(|found| found.len());
-        assert_eq!(found, Ok(batches.len()), "what the door takes is found again in a log");
+        assert_eq!(
+            found,
+            Ok(batches.len()),
+            "what the door takes is found again in a log"
+        );
     }
     for batch in split(Bytes::copy_from_slice(bytes)).unwrap_or_default() {
         if let Ok(columns) = batch.records(&LIMITS) {
-            assert!(columns.len() <= LIMITS.records_max, "{} records", columns.len());
+            assert!(
+                columns.len() <= LIMITS.records_max,
+                "{} records",
+                columns.len()
+            );
         }
     }
 }
 
-/// Returns batches written by Kafka's own classes, and small ones of every kind written by Millstream.
+/// Returns batches written by Kafka's own classes, and small ones of every kind written by
+/// Millstream.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> = golden().map(<[u8]>::to_vec).to_vec();
@@ -45,11 +65,22 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let mut builder = BatchBuilder::new(codec).producer(ProducerId(7), ProducerEpoch(1), 3);
         for number in 0..3 {
             let headers = [("name", Some(b"value".as_slice())), ("none", None)];
-            builder.push(TimestampMs(1_000 + number), Some(b"key"), (number != 1).then_some(&b"value"[..]), headers);
+            builder.push(
+                TimestampMs(1_000 + number),
+                Some(b"key"),
+                (number != 1).then_some(&b"value"[..]),
+                headers,
+            );
         }
-        seeds.extend(builder.build(Offset(5), LeaderEpoch(2)).map(|batch| batch.bytes().to_vec()));
+        seeds.extend(
+            builder
+                .build(Offset(5), LeaderEpoch(2))
+                .map(|batch| batch.bytes().to_vec()),
+        );
     }
-    let [_, first, second, ..] = &seeds[..] else { return seeds };
+    let [_, first, second, ..] = &seeds[..] else {
+        return seeds;
+    };
     let together = [&first[..], second].concat();
     seeds.push(together);
     seeds

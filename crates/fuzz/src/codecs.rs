@@ -1,4 +1,5 @@
-//! Fuzzes compression codecs: data must decompress within the limit or be refused, whatever size it announces.
+//! Fuzzes compression codecs: data must decompress within the limit or be refused, whatever size it
+//! announces.
 
 use crate::batches;
 use bytes::Bytes;
@@ -21,10 +22,19 @@ pub fn run(bytes: &[u8]) {
 /// Returns a small, a large and a too large value, compressed with each codec.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
-    let kafkas = batches::golden().into_iter().take(4).map(|batch| batch[BATCH_HEADER_BYTES..].to_vec());
+    let kafkas = batches::golden()
+        .into_iter()
+        .take(4)
+        .map(|batch| batch[BATCH_HEADER_BYTES..].to_vec());
     let ours = Codec::ALL.iter().filter(|codec| **codec != Codec::None);
-    let values = [b"abcabcabc, and abc again".to_vec(), vec![b'x'; 5_000], vec![0; 2 * LIMIT]];
-    kafkas.chain(ours.flat_map(|codec| values.iter().filter_map(|value| compressed(*codec, value)))).collect()
+    let values = [
+        b"abcabcabc, and abc again".to_vec(),
+        vec![b'x'; 5_000],
+        vec![0; 2 * LIMIT],
+    ];
+    kafkas
+        .chain(ours.flat_map(|codec| values.iter().filter_map(|value| compressed(*codec, value))))
+        .collect()
 }
 
 /// Returns a record with this value, compressed.

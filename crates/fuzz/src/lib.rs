@@ -1,7 +1,7 @@
 //! Fuzz targets for all parsers of network input and stored files, with their seeds.
 //!
-//! `cargo xtask fuzz` runs them with libFuzzer (`libfuzzer/`), and the tests of this crate run them briefly. A target
-//! panics only if a parser breaks its contract.
+//! `cargo xtask fuzz` runs them with libFuzzer (`libfuzzer/`), and the tests of this crate run them
+//! briefly. A target panics only if a parser breaks its contract.
 
 pub mod batches;
 pub mod blobs;
@@ -30,16 +30,33 @@ pub struct Target {
 /// Defines a target by the name of its module.
 macro_rules! target {
     ($name:ident, $covers:expr) => {
-        Target { name: stringify!($name), run: $name::run, seeds: $name::seeds, covers: &$covers }
+        Target {
+            name: stringify!($name),
+            run: $name::run,
+            seeds: $name::seeds,
+            covers: &$covers,
+        }
     };
 }
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
     target!(requests, ["/protocol/src/", "/kafka-protocol-"]),
-    target!(blobs, ["/group/src/subscription.rs", "/protocol/src/telemetry.rs"]),
+    target!(
+        blobs,
+        ["/group/src/subscription.rs", "/protocol/src/telemetry.rs"]
+    ),
     target!(batches, ["/record/src/"]),
-    target!(codecs, ["/record/src/codec", "/lz4_flex-", "/snap-", "/miniz_oxide-", "/flate2-"]),
+    target!(
+        codecs,
+        [
+            "/record/src/codec",
+            "/lz4_flex-",
+            "/snap-",
+            "/miniz_oxide-",
+            "/flate2-"
+        ]
+    ),
     target!(folder, ["/storage/src/", "/record/src/"]),
     target!(
         checkpoints,

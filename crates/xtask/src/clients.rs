@@ -1,5 +1,5 @@
-//! Installs the Kafka clients for the end-to-end tests into a cache folder. An installation is repeated only when its
-//! requirements change.
+//! Installs the Kafka clients for the end-to-end tests into a cache folder. An installation is
+//! repeated only when its requirements change.
 
 use crate::command::passes;
 use std::fs;
@@ -12,27 +12,46 @@ pub const VARIABLE: &str = "MILLSTREAM_E2E_CLIENTS";
 /// Debian packages of kcat and its libraries.
 const KCAT: [&str; 3] = ["kcat", "librdkafka1", "libyajl2"];
 
-/// Installs all clients and returns their folder, which contains `python/bin/python`, `node/node_modules`, `go/client`,
-/// `go/franz-go.test`, `java/libs`, `java/programs.jar`, `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and
-/// `kcat/usr`.
+/// Installs all clients and returns their folder, which contains `python/bin/python`,
+/// `node/node_modules`, `go/client`, `go/franz-go.test`, `java/libs`, `java/programs.jar`,
+/// `java/kafka-tests`, `java/event-ruler`, `java/jdbc` and `kcat/usr`.
 pub fn install(root: &Path) -> Result<PathBuf, String> {
     let sources = root.join("crates/e2e/clients");
     let cache = folder()?;
-    step(&cache, "python", &read(&sources.join("python/requirements.txt"))?, || {
-        let python = cache.join("python");
-        passes(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&python))?;
-        passes(
-            Command::new(python.join("bin/pip"))
-                .args(["install", "-q", "-r"])
-                .arg(sources.join("python/requirements.txt")),
-        )
-    })?;
-    step(&cache, "node", &read(&sources.join("node/package.json"))?, || {
-        let node = cache.join("node");
-        fs::create_dir_all(&node).map_err(|error| error.to_string())?;
-        fs::copy(sources.join("node/package.json"), node.join("package.json")).map_err(|error| error.to_string())?;
-        passes(Command::new("npm").args(["install", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(&node))
-    })?;
+    step(
+        &cache,
+        "python",
+        &read(&sources.join("python/requirements.txt"))?,
+        || {
+            let python = cache.join("python");
+            passes(
+                Command::new("python3")
+                    .args(["-m", "venv", "--clear"])
+                    .arg(&python),
+            )?;
+            passes(
+                Command::new(python.join("bin/pip"))
+                    .args(["install", "-q", "-r"])
+                    .arg(sources.join("python/requirements.txt")),
+            )
+        },
+    )?;
+    step(
+        &cache,
+        "node",
+        &read(&sources.join("node/package.json"))?,
+        || {
+            let node = cache.join("node");
+            fs::create_dir_all(&node).map_err(|error| error.to_string())?;
+            fs::copy(sources.join("node/package.json"), node.join("package.json"))
+                .map_err(|error| error.to_string())?;
+            passes(
+                Command::new("npm")
+                    .args(["install", "--no-audit", "--no-fund", "--loglevel=error"])
+                    .current_dir(&node),
+            )
+        },
+    )?;
     install_go(&cache, &sources.join("go"))?;
     install_java(root)?;
     install_programs(&cache, &sources.join("java"))?;
@@ -49,27 +68,48 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
 /// Builds the Go client programs and the tests of franz-go.
 fn install_go(cache: &Path, go: &Path) -> Result<(), String> {
     let module = read(&go.join("go.mod"))?;
-    let programs =
-        ["main.go", "franz.go", "sarama.go", "listeners.go", "history.go"].map(|program| read(&go.join(program)));
+    let programs = [
+        "main.go",
+        "franz.go",
+        "sarama.go",
+        "listeners.go",
+        "history.go",
+    ]
+    .map(|program| read(&go.join(program)));
     let wanted = programs.into_iter().collect::<Result<String, _>>()? + &module;
     step(cache, "go", &wanted, || {
-        passes(Command::new("go").args(["build", "-o"]).arg(cache.join("go/client")).arg(".").current_dir(go))
+        passes(
+            Command::new("go")
+                .args(["build", "-o"])
+                .arg(cache.join("go/client"))
+                .arg(".")
+                .current_dir(go),
+        )
     })?;
     step(cache, "go-tests", &module, || {
         let compile = ["test", "-c", "-o"];
         let tests = "github.com/twmb/franz-go/pkg/kgo";
-        passes(Command::new("go").args(compile).arg(cache.join("go/franz-go.test")).arg(tests).current_dir(go))
+        passes(
+            Command::new("go")
+                .args(compile)
+                .arg(cache.join("go/franz-go.test"))
+                .arg(tests)
+                .current_dir(go),
+        )
     })
 }
 
 /// Installs only Apache Kafka's clients and tools, and returns the folder of their jars.
 pub fn install_java(root: &Path) -> Result<PathBuf, String> {
-    let (cache, java) = (folder()?, root.join("crates/e2e/clients/java"));
+    let cache = folder()?;
+    let java = root.join("crates/e2e/clients/java");
     let libraries = cache.join("java/libs");
     step(&cache, "java-libs", &read(&java.join("pom.xml"))?, || {
         let target = format!("-DoutputDirectory={}", libraries.display());
         passes(
-            Command::new("mvn").args(["-q", "-B", "-ntp", "dependency:copy-dependencies", &target]).current_dir(&java),
+            Command::new("mvn")
+                .args(["-q", "-B", "-ntp", "dependency:copy-dependencies", &target])
+                .current_dir(&java),
         )
     })?;
     Ok(libraries)
@@ -90,68 +130,155 @@ fn install_programs(clients: &Path, sources: &Path) -> Result<(), String> {
         "WordCount",
     ];
     let programs = NAMES.map(|name| sources.join(format!("src/main/java/{name}.java")));
-    let wanted: String = programs.iter().map(|program| read(program)).collect::<Result<_, _>>()?;
-    step(clients, "java-programs", &(read(&sources.join("pom.xml"))? + &wanted), || {
-        let java = clients.join("java");
-        let (libraries, jar) = (format!("{}/*", java.join("libs").display()), java.join("programs.jar"));
-        passes(Command::new("javac").args(["-cp", &libraries, "-d"]).arg(java.join("classes")).args(&programs))?;
-        // Class data sharing only archives classes from jars.
-        passes(Command::new("jar").arg("cf").arg(&jar).arg("-C").arg(java.join("classes")).arg("."))?;
-        let node = java.join("node");
-        // Removes the remains of an interrupted installation.
-        let _ = fs::remove_dir_all(&node);
-        fs::create_dir_all(&node).map_err(|error| format!("{}: {error}", node.display()))?;
-        let archive = format!("-XX:ArchiveClassesAtExit={}", java.join("programs.jsa").display());
-        let path = format!("{}:{libraries}", jar.display());
-        let mut archived = Command::new("java");
-        archived.args([
-            "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
-            "-Xlog:disable",
-            "-XX:+UseSerialGC",
-            &archive,
-        ]);
-        passes(archived.args(["-cp", &path, "Archived"]).arg(&node).stdout(Stdio::null()))?;
-        fs::remove_dir_all(&node).map_err(|error| format!("{}: {error}", node.display()))
-    })
+    let wanted: String = programs
+        .iter()
+        .map(|program| read(program))
+        .collect::<Result<_, _>>()?;
+    step(
+        clients,
+        "java-programs",
+        &(read(&sources.join("pom.xml"))? + &wanted),
+        || {
+            let java = clients.join("java");
+            let libraries = format!("{}/*", java.join("libs").display());
+            let jar = java.join("programs.jar");
+            passes(
+                Command::new("javac")
+                    .args(["-cp", &libraries, "-d"])
+                    .arg(java.join("classes"))
+                    .args(&programs),
+            )?;
+            // Class data sharing only archives classes from jars.
+            passes(
+                Command::new("jar")
+                    .arg("cf")
+                    .arg(&jar)
+                    .arg("-C")
+                    .arg(java.join("classes"))
+                    .arg("."),
+            )?;
+            let node = java.join("node");
+            // Removes the remains of an interrupted installation.
+            let _ = fs::remove_dir_all(&node);
+            fs::create_dir_all(&node).map_err(|error| format!("{}: {error}", node.display()))?;
+            let archive = format!(
+                "-XX:ArchiveClassesAtExit={}",
+                java.join("programs.jsa").display()
+            );
+            let path = format!("{}:{libraries}", jar.display());
+            let mut archived = Command::new("java");
+            archived.args([
+                "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+                "-Xlog:disable",
+                "-XX:+UseSerialGC",
+                &archive,
+            ]);
+            passes(
+                archived
+                    .args(["-cp", &path, "Archived"])
+                    .arg(&node)
+                    .stdout(Stdio::null()),
+            )?;
+            fs::remove_dir_all(&node).map_err(|error| format!("{}: {error}", node.display()))
+        },
+    )
 }
 
-/// Downloads Apache Kafka's own tests and compiles the code that makes them start a Millstream node.
+/// Downloads Apache Kafka's own tests and compiles the code that makes them start a Millstream
+/// node.
 fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
     const STARTS: &str = "org/apache/kafka/common/test/junit/RaftClusterInvocationContext";
-    const NAMES: [&str; 5] = ["millstream/Agent", "millstream/Node", "millstream/StandIn", "millstream/Wire", STARTS];
+    const NAMES: [&str; 5] = [
+        "millstream/Agent",
+        "millstream/Node",
+        "millstream/StandIn",
+        "millstream/Wire",
+        STARTS,
+    ];
     let files = NAMES.map(|name| sources.join(format!("src/{name}.java")));
-    let wanted: String = files.iter().map(|file| read(file)).collect::<Result<_, _>>()?;
-    step(clients, "java-kafka-tests", &(read(&sources.join("pom.xml"))? + &wanted), || {
-        let java = clients.join("java");
-        let folder = java.join("kafka-tests");
-        // Removes the files of another version.
-        let _ = fs::remove_dir_all(&folder);
-        let copy = ["-q", "-B", "-ntp", "dependency:copy-dependencies", "-DexcludeTransitive=true"];
-        let target = format!("-DoutputDirectory={}", folder.join("libs").display());
-        passes(Command::new("mvn").args(copy).arg(target).current_dir(sources))?;
-        let path = format!("{}/*:{}/*", folder.join("libs").display(), java.join("libs").display());
-        let classes = folder.join("classes");
-        passes(Command::new("javac").args(["-nowarn", "-cp", &path, "-d"]).arg(&classes).args(&files))?;
-        let manifest = folder.join("MANIFEST.MF");
-        fs::write(&manifest, "Premain-Class: millstream.Agent\n").map_err(|error| error.to_string())?;
-        let jar = folder.join("node-for-broker.jar");
-        passes(Command::new("jar").arg("cfm").args([&jar, &manifest]).arg("-C").arg(&classes).arg("."))
-    })
+    let wanted: String = files
+        .iter()
+        .map(|file| read(file))
+        .collect::<Result<_, _>>()?;
+    step(
+        clients,
+        "java-kafka-tests",
+        &(read(&sources.join("pom.xml"))? + &wanted),
+        || {
+            let java = clients.join("java");
+            let folder = java.join("kafka-tests");
+            // Removes the files of another version.
+            let _ = fs::remove_dir_all(&folder);
+            let copy = [
+                "-q",
+                "-B",
+                "-ntp",
+                "dependency:copy-dependencies",
+                "-DexcludeTransitive=true",
+            ];
+            let target = format!("-DoutputDirectory={}", folder.join("libs").display());
+            passes(
+                Command::new("mvn")
+                    .args(copy)
+                    .arg(target)
+                    .current_dir(sources),
+            )?;
+            let path = format!(
+                "{}/*:{}/*",
+                folder.join("libs").display(),
+                java.join("libs").display()
+            );
+            let classes = folder.join("classes");
+            passes(
+                Command::new("javac")
+                    .args(["-nowarn", "-cp", &path, "-d"])
+                    .arg(&classes)
+                    .args(&files),
+            )?;
+            let manifest = folder.join("MANIFEST.MF");
+            fs::write(&manifest, "Premain-Class: millstream.Agent\n")
+                .map_err(|error| error.to_string())?;
+            let jar = folder.join("node-for-broker.jar");
+            passes(
+                Command::new("jar")
+                    .arg("cfm")
+                    .args([&jar, &manifest])
+                    .arg("-C")
+                    .arg(&classes)
+                    .arg("."),
+            )
+        },
+    )
 }
 
 /// Fetches the libraries of the folder `java/<name>`, and compiles its program with them.
-fn install_java_program(clients: &Path, sources: &Path, name: &str, class: &str) -> Result<(), String> {
+fn install_java_program(
+    clients: &Path,
+    sources: &Path,
+    name: &str,
+    class: &str,
+) -> Result<(), String> {
     let sources = &sources.join("java").join(name);
     let program = sources.join(format!("src/{class}.java"));
-    step(clients, &format!("java-{name}"), &(read(&sources.join("pom.xml"))? + &read(&program)?), || {
-        let folder = clients.join("java").join(name);
-        let libraries = folder.join("libs");
-        let target = format!("-DoutputDirectory={}", libraries.display());
-        let copy = ["-q", "-B", "-ntp", "dependency:copy-dependencies", &target];
-        passes(Command::new("mvn").args(copy).current_dir(sources))?;
-        let path = format!("{}/*", libraries.display());
-        passes(Command::new("javac").args(["-cp", &path, "-d"]).arg(folder.join("classes")).arg(&program))
-    })
+    step(
+        clients,
+        &format!("java-{name}"),
+        &(read(&sources.join("pom.xml"))? + &read(&program)?),
+        || {
+            let folder = clients.join("java").join(name);
+            let libraries = folder.join("libs");
+            let target = format!("-DoutputDirectory={}", libraries.display());
+            let copy = ["-q", "-B", "-ntp", "dependency:copy-dependencies", &target];
+            passes(Command::new("mvn").args(copy).current_dir(sources))?;
+            let path = format!("{}/*", libraries.display());
+            passes(
+                Command::new("javac")
+                    .args(["-cp", &path, "-d"])
+                    .arg(folder.join("classes"))
+                    .arg(&program),
+            )
+        },
+    )
 }
 
 /// Installs kcat if it is missing: unpacks the Debian package, which needs no root.
@@ -162,15 +289,26 @@ fn install_kcat(clients: &Path) -> Result<(), String> {
     step(clients, "kcat", KCAT.join(" ").as_str(), || {
         let folder = clients.join("kcat");
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let download = || passes(Command::new("apt-get").args(["-q", "download"]).args(KCAT).current_dir(&folder));
+        let download = || {
+            passes(
+                Command::new("apt-get")
+                    .args(["-q", "download"])
+                    .args(KCAT)
+                    .current_dir(&folder),
+            )
+        };
         if download().is_err() {
             // The package lists are outdated or missing.
             passes(Command::new("apt-get").args(["-q", "update"]))?;
             download()?;
         }
-        let packages = fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        let packages =
+            fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         for package in packages.filter_map(Result::ok).map(|entry| entry.path()) {
-            if package.extension().is_some_and(|extension| extension == "deb") {
+            if package
+                .extension()
+                .is_some_and(|extension| extension == "deb")
+            {
                 passes(Command::new("dpkg").arg("-x").args([&package, &folder]))?;
             }
         }
@@ -191,7 +329,9 @@ fn install_iproute() -> Result<(), String> {
 fn install_chromium() -> Result<(), String> {
     let is_there = |name: &str| Command::new(name).arg("--version").output().is_ok();
     if std::env::var_os("MILLSTREAM_CHROMIUM").is_some()
-        || ["chromium", "chromium-browser", "google-chrome"].into_iter().any(is_there)
+        || ["chromium", "chromium-browser", "google-chrome"]
+            .into_iter()
+            .any(is_there)
     {
         return Ok(());
     }
@@ -202,31 +342,50 @@ fn install_chromium() -> Result<(), String> {
 
 /// Installs Debian's psql if there is none.
 fn install_psql() -> Result<(), String> {
-    if Command::new("psql").arg("--version").output().is_ok_and(|output| output.status.success()) {
+    if Command::new("psql")
+        .arg("--version")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         return Ok(());
     }
-    install_package("postgresql-client").map_err(|error| format!("{error}\nthe tests need psql: install it"))
+    install_package("postgresql-client")
+        .map_err(|error| format!("{error}\nthe tests need psql: install it"))
 }
 
 /// Installs a Debian package, which needs root.
 fn install_package(name: &str) -> Result<(), String> {
     eprintln!("installing {name} (once)");
-    let apt = |args: &[&str]| passes(Command::new("apt-get").arg("-q").args(args).stdout(Stdio::null()));
+    let apt = |args: &[&str]| {
+        passes(
+            Command::new("apt-get")
+                .arg("-q")
+                .args(args)
+                .stdout(Stdio::null()),
+        )
+    };
     let install = || apt(&["install", "-y", "--no-install-recommends", name]);
     // The package lists may be outdated or missing.
     install().or_else(|_| apt(&["update"]).and_then(|()| install()))
 }
 
-/// Returns the folder of the clients. It is in the project's cache folder, which all checkouts share.
+/// Returns the folder of the clients. It is in the project's cache folder, which all checkouts
+/// share.
 fn folder() -> Result<PathBuf, String> {
-    let home = std::env::var_os("HOME").ok_or("HOME is not set: it says where the cache folder is")?;
+    let home =
+        std::env::var_os("HOME").ok_or("HOME is not set: it says where the cache folder is")?;
     let folder = PathBuf::from(home).join(".cache/millstream/clients");
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     Ok(folder)
 }
 
 /// Runs `work` unless it has already succeeded with the same `wanted` text.
-fn step(cache: &Path, name: &str, wanted: &str, work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+fn step(
+    cache: &Path,
+    name: &str,
+    wanted: &str,
+    work: impl FnOnce() -> Result<(), String>,
+) -> Result<(), String> {
     let marker = cache.join(format!("{name}.done"));
     if fs::read_to_string(&marker).is_ok_and(|done| done == wanted) {
         return Ok(());

@@ -1,9 +1,9 @@
-//! `cargo xtask fuzz`: runs the targets of `crates/fuzz` with libFuzzer, each for a given CPU time, and prints a table
-//! of the results.
+//! `cargo xtask fuzz`: runs the targets of `crates/fuzz` with libFuzzer, each for a given CPU time,
+//! and prints a table of the results.
 //!
-//! The results stay in the target folder: inputs with new coverage in `fuzz/corpus/TARGET`, which the next run starts
-//! from, and inputs that revealed a bug in `fuzz/broken/TARGET`. Add the latter to the seeds of the target after the
-//! fix.
+//! The results stay in the target folder: inputs with new coverage in `fuzz/corpus/TARGET`, which
+//! the next run starts from, and inputs that revealed a bug in `fuzz/broken/TARGET`. Add the latter
+//! to the seeds of the target after the fix.
 
 use crate::command::{host, plain, target_folder};
 use std::fs;
@@ -57,22 +57,36 @@ pub fn run(root: &Path, only: &str, seconds: u64) -> Result<(), String> {
         rows.push(row(&target, name, seconds)?);
     }
     if rows.is_empty() {
-        return Err(format!("no target's name contains {only:?}; they are {}", names(root)?.join(", ")));
+        return Err(format!(
+            "no target's name contains {only:?}; they are {}",
+            names(root)?.join(", ")
+        ));
     }
     print!("{}", table(&rows));
-    let broken: Vec<&str> = rows.iter().filter(|row| row.broken > 0).map(|row| row.name.as_str()).collect();
+    let broken: Vec<&str> = rows
+        .iter()
+        .filter(|row| row.broken > 0)
+        .map(|row| row.name.as_str())
+        .collect();
     match broken.is_empty() {
         true => Ok(()),
-        false => Err(format!("broken: {}; see {}", broken.join(", "), target.join("broken").display())),
+        false => Err(format!(
+            "broken: {}; see {}",
+            broken.join(", "),
+            target.join("broken").display()
+        )),
     }
 }
 
 /// Returns the names of all targets. Each target has a program of the same name.
 fn names(root: &Path) -> Result<Vec<String>, String> {
     let folder = root.join("crates/fuzz/libfuzzer/fuzz_targets");
-    let entries = fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let entries =
+        fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let paths = entries.filter_map(Result::ok).map(|entry| entry.path());
-    let mut names: Vec<String> = paths.filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned())).collect();
+    let mut names: Vec<String> = paths
+        .filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()))
+        .collect();
     names.sort();
     Ok(names)
 }
@@ -81,7 +95,8 @@ fn build(root: &Path, target: &Path, name: &str) -> Result<(), String> {
     // The fuzz build uses the dependency versions of the product.
     let lock = root.join("crates/fuzz/libfuzzer/Cargo.lock");
     if !lock.exists() {
-        fs::copy(root.join("Cargo.lock"), &lock).map_err(|error| format!("{}: {error}", lock.display()))?;
+        fs::copy(root.join("Cargo.lock"), &lock)
+            .map_err(|error| format!("{}: {error}", lock.display()))?;
     }
     let mut cargo = plain("cargo");
     cargo.args([
@@ -96,9 +111,17 @@ fn build(root: &Path, target: &Path, name: &str) -> Result<(), String> {
         "--bin",
         "replay",
     ]);
-    cargo.env("RUSTFLAGS", FLAGS).env("CARGO_TARGET_DIR", target).envs(PROFILE).current_dir(root);
+    cargo
+        .env("RUSTFLAGS", FLAGS)
+        .env("CARGO_TARGET_DIR", target)
+        .envs(PROFILE)
+        .current_dir(root);
     let status = cargo.status().map_err(|error| format!("cargo: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("{name} does not build: {status}")) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("{name} does not build: {status}"))
+    }
 }
 
 fn row(target: &Path, name: &str, seconds: u64) -> Result<Row, String> {
@@ -108,40 +131,70 @@ fn row(target: &Path, name: &str, seconds: u64) -> Result<Row, String> {
         fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     }
     let replay = |what: &str| {
-        let output = Command::new(programs.join("replay")).args([what, name]).arg(&corpus).output();
+        let output = Command::new(programs.join("replay"))
+            .args([what, name])
+            .arg(&corpus)
+            .output();
         let output = output.map_err(|error| format!("replay: {error}"))?;
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!("replay {what} {name}: {}", String::from_utf8_lossy(&output.stderr))),
+            false => Err(format!(
+                "replay {what} {name}: {}",
+                String::from_utf8_lossy(&output.stderr)
+            )),
         }
     };
     replay("seeds")?;
     let log = target.join(format!("{name}.log"));
-    eprintln!("== {name}: {seconds} s; what it says goes to {}", log.display());
+    eprintln!(
+        "== {name}: {seconds} s; what it says goes to {}",
+        log.display()
+    );
     let program = programs.join(name);
-    let (mut had, mut executions) = (0, 0);
+    let mut had = 0;
+    let mut executions = 0;
     loop {
         let (took, told) = fuzz(&program, &corpus, &broken, &log, seconds - had)?;
-        let count = told.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
-        executions += count.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
+        let count = told
+            .lines()
+            .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+        executions += count
+            .and_then(|count| count.trim().parse().ok())
+            .unwrap_or(0);
         had += took;
         let was_only_late = remove_late(&program, &broken)?;
         if had >= seconds || !was_only_late {
             break;
         }
     }
-    let found = fs::read_dir(&broken).map(|entries| entries.count()).unwrap_or(0);
+    let found = fs::read_dir(&broken)
+        .map(|entries| entries.count())
+        .unwrap_or(0);
     let said = replay("coverage")?;
-    fs::write(target.join(format!("{name}.coverage")), &said).map_err(|error| format!("{name}.coverage: {error}"))?;
-    let coverage = coverage(&said).ok_or_else(|| format!("replay told no coverage of {name}: {said}"))?;
+    fs::write(target.join(format!("{name}.coverage")), &said)
+        .map_err(|error| format!("{name}.coverage: {error}"))?;
+    let coverage =
+        coverage(&said).ok_or_else(|| format!("replay told no coverage of {name}: {said}"))?;
     // A run that ended before its time was up has found a bug, even if it left no input.
     let broken = found.max(usize::from(had < seconds));
-    Ok(Row { name: name.to_owned(), seconds: had, executions, coverage, broken })
+    Ok(Row {
+        name: name.to_owned(),
+        seconds: had,
+        executions,
+        coverage,
+        broken,
+    })
 }
 
-/// Runs a program until it has used its CPU time, then stops it. Returns the CPU time in seconds and the program's
-/// output.
-fn fuzz(program: &Path, corpus: &Path, broken: &Path, log: &Path, seconds: u64) -> Result<(u64, String), String> {
+/// Runs a program until it has used its CPU time, then stops it. Returns the CPU time in seconds
+/// and the program's output.
+fn fuzz(
+    program: &Path,
+    corpus: &Path,
+    broken: &Path,
+    log: &Path,
+    seconds: u64,
+) -> Result<(u64, String), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", program.display());
     let file = fs::File::create(log).map_err(failed)?;
     let mut child = Command::new(program)
@@ -155,31 +208,44 @@ fn fuzz(program: &Path, corpus: &Path, broken: &Path, log: &Path, seconds: u64) 
         .stderr(file)
         .spawn()
         .map_err(failed)?;
-    let (mut looked, mut had, mut is_asked) = (0_u32, 0, false);
+    let mut looked = 0_u32;
+    let mut had = 0;
+    let mut is_asked = false;
     while child.try_wait().map_err(failed)?.is_none() {
         std::thread::sleep(LOOK);
         looked += 1;
-        had = seconds_of(&child).unwrap_or_else(|| (LOOK * looked).as_secs()).max(had);
+        had = seconds_of(&child)
+            .unwrap_or_else(|| (LOOK * looked).as_secs())
+            .max(had);
         if had >= seconds && !is_asked {
             is_asked = true;
             // On this signal, libFuzzer finishes the current input and prints its statistics.
-            Command::new("kill").args(["-USR1", &child.id().to_string()]).status().map_err(failed)?;
+            Command::new("kill")
+                .args(["-USR1", &child.id().to_string()])
+                .status()
+                .map_err(failed)?;
         }
     }
     Ok((had, fs::read_to_string(log).map_err(failed)?))
 }
 
-/// Removes inputs that exceeded the time limit only because libFuzzer's clock also runs while the process is stopped or
-/// waits for a CPU. Runs each input alone to check it. Returns whether there were such inputs and no others.
+/// Removes inputs that exceeded the time limit only because libFuzzer's clock also runs while the
+/// process is stopped or waits for a CPU. Runs each input alone to check it. Returns whether there
+/// were such inputs and no others.
 fn remove_late(program: &Path, broken: &Path) -> Result<bool, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", broken.display());
-    let (mut late, mut others) = (0, 0);
+    let mut late = 0;
+    let mut others = 0;
     for entry in fs::read_dir(broken).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let seemed_late = name.starts_with("timeout-") || name.starts_with("slow-unit-");
         let mut alone = Command::new(program);
-        alone.arg(format!("-timeout={INPUT_SECONDS_MAX}")).arg(&path).stdout(Stdio::null()).stderr(Stdio::null());
+        alone
+            .arg(format!("-timeout={INPUT_SECONDS_MAX}"))
+            .arg(&path)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         if seemed_late && alone.status().map_err(failed)?.success() {
             fs::remove_file(&path).map_err(failed)?;
             late += 1;
@@ -193,25 +259,55 @@ fn remove_late(program: &Path, broken: &Path) -> Result<bool, String> {
 /// Returns the CPU time of a process in seconds, or `None` if the system does not provide it.
 fn seconds_of(child: &Child) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-    let ticks: Vec<u64> = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2).flat_map(str::parse).collect();
+    let ticks: Vec<u64> = stat
+        .rsplit_once(')')?
+        .1
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .flat_map(str::parse)
+        .collect();
     Some(ticks.iter().sum::<u64>() / TICKS_PER_SECOND)
 }
 
 /// Parses `covered 1 of 2 in 3 of 4`, the first line of the output.
 fn coverage(said: &str) -> Option<Coverage> {
-    let numbers: Vec<u64> = said.lines().next()?.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-    let [covered, edges, entered, functions] = numbers[..] else { return None };
-    Some(Coverage { edges: (covered, edges), functions: (entered, functions) })
+    let numbers: Vec<u64> = said
+        .lines()
+        .next()?
+        .split_whitespace()
+        .filter_map(|word| word.parse().ok())
+        .collect();
+    let [covered, edges, entered, functions] = numbers[..] else {
+        return None;
+    };
+    Some(Coverage {
+        edges: (covered, edges),
+        functions: (entered, functions),
+    })
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut text =
-        String::from("target       CPU s  executions       /s  edges reached         functions       broken\n");
-    for Row { name, seconds, executions, coverage: Coverage { edges, functions }, broken } in rows {
-        let share = |(part, all): &(u64, u64)| format!("{part} of {all} ({} %)", part * 100 / (*all).max(1));
+    let mut text = String::from(
+        "target       CPU s  executions       /s  edges reached         functions       broken\n",
+    );
+    for Row {
+        name,
+        seconds,
+        executions,
+        coverage: Coverage { edges, functions },
+        broken,
+    } in rows
+    {
+        let share = |(part, all): &(u64, u64)| {
+            format!("{part} of {all} ({} %)", part * 100 / (*all).max(1))
+        };
         let rate = executions / (*seconds).max(1);
-        let (edges, functions) = (share(edges), share(functions));
-        text += &format!("{name:<12} {seconds:>5} {executions:>11} {rate:>8}  {edges:<21} {functions:<15} {broken}\n");
+        let edges = share(edges);
+        let functions = share(functions);
+        text += &format!(
+            "{name:<12} {seconds:>5} {executions:>11} {rate:>8}  {edges:<21} {functions:<15} {broken}\n"
+        );
     }
     text
 }
@@ -223,8 +319,20 @@ mod tests {
     #[test]
     fn fuzzer_output_is_parsed() {
         let coverage = coverage("covered 10 of 40 in 3 of 4\nnot reached: x::y\n").unwrap();
-        assert_eq!(coverage, Coverage { edges: (10, 40), functions: (3, 4) });
-        let row = Row { name: "batches".into(), seconds: 2, executions: 7_000, coverage, broken: 0 };
+        assert_eq!(
+            coverage,
+            Coverage {
+                edges: (10, 40),
+                functions: (3, 4)
+            }
+        );
+        let row = Row {
+            name: "batches".into(),
+            seconds: 2,
+            executions: 7_000,
+            coverage,
+            broken: 0,
+        };
         let line = table(&[row]).lines().nth(1).unwrap().to_owned();
         assert_eq!(
             line.split_whitespace().collect::<Vec<_>>().join(" "),

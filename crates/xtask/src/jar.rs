@@ -1,5 +1,5 @@
-//! Reads jars, which are zip files: names from the central directory, contents stored or deflated. This subset suffices
-//! for the jars that Kafka publishes.
+//! Reads jars, which are zip files: names from the central directory, contents stored or deflated.
+//! This subset suffices for the jars that Kafka publishes.
 
 use flate2::read::DeflateDecoder;
 use std::io::Read;
@@ -24,10 +24,17 @@ impl Entry<'_> {
         match self.method {
             0 => content.extend_from_slice(self.packed),
             8 => {
-                let unpacked = DeflateDecoder::new(self.packed).take(CONTENT_MAX).read_to_end(&mut content);
+                let unpacked = DeflateDecoder::new(self.packed)
+                    .take(CONTENT_MAX)
+                    .read_to_end(&mut content);
                 unpacked.map_err(|error| format!("{}: {error}", self.name))?;
             }
-            other => return Err(format!("{}: packed by method {other}; only 0 and 8 are known", self.name)),
+            other => {
+                return Err(format!(
+                    "{}: packed by method {other}; only 0 and 8 are known",
+                    self.name
+                ));
+            }
         }
         Ok(content)
     }
@@ -39,13 +46,17 @@ impl Entry<'_> {
 /// Returns an error if the jar is not a valid zip file.
 pub fn entries(jar: &[u8]) -> Result<Vec<Entry<'_>>, String> {
     const END: &[u8] = b"PK\x05\x06";
-    let end = jar.windows(END.len()).rposition(|window| window == END).ok_or("not a zip file: no end record")?;
+    let end = jar
+        .windows(END.len())
+        .rposition(|window| window == END)
+        .ok_or("not a zip file: no end record")?;
     let count = number(jar, end + 10, 2)?;
     let mut at = number(jar, end + 16, 4)?;
     let mut entries = Vec::with_capacity(count);
     for _ in 0..count {
-        let (name_len, extra_len, comment_len) =
-            (number(jar, at + 28, 2)?, number(jar, at + 30, 2)?, number(jar, at + 32, 2)?);
+        let name_len = number(jar, at + 28, 2)?;
+        let extra_len = number(jar, at + 30, 2)?;
+        let comment_len = number(jar, at + 32, 2)?;
         let name = slice(jar, at + 46, name_len)?;
         entries.push(Entry {
             name: String::from_utf8_lossy(name).into_owned(),
@@ -57,10 +68,14 @@ pub fn entries(jar: &[u8]) -> Result<Vec<Entry<'_>>, String> {
     Ok(entries)
 }
 
-/// Returns the packed content after a file's local header, whose name and extra fields may differ in length from those
-/// in the central directory.
+/// Returns the packed content after a file's local header, whose name and extra fields may differ
+/// in length from those in the central directory.
 fn packed(jar: &[u8], header: usize, len: usize) -> Result<&[u8], String> {
-    slice(jar, header + 30 + number(jar, header + 26, 2)? + number(jar, header + 28, 2)?, len)
+    slice(
+        jar,
+        header + 30 + number(jar, header + 26, 2)? + number(jar, header + 28, 2)?,
+        len,
+    )
 }
 
 fn slice(jar: &[u8], at: usize, len: usize) -> Result<&[u8], String> {
@@ -71,7 +86,10 @@ fn slice(jar: &[u8], at: usize, len: usize) -> Result<&[u8], String> {
 
 /// Reads a little-endian number of `len` bytes.
 fn number(jar: &[u8], at: usize, len: usize) -> Result<usize, String> {
-    Ok(slice(jar, at, len)?.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
+    Ok(slice(jar, at, len)?
+        .iter()
+        .rev()
+        .fold(0, |value, byte| value << 8 | usize::from(*byte)))
 }
 
 #[cfg(test)]

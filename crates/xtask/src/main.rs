@@ -41,11 +41,13 @@ enum Step {
         /// Run only the steps whose name contains this text.
         #[arg(long, default_value = "")]
         only: String,
-        /// Also run the long tests: 10,000 seeds, 50 kills, a million frames, mutants. Takes several hours.
+        /// Also run the long tests: 10,000 seeds, 50 kills, a million frames, mutants. Takes
+        /// several hours.
         #[arg(long)]
         all: bool,
     },
-    /// Runs the tests of the workspace like `cargo test --workspace`, with several test programs in parallel.
+    /// Runs the tests of the workspace like `cargo test --workspace`, with several test programs in
+    /// parallel.
     Programs,
     /// Generates the table of Kafka's message shapes from a kafka-clients jar.
     Shapes {
@@ -57,7 +59,8 @@ enum Step {
         /// Folders in `functions/` [default: all]
         names: Vec<String>,
     },
-    /// Applies known bugs to a copy of the source, one at a time, and fails unless the simulations find each.
+    /// Applies known bugs to a copy of the source, one at a time, and fails unless the simulations
+    /// find each.
     Mutants {
         /// Run only the mutants whose name contains this text.
         #[arg(long, default_value = "")]
@@ -74,7 +77,8 @@ enum Step {
     },
     /// Builds an optimized binary with a profile from Kafka's clients (needs Java and Maven).
     Release {
-        /// Arguments for `cargo build`, for example `--no-default-features` for a broker without SQL and functions.
+        /// Arguments for `cargo build`, for example `--no-default-features` for a broker without
+        /// SQL and functions.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         cargo_args: Vec<String>,
     },
@@ -84,7 +88,8 @@ enum Step {
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
-    /// Checks the rules that the compiler does not: dependencies between crates, sizes, names, links.
+    /// Checks the rules that the compiler does not: dependencies between crates, sizes, names,
+    /// links.
     Tidy,
     /// Checks licenses, sources and banned crates of the dependencies with cargo-deny.
     Deny,
@@ -94,8 +99,14 @@ fn main() -> ExitCode {
     let outcome = match Args::parse().step {
         Step::Test { only, all } => test::run(&root(), &only, all),
         Step::Programs => programs::run(&root()),
-        Step::Shapes { jar } => shapes::run(&jar, &root().join("crates/kafka/protocol/src/shape/kafka.shapes")),
-        Step::Guests { names } => guests::build(&root(), &names.iter().map(String::as_str).collect::<Vec<_>>()),
+        Step::Shapes { jar } => shapes::run(
+            &jar,
+            &root().join("crates/kafka/protocol/src/shape/kafka.shapes"),
+        ),
+        Step::Guests { names } => guests::build(
+            &root(),
+            &names.iter().map(String::as_str).collect::<Vec<_>>(),
+        ),
         Step::Mutants { only } => mutants::run(&root(), &only),
         Step::Fuzz { only, seconds } => fuzz::run(&root(), &only, seconds),
         Step::Release { cargo_args } => release::run(&root(), &cargo_args),
@@ -114,5 +125,8 @@ fn main() -> ExitCode {
 
 /// Returns the root folder of the workspace.
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).map_or_else(|| PathBuf::from("."), Path::to_path_buf)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .map_or_else(|| PathBuf::from("."), Path::to_path_buf)
 }

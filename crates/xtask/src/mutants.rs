@@ -1,8 +1,8 @@
-//! `cargo xtask mutants`: applies plausible bugs, one patch each, to a copy of the source tree. The simulations must
-//! find all of them, otherwise they prove less than they seem to.
+//! `cargo xtask mutants`: applies plausible bugs, one patch each, to a copy of the source tree. The
+//! simulations must find all of them, otherwise they prove less than they seem to.
 //!
-//! A patch starts with a description of the bug and a line `Found by: cargo test -p CRATE ...`, the command that must
-//! fail.
+//! A patch starts with a description of the bug and a line `Found by: cargo test -p CRATE ...`, the
+//! command that must fail.
 
 use crate::command::{plain, target_folder};
 use std::collections::BTreeSet;
@@ -25,15 +25,22 @@ struct Mutant {
     /// Arguments of the `cargo test` call that must fail.
     test: Vec<String>,
     /// Files that the patch changes.
-    #[cfg_attr(not(test), expect(dead_code, reason = "what it changes is checked by a test"))]
+    #[cfg_attr(
+        not(test),
+        expect(dead_code, reason = "what it changes is checked by a test")
+    )]
     changes: Vec<String>,
 }
 
 /// Returns all mutants, sorted by name.
 fn mutants(root: &Path) -> Result<Vec<Mutant>, String> {
     let folder = root.join(FOLDER);
-    let entries = fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let paths: BTreeSet<PathBuf> = entries.filter_map(Result::ok).map(|entry| entry.path()).collect();
+    let entries =
+        fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let paths: BTreeSet<PathBuf> = entries
+        .filter_map(Result::ok)
+        .map(|entry| entry.path())
+        .collect();
     paths.into_iter().map(read).collect()
 }
 
@@ -41,17 +48,38 @@ fn read(path: PathBuf) -> Result<Mutant, String> {
     let wrong = |what: &str| format!("{}: {what}", path.display());
     let text = fs::read_to_string(&path).map_err(|error| wrong(&error.to_string()))?;
     let test = text.lines().find_map(|line| line.strip_prefix(FOUND_BY));
-    let test =
-        test.ok_or_else(|| wrong("it does not say which test finds it, in a line `Found by: cargo test -p ...`"))?;
-    let changes = text.lines().filter_map(|line| line.strip_prefix("+++ b/")).map(str::to_owned).collect();
-    let test = ["-p"].into_iter().chain(test.split_whitespace()).map(str::to_owned).collect();
-    let name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
-    Ok(Mutant { name, path, test, changes })
+    let test = test.ok_or_else(|| {
+        wrong("it does not say which test finds it, in a line `Found by: cargo test -p ...`")
+    })?;
+    let changes = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("+++ b/"))
+        .map(str::to_owned)
+        .collect();
+    let test = ["-p"]
+        .into_iter()
+        .chain(test.split_whitespace())
+        .map(str::to_owned)
+        .collect();
+    let name = path
+        .file_stem()
+        .map(|stem| stem.to_string_lossy().into_owned())
+        .unwrap_or_default();
+    Ok(Mutant {
+        name,
+        path,
+        test,
+        changes,
+    })
 }
 
-/// Applies each mutant whose name contains `only` to a copy, and fails unless the test of each mutant fails.
+/// Applies each mutant whose name contains `only` to a copy, and fails unless the test of each
+/// mutant fails.
 pub fn run(root: &Path, only: &str) -> Result<(), String> {
-    let mutants: Vec<Mutant> = mutants(root)?.into_iter().filter(|mutant| mutant.name.contains(only)).collect();
+    let mutants: Vec<Mutant> = mutants(root)?
+        .into_iter()
+        .filter(|mutant| mutant.name.contains(only))
+        .collect();
     let copy = target_folder(root).join("mutants");
     copy_tree(root, &copy)?;
     let tests: BTreeSet<&Vec<String>> = mutants.iter().map(|mutant| &mutant.test).collect();
@@ -59,7 +87,10 @@ pub fn run(root: &Path, only: &str) -> Result<(), String> {
         eprintln!("== without a mutant: cargo test {}", test.join(" "));
         let output = cargo(&copy, test)?;
         if !output.status.success() {
-            return Err(format!("it fails without a mutant, too:\n{}", printed(&output)));
+            return Err(format!(
+                "it fails without a mutant, too:\n{}",
+                printed(&output)
+            ));
         }
     }
     let mut survivors = Vec::new();
@@ -81,7 +112,11 @@ fn run_mutant(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
     let built = cargo(copy, &[&mutant.test[..], &["--no-run".to_owned()]].concat());
     let output = built.and_then(|built| match built.status.success() {
         true => cargo(copy, &mutant.test),
-        false => Err(format!("{} does not compile:\n{}", mutant.name, printed(&built))),
+        false => Err(format!(
+            "{} does not compile:\n{}",
+            mutant.name,
+            printed(&built)
+        )),
     });
     git(copy, &["apply", "-R"], &mutant.path)?;
     let output = output?;
@@ -89,53 +124,94 @@ fn run_mutant(copy: &Path, mutant: &Mutant) -> Result<Option<String>, String> {
         return Ok(None);
     }
     if output.status.code() == Some(STOPPED) {
-        return Ok(Some(format!("a test that did not end within {LIMIT_SECONDS} s")));
+        return Ok(Some(format!(
+            "a test that did not end within {LIMIT_SECONDS} s"
+        )));
     }
     let text = printed(&output);
-    let failed = text.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+    let failed = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
     let failed: Vec<&str> = failed.collect();
     match failed.is_empty() {
-        true => Err(format!("{}: the test ended without telling what failed:\n{text}", mutant.name)),
+        true => Err(format!(
+            "{}: the test ended without telling what failed:\n{text}",
+            mutant.name
+        )),
         false => Ok(Some(failed.join(", "))),
     }
 }
 
 fn printed(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 fn cargo(copy: &Path, test: &[String]) -> Result<Output, String> {
     let mut command = plain("timeout");
-    // The copy has its own target folder, because cargo would confuse its crates with those of the original workspace.
-    command.args([LIMIT_SECONDS, "cargo", "test"]).args(test).env("CARGO_TARGET_DIR", copy.join("target"));
+    // The copy has its own target folder, because cargo would confuse its crates with those of the
+    // original workspace.
+    command
+        .args([LIMIT_SECONDS, "cargo", "test"])
+        .args(test)
+        .env("CARGO_TARGET_DIR", copy.join("target"));
     // The first failure of a property test is enough, so it is neither shrunk nor saved.
-    command.envs([("PROPTEST_MAX_SHRINK_ITERS", "0"), ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")]);
-    command.current_dir(copy).output().map_err(|error| format!("timeout: {error}"))
+    command.envs([
+        ("PROPTEST_MAX_SHRINK_ITERS", "0"),
+        ("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1"),
+    ]);
+    command
+        .current_dir(copy)
+        .output()
+        .map_err(|error| format!("timeout: {error}"))
 }
 
 fn git(folder: &Path, args: &[&str], patch: &Path) -> Result<(), String> {
-    // The copy is usually inside the repository. Without this setting, git would resolve the paths of the patch against
-    // the repository and leave the copy unchanged.
+    // The copy is usually inside the repository. Without this setting, git would resolve the paths
+    // of the patch against the repository and leave the copy unchanged.
     let above = folder.parent().unwrap_or(folder);
     let mut git = Command::new("git");
-    let output = git.args(args).arg(patch).current_dir(folder).env("GIT_CEILING_DIRECTORIES", above).output();
+    let output = git
+        .args(args)
+        .arg(patch)
+        .current_dir(folder)
+        .env("GIT_CEILING_DIRECTORIES", above)
+        .output();
     let output = output.map_err(|error| format!("git: {error}"))?;
     match output.status.success() {
         true => Ok(()),
-        false => Err(format!("git {} {}: {}", args.join(" "), patch.display(), printed(&output))),
+        false => Err(format!(
+            "git {} {}: {}",
+            args.join(" "),
+            patch.display(),
+            printed(&output)
+        )),
     }
 }
 
-/// Copies every file that git tracks unless it is identical, so that unchanged crates are not rebuilt.
+/// Copies every file that git tracks unless it is identical, so that unchanged crates are not
+/// rebuilt.
 fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
-    let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output();
+    let listed = Command::new("git")
+        .args(["ls-files", "-z"])
+        .current_dir(root)
+        .output();
     let listed = listed.map_err(|error| format!("git: {error}"))?.stdout;
-    for name in listed.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+    for name in listed
+        .split(|byte| *byte == 0)
+        .filter(|name| !name.is_empty())
+    {
         let name = String::from_utf8_lossy(name).into_owned();
-        let (from, to) = (root.join(&name), copy.join(&name));
+        let from = root.join(&name);
+        let to = copy.join(&name);
         let failed = |error: std::io::Error| format!("{}: {error}", to.display());
         // The file was deleted, but the deletion is not committed yet.
-        let Ok(content) = fs::read(&from) else { continue };
+        let Ok(content) = fs::read(&from) else {
+            continue;
+        };
         if fs::read(&to).is_ok_and(|before| before == content) {
             continue;
         }
@@ -151,7 +227,14 @@ mod tests {
 
     /// Minimum number of mutants.
     const COUNT_MIN: usize = 12;
-    const CRATES: [&str; 6] = ["group", "txn", "replica", "metadata", "storage", "partition"];
+    const CRATES: [&str; 6] = [
+        "group",
+        "txn",
+        "replica",
+        "metadata",
+        "storage",
+        "partition",
+    ];
 
     #[test]
     fn a_patch_changes_a_copy_that_lies_within_the_repository() {
@@ -159,7 +242,11 @@ mod tests {
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("file"), "right\n").unwrap();
         let patch = folder.join("wrong.patch");
-        fs::write(&patch, "--- a/file\n+++ b/file\n@@ -1 +1 @@\n-right\n+wrong\n").unwrap();
+        fs::write(
+            &patch,
+            "--- a/file\n+++ b/file\n@@ -1 +1 @@\n-right\n+wrong\n",
+        )
+        .unwrap();
         let applied = git(&folder, &["apply"], &patch);
         let content = fs::read_to_string(folder.join("file")).unwrap();
         fs::remove_dir_all(&folder).unwrap();
@@ -173,15 +260,26 @@ mod tests {
         assert!(mutants.len() >= COUNT_MIN, "{} mutants", mutants.len());
         for mutant in &mutants {
             git(&root, &["apply", "--check"], &mutant.path).unwrap();
-            assert!(!mutant.changes.is_empty(), "{} changes nothing", mutant.name);
+            assert!(
+                !mutant.changes.is_empty(),
+                "{} changes nothing",
+                mutant.name
+            );
             for file in &mutant.changes {
-                assert!(file.starts_with("crates/") && file.contains("/src/"), "{}: {file}", mutant.name);
+                assert!(
+                    file.starts_with("crates/") && file.contains("/src/"),
+                    "{}: {file}",
+                    mutant.name
+                );
                 assert!(!file.contains("tests"), "{}: {file} is a test", mutant.name);
             }
         }
         for name in CRATES {
             let package = format!("millstream-{name}");
-            assert!(mutants.iter().any(|mutant| mutant.test[1] == package), "no mutant of {name}");
+            assert!(
+                mutants.iter().any(|mutant| mutant.test[1] == package),
+                "no mutant of {name}"
+            );
         }
     }
 }

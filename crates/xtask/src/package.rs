@@ -1,5 +1,5 @@
-//! `cargo xtask package`: packages a binary as `.tar.gz` and as a Debian package, with a systemd unit and
-//! documentation.
+//! `cargo xtask package`: packages a binary as `.tar.gz` and as a Debian package, with a systemd
+//! unit and documentation.
 
 use crate::command::{output, passes, target_folder};
 use std::fs;
@@ -9,16 +9,28 @@ use std::process::Command;
 
 /// Files of the package: source path in the repository, installed path, mode.
 const FILES: [(&str, &str, u32); 5] = [
-    ("packaging/millstream.service", "lib/systemd/system/millstream.service", 0o644),
-    ("packaging/millstream.toml", "etc/millstream/millstream.toml", 0o644),
+    (
+        "packaging/millstream.service",
+        "lib/systemd/system/millstream.service",
+        0o644,
+    ),
+    (
+        "packaging/millstream.toml",
+        "etc/millstream/millstream.toml",
+        0o644,
+    ),
     ("README.md", "usr/share/doc/millstream/README.md", 0o644),
-    ("CHANGELOG.md", "usr/share/doc/millstream/CHANGELOG.md", 0o644),
+    (
+        "CHANGELOG.md",
+        "usr/share/doc/millstream/CHANGELOG.md",
+        0o644,
+    ),
     ("LICENSE", "usr/share/doc/millstream/copyright", 0o644),
 ];
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Packages `binary`, by default the output of `cargo xtask release` or `cargo build --release`, and prints the paths
-/// of both packages.
+/// Packages `binary`, by default the output of `cargo xtask release` or `cargo build --release`,
+/// and prints the paths of both packages.
 ///
 /// # Errors
 /// Returns an error if the binary is missing or a tool fails.
@@ -32,9 +44,13 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
         ));
     }
     let version = output(Command::new(&binary).arg("version"))?;
-    let version =
-        version.split_whitespace().nth(1).ok_or_else(|| format!("{}: no version in {version:?}", binary.display()))?;
-    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?.trim().to_owned();
+    let version = version
+        .split_whitespace()
+        .nth(1)
+        .ok_or_else(|| format!("{}: no version in {version:?}", binary.display()))?;
+    let architecture = output(Command::new("dpkg").arg("--print-architecture"))?
+        .trim()
+        .to_owned();
     let folder = target.join("package");
     let _ = fs::remove_dir_all(&folder);
 
@@ -43,7 +59,10 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
     for (source, destination, mode) in FILES {
         install(&root.join(source), &tree.join(destination), mode)?;
     }
-    install_folder(&root.join("docs"), &tree.join("usr/share/doc/millstream/docs"))?;
+    install_folder(
+        &root.join("docs"),
+        &tree.join("usr/share/doc/millstream/docs"),
+    )?;
     let name = format!("millstream-{version}-{architecture}");
     let archive = folder.join(format!("{name}.tar.gz"));
     let renamed = format!("--transform=s,^\\.,{name},");
@@ -58,7 +77,12 @@ pub fn run(root: &Path, binary: Option<PathBuf>) -> Result<(), String> {
 
     control(root, &tree, version, &architecture)?;
     let package = folder.join(format!("millstream_{version}_{architecture}.deb"));
-    passes(Command::new("dpkg-deb").args(["--root-owner-group", "--build", "-Zxz"]).arg(&tree).arg(&package))?;
+    passes(
+        Command::new("dpkg-deb")
+            .args(["--root-owner-group", "--build", "-Zxz"])
+            .arg(&tree)
+            .arg(&package),
+    )?;
     println!("{}\n{}", archive.display(), package.display());
     Ok(())
 }
@@ -69,7 +93,8 @@ fn install(source: &Path, destination: &Path, mode: u32) -> Result<(), String> {
         fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
     }
     fs::copy(source, destination).map_err(|error| failed(source, error))?;
-    fs::set_permissions(destination, fs::Permissions::from_mode(mode)).map_err(|error| failed(destination, error))
+    fs::set_permissions(destination, fs::Permissions::from_mode(mode))
+        .map_err(|error| failed(destination, error))
 }
 
 fn install_folder(source: &Path, destination: &Path) -> Result<(), String> {
@@ -90,7 +115,11 @@ fn install_folder(source: &Path, destination: &Path) -> Result<(), String> {
 fn control(root: &Path, tree: &Path, version: &str, architecture: &str) -> Result<(), String> {
     let folder = tree.join("DEBIAN");
     for script in SCRIPTS {
-        install(&root.join("packaging/debian").join(script), &folder.join(script), 0o755)?;
+        install(
+            &root.join("packaging/debian").join(script),
+            &folder.join(script),
+            0o755,
+        )?;
     }
     let control = format!(
         "Package: millstream\nVersion: {version}\nArchitecture: {architecture}\nSection: net\nPriority: optional\n\
@@ -100,7 +129,8 @@ fn control(root: &Path, tree: &Path, version: &str, architecture: &str) -> Resul
     );
     let conffiles = "/etc/millstream/millstream.toml\n";
     for (name, text) in [("control", control.as_str()), ("conffiles", conffiles)] {
-        fs::write(folder.join(name), text).map_err(|error| format!("{}: {error}", folder.join(name).display()))?;
+        fs::write(folder.join(name), text)
+            .map_err(|error| format!("{}: {error}", folder.join(name).display()))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Runs the tests of the workspace like `cargo test`, but several test programs in parallel, since those that start
-//! nodes and clients mostly wait.
+//! Runs the tests of the workspace like `cargo test`, but several test programs in parallel, since
+//! those that start nodes and clients mostly wait.
 
 use crate::command::{output, passes, plain};
 use serde_json::Value;
@@ -11,8 +11,8 @@ use std::process::Stdio;
 use std::sync::Mutex;
 
 const AT_ONCE: usize = 2;
-/// The program with the slowest tests, which start first. Each of its modules runs as a process of its own, so that
-/// tests which wait for a lock of their module do not hold up the others.
+/// The program with the slowest tests, which start first. Each of its modules runs as a process of
+/// its own, so that tests which wait for a lock of their module do not hold up the others.
 const END_TO_END: &str = "e2e";
 
 /// A compiled test program, or one module of it.
@@ -41,7 +41,12 @@ pub fn run(root: &Path) -> Result<(), String> {
         }
     }
     let waiting = Mutex::new(programs.into_iter());
-    let take = || waiting.lock().expect("no worker panics with the lock").next();
+    let take = || {
+        waiting
+            .lock()
+            .expect("no worker panics with the lock")
+            .next()
+    };
     let work = || {
         let mut failed = String::new();
         while let Some(program) = take() {
@@ -53,30 +58,57 @@ pub fn run(root: &Path) -> Result<(), String> {
     };
     let outcomes: Vec<Result<String, String>> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().map(|worker| worker.join().expect("a worker does not panic")).collect()
+        workers
+            .into_iter()
+            .map(|worker| worker.join().expect("a worker does not panic"))
+            .collect()
     });
     let failed = outcomes.into_iter().collect::<Result<String, String>>()?;
     if !failed.is_empty() {
         return Err(format!("tests failed, see above, of:{failed}"));
     }
-    passes(plain("cargo").args(["test", "--workspace", "--doc"]).current_dir(root))
+    passes(
+        plain("cargo")
+            .args(["test", "--workspace", "--doc"])
+            .current_dir(root),
+    )
 }
 
 /// Builds the test programs and returns their paths.
 fn build(root: &Path) -> Result<Vec<Program>, String> {
     let mut cargo = plain("cargo");
-    cargo.args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]).current_dir(root);
-    let output = cargo.stderr(Stdio::inherit()).output().map_err(|error| format!("cargo: {error}"))?;
+    cargo
+        .args([
+            "test",
+            "--workspace",
+            "--no-run",
+            "--message-format=json-render-diagnostics",
+        ])
+        .current_dir(root);
+    let output = cargo
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| format!("cargo: {error}"))?;
     if !output.status.success() {
         return Err(format!("{cargo:?} failed ({})", output.status));
     }
-    let messages = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+    let messages = output
+        .stdout
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| serde_json::from_slice(line).ok());
     let program = |message: Value| {
-        let folder = Path::new(message["manifest_path"].as_str()?).parent()?.to_owned();
+        let folder = Path::new(message["manifest_path"].as_str()?)
+            .parent()?
+            .to_owned();
         let is_test = message["profile"]["test"] == true;
         let executable = PathBuf::from(message["executable"].as_str().filter(|_| is_test)?);
         let name = message["target"]["name"].as_str()?.to_owned();
-        Some(Program { name, folder, executable, tests: Vec::new() })
+        Some(Program {
+            name,
+            folder,
+            executable,
+            tests: Vec::new(),
+        })
     };
     Ok(messages.filter_map(program).collect())
 }
@@ -89,26 +121,44 @@ impl Program {
     fn split_by_module(&self) -> Result<Vec<Self>, String> {
         let listed = output(plain(&self.executable).args(["--list", "--format=terse"]))?;
         let mut modules: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for test in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
+        for test in listed
+            .lines()
+            .filter_map(|line| line.strip_suffix(": test"))
+        {
             let module = test.split_once("::").map_or(test, |(module, _)| module);
             modules.entry(module).or_default().push(test.to_owned());
         }
         if modules.is_empty() {
             return Err(format!("{} lists no tests", self.title()));
         }
-        Ok(modules.into_iter().map(|(name, tests)| Self { name: name.to_owned(), tests, ..self.clone() }).collect())
+        Ok(modules
+            .into_iter()
+            .map(|(name, tests)| Self {
+                name: name.to_owned(),
+                tests,
+                ..self.clone()
+            })
+            .collect())
     }
 
     fn passes(&self) -> Result<bool, String> {
         let failed = |error: std::io::Error| format!("{}: {error}", self.executable.display());
-        // The output goes to a file, because reading a pipe would also wait for processes that the test has left
-        // running.
+        // The output goes to a file, because reading a pipe would also wait for processes that the
+        // test has left running.
         let path = self.executable.with_extension(format!("{}.out", self.name));
         let output = File::create(&path).map_err(failed)?;
         let errors = output.try_clone().map_err(failed)?;
         let mut program = plain(&self.executable);
-        program.arg("--exact").args(&self.tests).current_dir(&self.folder).stdin(Stdio::null());
-        let status = program.stdout(output).stderr(errors).status().map_err(failed)?;
+        program
+            .arg("--exact")
+            .args(&self.tests)
+            .current_dir(&self.folder)
+            .stdin(Stdio::null());
+        let status = program
+            .stdout(output)
+            .stderr(errors)
+            .status()
+            .map_err(failed)?;
         let printed = std::fs::read(&path).map_err(failed)?;
         let mut out = std::io::stdout().lock();
         writeln!(out, "\n== {}", self.title()).map_err(failed)?;

@@ -1,24 +1,27 @@
-//! `cargo xtask test`: runs all named checks of the project in order and stops at the first failure.
+//! `cargo xtask test`: runs all named checks of the project in order and stops at the first
+//! failure.
 
 use crate::command::plain;
 use crate::{clients, guests};
 use std::path::Path;
 
-/// A check: its name, and its command line as a shell would get it, with environment variables in front. Words are
-/// separated by spaces; there are no quotes.
+/// A check: its name, and its command line as a shell would get it, with environment variables in
+/// front. Words are separated by spaces; there are no quotes.
 struct Check(&'static str, &'static str);
 
 const CHECKS: &[Check] = &[
     Check("format", "cargo fmt --all --check"),
     Check("tidy", "cargo xtask tidy"),
-    // The end-to-end tests start the binary. One call builds it with the tests, so that both use the same libraries.
+    // The end-to-end tests start the binary. One call builds it with the tests, so that both use
+    // the same libraries.
     Check("build", "cargo build --workspace --bins --tests"),
     Check("dependencies", "cargo xtask deny"),
-    // Property tests use a fixed seed, so that a failure is caused by the change under test. `all-properties` uses
-    // random seeds.
+    // Property tests use a fixed seed, so that a failure is caused by the change under test.
+    // `all-properties` uses random seeds.
     Check("test", "PROPTEST_RNG_SEED=1 cargo xtask programs"),
-    // This is also the check of the build without SQL and functions. `all-clippy` adds the crates that depend on
-    // DataFusion or Wasmtime, which takes four more minutes on 2 cores the first time.
+    // This is also the check of the build without SQL and functions. `all-clippy` adds the crates
+    // that depend on DataFusion or Wasmtime, which takes four more minutes on 2 cores the first
+    // time.
     Check(
         "clippy",
         "cargo clippy --workspace --no-default-features --all-targets --exclude millstream-sql \
@@ -29,14 +32,23 @@ const CHECKS: &[Check] = &[
 
 /// Long checks: the same tests with more seeds, rounds and frames.
 const LONG: &[Check] = &[
-    Check("all-clippy", "cargo clippy --workspace --all-targets -- -D warnings"),
-    Check("all-properties", "PROPTEST_CASES=10000 cargo test --workspace --lib"),
+    Check(
+        "all-clippy",
+        "cargo clippy --workspace --all-targets -- -D warnings",
+    ),
+    Check(
+        "all-properties",
+        "PROPTEST_CASES=10000 cargo test --workspace --lib",
+    ),
     Check(
         "all-properties-of-bytes",
         "PROPTEST_CASES=10000 cargo test --workspace --test protocol --test record --test group --test wasm \
          --test schema -- answers:: round_trip:: layout:: share_assignor:: packed:: avro_columns:: json_columns::",
     ),
-    Check("all-simulation", "SIMULATION_SEEDS=10000 cargo test --workspace --test group --test txn simulation::"),
+    Check(
+        "all-simulation",
+        "SIMULATION_SEEDS=10000 cargo test --workspace --test group --test txn simulation::",
+    ),
     Check(
         "all-replication",
         "REPLICATION_HISTORIES=1000000 REPLICATION_CRASHES=2 \
@@ -44,39 +56,84 @@ const LONG: &[Check] = &[
          --config=profile.dev.package.millstream-metadata.opt-level=2 \
          --config=profile.dev.package.millstream-replica.opt-level=2",
     ),
-    Check("all-clusters", "MILLSTREAM_CLUSTERS=2000 cargo test --workspace --test coordinator cluster_simulation::"),
-    Check("all-consumer", "MILLSTREAM_SEEDS=3000 cargo test --workspace --test group consumer_simulation::"),
+    Check(
+        "all-clusters",
+        "MILLSTREAM_CLUSTERS=2000 cargo test --workspace --test coordinator cluster_simulation::",
+    ),
+    Check(
+        "all-consumer",
+        "MILLSTREAM_SEEDS=3000 cargo test --workspace --test group consumer_simulation::",
+    ),
     Check(
         "all-share",
         "MILLSTREAM_SEEDS=10000 cargo test --workspace --test group -- share_simulation:: share_group_simulation::",
     ),
-    Check("all-dataflow", "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query"),
-    Check("all-snapshots", "MILLSTREAM_SEEDS=300 cargo test --workspace --lib random_restores"),
-    Check("all-log", "MODEL_SEEDS=10000 cargo test --workspace --test storage model::"),
-    Check("all-compaction", "MODEL_SEEDS=10000 cargo test --workspace --test storage compaction::"),
-    Check("all-busy", "MILLSTREAM_BUSY_SECONDS=30 cargo test --workspace --test failover"),
-    Check("all-node", "MILLSTREAM_SEEDS=250 cargo test --workspace --test handlers simulation"),
-    Check("all-view-kills", "MILLSTREAM_VIEW_KILLS=50 cargo test --workspace --test e2e views::"),
-    Check("all-crash", "MILLSTREAM_CRASH_ROUNDS=50 cargo test --workspace --test e2e crash::"),
-    Check("all-faults", "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::"),
-    Check("all-streams", "MILLSTREAM_STREAMS_KILLS=20 cargo test --workspace --test e2e transactions::"),
-    Check("all-hostile", "MILLSTREAM_HOSTILE_FRAMES=1000000 cargo test --workspace --test e2e bad_input::hostile::"),
+    Check(
+        "all-dataflow",
+        "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
+    ),
+    Check(
+        "all-snapshots",
+        "MILLSTREAM_SEEDS=300 cargo test --workspace --lib random_restores",
+    ),
+    Check(
+        "all-log",
+        "MODEL_SEEDS=10000 cargo test --workspace --test storage model::",
+    ),
+    Check(
+        "all-compaction",
+        "MODEL_SEEDS=10000 cargo test --workspace --test storage compaction::",
+    ),
+    Check(
+        "all-busy",
+        "MILLSTREAM_BUSY_SECONDS=30 cargo test --workspace --test failover",
+    ),
+    Check(
+        "all-node",
+        "MILLSTREAM_SEEDS=250 cargo test --workspace --test handlers simulation",
+    ),
+    Check(
+        "all-view-kills",
+        "MILLSTREAM_VIEW_KILLS=50 cargo test --workspace --test e2e views::",
+    ),
+    Check(
+        "all-crash",
+        "MILLSTREAM_CRASH_ROUNDS=50 cargo test --workspace --test e2e crash::",
+    ),
+    Check(
+        "all-faults",
+        "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
+    ),
+    Check(
+        "all-streams",
+        "MILLSTREAM_STREAMS_KILLS=20 cargo test --workspace --test e2e transactions::",
+    ),
+    Check(
+        "all-hostile",
+        "MILLSTREAM_HOSTILE_FRAMES=1000000 cargo test --workspace --test e2e bad_input::hostile::",
+    ),
     Check(
         "all-differential",
         "MILLSTREAM_DIFFERENTIAL_SEED=2 MILLSTREAM_DIFFERENTIAL=6 cargo test --workspace --test e2e differential::",
     ),
-    Check("all-suites", "MILLSTREAM_SUITES=all cargo test --workspace --test e2e suites::"),
+    Check(
+        "all-suites",
+        "MILLSTREAM_SUITES=all cargo test --workspace --test e2e suites::",
+    ),
     Check("all-fuzz", "cargo xtask fuzz --seconds 600"),
     Check("all-mutants", "cargo xtask mutants"),
 ];
 
-/// Installs the clients and the guest toolchain, then runs the checks whose name contains `only`. `all` includes the
-/// long checks.
+/// Installs the clients and the guest toolchain, then runs the checks whose name contains `only`.
+/// `all` includes the long checks.
 pub fn run(root: &Path, only: &str, all: bool) -> Result<(), String> {
     let clients = clients::install(root)?;
     guests::install(root)?;
     let run_checks = |checks: &[Check]| {
-        checks.iter().filter(|Check(name, _)| name.contains(only)).try_for_each(|check| check.run(root, &clients))
+        checks
+            .iter()
+            .filter(|Check(name, _)| name.contains(only))
+            .try_for_each(|check| check.run(root, &clients))
     };
     run_checks(CHECKS)?;
     if "guests".contains(only) {
@@ -96,6 +153,10 @@ impl Check {
             .current_dir(root)
             .status()
             .map_err(|error| format!("{line}: {error}"))?;
-        if status.success() { Ok(()) } else { Err(format!("the check `{name}` failed ({status}): {line}")) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("the check `{name}` failed ({status}): {line}"))
+        }
     }
 }

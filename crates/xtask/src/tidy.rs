@@ -1,4 +1,5 @@
-//! Checks the rules that the compiler does not: dependencies between crates, sizes, names, and links in Markdown.
+//! Checks the rules that the compiler does not: dependencies between crates, sizes, names, and
+//! links in Markdown.
 
 mod dependencies;
 mod links;
@@ -8,7 +9,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Folders with build output or downloaded files.
-const SKIPPED_FOLDERS: [&str; 5] = [".git", "target", "node_modules", "corpus", "millstream-data"];
+const SKIPPED_FOLDERS: [&str; 5] = [
+    ".git",
+    "target",
+    "node_modules",
+    "corpus",
+    "millstream-data",
+];
 
 /// Checks the tree at `root`.
 ///
@@ -18,7 +25,11 @@ pub fn run(root: &Path) -> Result<(), String> {
     let mut violations = dependencies::check(root)?;
     violations.extend(sources::check(&read_files(root, "rs")?));
     violations.extend(links::check(root, &read_files(root, "md")?));
-    if violations.is_empty() { Ok(()) } else { Err(violations.join("\n")) }
+    if violations.is_empty() {
+        Ok(())
+    } else {
+        Err(violations.join("\n"))
+    }
 }
 
 /// A text file of the repository.
@@ -41,8 +52,13 @@ fn read_files(root: &Path, extension: &str) -> Result<Vec<File>, String> {
                     folders.push(path);
                 }
             } else if path.extension().is_some_and(|found| found == extension) {
-                let text = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-                let path = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+                let text = fs::read_to_string(&path)
+                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                let path = path
+                    .strip_prefix(root)
+                    .unwrap_or(&path)
+                    .display()
+                    .to_string();
                 files.push(File { path, text });
             }
         }
@@ -54,7 +70,10 @@ fn read_files(root: &Path, extension: &str) -> Result<Vec<File>, String> {
 #[cfg(test)]
 impl File {
     fn new(path: &str, text: &str) -> Self {
-        Self { path: path.to_owned(), text: text.to_owned() }
+        Self {
+            path: path.to_owned(),
+            text: text.to_owned(),
+        }
     }
 }
 

@@ -29,10 +29,13 @@ impl Event<'_> {
     }
 }
 
-/// Scans a JSON object for its top-level fields. Returns `None` in any unclear case, which the caller passes to the
-/// parser.
+/// Scans a JSON object for its top-level fields. Returns `None` in any unclear case, which the
+/// caller passes to the parser.
 pub fn scan(json: &[u8]) -> Option<Event<'_>> {
-    let (mut id, mut user, mut kind, mut amount) = (None, None, None, None);
+    let mut id = None;
+    let mut user = None;
+    let mut kind = None;
+    let mut amount = None;
     let mut scanner = Scanner { json, at: 0 };
     scanner.expect(b'{')?;
     loop {
@@ -58,14 +61,23 @@ pub fn scan(json: &[u8]) -> Option<Event<'_>> {
     if scanner.at != json.len() {
         return None;
     }
-    let (id, amount) = (id?, amount?);
-    let canonical_id = id.len() <= 18 && id.iter().all(u8::is_ascii_digit) && (id.len() == 1 || id[0] != b'0');
+    let id = id?;
+    let amount = amount?;
+    let canonical_id =
+        id.len() <= 18 && id.iter().all(u8::is_ascii_digit) && (id.len() == 1 || id[0] != b'0');
     let text = |slice: &[u8]| slice[0] == b'"';
-    let (user, kind) = (user.filter(|user| text(user))?, kind.filter(|kind| text(kind))?);
-    canonical_id.then_some(Event { id, user, kind, amount: Decimal::read(amount)? })
+    let user = user.filter(|user| text(user))?;
+    let kind = kind.filter(|kind| text(kind))?;
+    canonical_id.then_some(Event {
+        id,
+        user,
+        kind,
+        amount: Decimal::read(amount)?,
+    })
 }
 
-/// Scanner for compact JSON. It gives up at escapes, spaces, control characters and non-ASCII characters.
+/// Scanner for compact JSON. It gives up at escapes, spaces, control characters and non-ASCII
+/// characters.
 struct Scanner<'a> {
     json: &'a [u8],
     at: usize,
@@ -105,7 +117,10 @@ impl<'a> Scanner<'a> {
         match self.json.get(start)? {
             b'"' => self.string(),
             b'0'..=b'9' | b'-' => {
-                while matches!(self.json.get(self.at)?, b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E') {
+                while matches!(
+                    self.json.get(self.at)?,
+                    b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E'
+                ) {
                     self.at += 1;
                 }
                 let text = &self.json[start..self.at];
@@ -125,13 +140,14 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// Returns whether the text consists of digits with at most one decimal point. Other JSON numbers are left to the
-/// parser.
+/// Returns whether the text consists of digits with at most one decimal point. Other JSON numbers
+/// are left to the parser.
 #[inline]
 fn well_formed_number(text: &[u8]) -> bool {
     let digits = text.iter().filter(|byte| byte.is_ascii_digit()).count();
     let points = text.iter().filter(|byte| **byte == b'.').count();
-    let edges = text.first().is_some_and(u8::is_ascii_digit) && text.last().is_some_and(u8::is_ascii_digit);
+    let edges =
+        text.first().is_some_and(u8::is_ascii_digit) && text.last().is_some_and(u8::is_ascii_digit);
     let leading_zero = text.len() > 1 && text[0] == b'0' && text[1] != b'.';
     edges && points <= 1 && digits + points == text.len() && !leading_zero
 }
@@ -145,11 +161,11 @@ pub struct Parsed {
 }
 
 impl Parsed {
-    /// Parses an event, or returns the reason why it is invalid. Like in Jackson's data binding, missing fields are 0
-    /// or null.
+    /// Parses an event, or returns the reason why it is invalid. Like in Jackson's data binding,
+    /// missing fields are 0 or null.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let Value::Object(mut fields) =
-            serde_json::from_slice(json).map_err(|error| format!("the value is not JSON: {error}"))?
+        let Value::Object(mut fields) = serde_json::from_slice(json)
+            .map_err(|error| format!("the value is not JSON: {error}"))?
         else {
             return Err("the value is not a JSON object".into());
         };
@@ -158,24 +174,35 @@ impl Parsed {
             Some(Value::String(text)) => Ok(Value::String(text)),
             Some(other) => Err(format!("field \"{name}\" is {other}; expected text")),
         };
-        let (user, kind) = (text("user")?, text("kind")?);
+        let user = text("user")?;
+        let kind = text("kind")?;
         let id = match fields.get("id") {
             None | Some(Value::Null) => 0,
-            Some(id) => id.as_i64().ok_or_else(|| format!("field \"id\" is {id}; expected a whole number"))?,
+            Some(id) => id
+                .as_i64()
+                .ok_or_else(|| format!("field \"id\" is {id}; expected a whole number"))?,
         };
         let amount = match fields.get("amount") {
             None | Some(Value::Null) => 0.0,
-            Some(amount) => {
-                amount.as_f64().ok_or_else(|| format!("field \"amount\" is {amount}; expected a number"))?
-            }
+            Some(amount) => amount
+                .as_f64()
+                .ok_or_else(|| format!("field \"amount\" is {amount}; expected a number"))?,
         };
-        Ok(Self { id, user, kind, amount })
+        Ok(Self {
+            id,
+            user,
+            kind,
+            amount,
+        })
     }
 
     /// Returns the output record.
     pub fn json(&self) -> Vec<u8> {
-        let mut to =
-            format!("{{\"id\":{},\"user\":{},\"kind\":{},\"amount\":", self.id, self.user, self.kind).into_bytes();
+        let mut to = format!(
+            "{{\"id\":{},\"user\":{},\"kind\":{},\"amount\":",
+            self.id, self.user, self.kind
+        )
+        .into_bytes();
         number::write(self.amount, &mut to);
         to.extend_from_slice(b",\"fee\":");
         number::write(crate::fee(self.amount), &mut to);
@@ -194,15 +221,22 @@ mod tests {
             event.write(&mut to);
             String::from_utf8(to).unwrap()
         });
-        (scanned, Parsed::parse(json.as_bytes()).ok().map(|event| String::from_utf8(event.json()).unwrap()))
+        (
+            scanned,
+            Parsed::parse(json.as_bytes())
+                .ok()
+                .map(|event| String::from_utf8(event.json()).unwrap()),
+        )
     }
 
     #[test]
     fn the_scan_and_the_parse_agree() {
-        let json =
-            r#"{"id":7,"user":"u104331","kind":"view","region":"eu-w","amount":512.30,"ts":1760000000007,"ok":true}"#;
+        let json = r#"{"id":7,"user":"u104331","kind":"view","region":"eu-w","amount":512.30,"ts":1760000000007,"ok":true}"#;
         let (scanned, parsed) = both(json);
-        assert_eq!(scanned.as_deref(), Some(r#"{"id":7,"user":"u104331","kind":"view","amount":512.3,"fee":15.1567}"#));
+        assert_eq!(
+            scanned.as_deref(),
+            Some(r#"{"id":7,"user":"u104331","kind":"view","amount":512.3,"fee":15.1567}"#)
+        );
         assert_eq!(scanned, parsed);
     }
 

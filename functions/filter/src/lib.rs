@@ -1,9 +1,10 @@
-//! Selects events with an amount of 500 or more and writes `{id, user, kind, amount, fee}`, with fee = amount * 0.029 +
-//! 0.30.
+//! Selects events with an amount of 500 or more and writes `{id, user, kind, amount, fee}`, with
+//! fee = amount * 0.029 + 0.30.
 //!
-//! The output is byte-identical to that of Jackson's data binding in Java (numbers as printed by `Double.toString`), so
-//! that both can be compared. A value is scanned once, without building a tree. Anything that the scanner does not
-//! support (escapes, exponents, nested names) is left to `serde_json`.
+//! The output is byte-identical to that of Jackson's data binding in Java (numbers as printed by
+//! `Double.toString`), so that both can be compared. A value is scanned once, without building a
+//! tree. Anything that the scanner does not support (escapes, exponents, nested names) is left to
+//! `serde_json`.
 
 mod event;
 mod number;

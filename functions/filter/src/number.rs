@@ -8,11 +8,13 @@ pub struct Decimal<'a> {
     text: &'a [u8],
 }
 
-const TENTHS: [f64; 16] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
+const TENTHS: [f64; 16] = [
+    1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15,
+];
 
 impl<'a> Decimal<'a> {
-    /// Reads digits with at most one decimal point. Returns `None` for a sign, an exponent, more than 15 digits, or a
-    /// value for which Java prints an exponent.
+    /// Reads digits with at most one decimal point. Returns `None` for a sign, an exponent, more
+    /// than 15 digits, or a value for which Java prints an exponent.
     pub fn read(text: &'a [u8]) -> Option<Self> {
         let mut digits = 0u64;
         let mut point = None;
@@ -28,17 +30,26 @@ impl<'a> Decimal<'a> {
         }
         let fraction = point.map_or(0, |at| text.len() - at - 1);
         let whole = point.unwrap_or(text.len());
-        let ill_formed = whole == 0 || (whole > 1 && text[0] == b'0') || (point.is_some() && fraction == 0);
+        let ill_formed =
+            whole == 0 || (whole > 1 && text[0] == b'0') || (point.is_some() && fraction == 0);
         if ill_formed || text.len() - usize::from(point.is_some()) > 15 {
             return None;
         }
-        // Both numbers are exact in 53 bits, so the quotient is the nearest double (Clinger's fast path).
+        // Both numbers are exact in 53 bits, so the quotient is the nearest double (Clinger's fast
+        // path).
         let value = digits as f64 / TENTHS[fraction];
         if value != 0.0 && !(1e-3..1e7).contains(&value) {
             return None;
         }
-        let trailing =
-            if fraction == 0 { 0 } else { text.iter().rev().take(fraction).take_while(|byte| **byte == b'0').count() };
+        let trailing = if fraction == 0 {
+            0
+        } else {
+            text.iter()
+                .rev()
+                .take(fraction)
+                .take_while(|byte| **byte == b'0')
+                .count()
+        };
         let text = &text[..text.len() - trailing];
         // "12." retains its point here, and `write` appends the zero that Java prints.
         Some(Self { value, text })
@@ -62,7 +73,8 @@ pub fn write(value: f64, to: &mut Vec<u8>) {
         to.extend_from_slice(buffer.format_finite(value).as_bytes());
         return;
     }
-    // Outside of that range, Java prints d.dddE±x. Rust's exponent format only lacks the decimal point.
+    // Outside of that range, Java prints d.dddE±x. Rust's exponent format only lacks the decimal
+    // point.
     let text = format!("{value:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let point = if mantissa.contains('.') { "" } else { ".0" };
@@ -95,7 +107,18 @@ mod tests {
 
     #[test]
     fn unusual_numbers_take_the_slow_path() {
-        for text in ["", ".5", "5.", "-1", "1e3", "1.2.3", "01", "0.0001", "12345678", "1234567890.1234567"] {
+        for text in [
+            "",
+            ".5",
+            "5.",
+            "-1",
+            "1e3",
+            "1.2.3",
+            "01",
+            "0.0001",
+            "12345678",
+            "1234567890.1234567",
+        ] {
             assert_eq!(decimal(text), None, "{text}");
         }
     }
@@ -115,9 +138,12 @@ mod tests {
 
     #[test]
     fn large_and_small_numbers_have_java_s_exponent() {
-        for (value, text) in
-            [(1e7, "1.0E7"), (1.25e-4, "1.25E-4"), (14.800290000000002, "14.800290000000002"), (0.0, "0.0")]
-        {
+        for (value, text) in [
+            (1e7, "1.0E7"),
+            (1.25e-4, "1.25E-4"),
+            (14.800290000000002, "14.800290000000002"),
+            (0.0, "0.0"),
+        ] {
             let mut to = Vec::new();
             write(value, &mut to);
             assert_eq!(String::from_utf8(to).unwrap(), text);

@@ -44,8 +44,8 @@ pub struct Enriched<'a> {
 impl Flight {
     /// Parses and checks a flight, or returns the reason why it is invalid.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let flight: Self =
-            serde_json::from_slice(json).map_err(|error| format!("the value is not a flight: {error}"))?;
+        let flight: Self = serde_json::from_slice(json)
+            .map_err(|error| format!("the value is not a flight: {error}"))?;
         for (name, found, least, most) in [
             ("year", flight.year, 1900, 9999),
             ("month", flight.month, 1, 12),
@@ -69,11 +69,15 @@ impl Flight {
         }
         for (name, code) in [("origin", &flight.origin), ("dest", &flight.dest)] {
             if code.len() != 3 || !code.bytes().all(|byte| byte.is_ascii_uppercase()) {
-                return Err(format!("field \"{name}\" is \"{code}\"; expected an airport's three letters"));
+                return Err(format!(
+                    "field \"{name}\" is \"{code}\"; expected an airport's three letters"
+                ));
             }
         }
         if flight.dep_time.is_some() && flight.dep_delay.is_none() {
-            return Err("field \"dep_delay\" is null though dep_time is not; expected minutes".into());
+            return Err(
+                "field \"dep_delay\" is null though dep_time is not; expected minutes".into(),
+            );
         }
         Ok(flight)
     }
@@ -81,7 +85,10 @@ impl Flight {
     /// Returns the flight with the additional fields.
     pub fn enriched(&self, settings: &Settings) -> Enriched<'_> {
         let delay = self.dep_delay.filter(|_| self.dep_time.is_some());
-        let scheduled = (self.hour * 60 + self.minute, [self.year, self.month, self.day]);
+        let scheduled = (
+            self.hour * 60 + self.minute,
+            [self.year, self.month, self.day],
+        );
         Enriched {
             flight: self,
             route: format!("{}-{}", self.origin, self.dest),
@@ -93,7 +100,10 @@ impl Flight {
                 _ if minutes < 0 => "early",
                 _ => "on_time",
             }),
-            speed_mph: self.air_time.filter(|minutes| *minutes > 0).map(|minutes| self.distance * 60 / minutes),
+            speed_mph: self
+                .air_time
+                .filter(|minutes| *minutes > 0)
+                .map(|minutes| self.distance * 60 / minutes),
         }
     }
 }
@@ -102,7 +112,9 @@ fn within(name: &str, found: i64, least: i64, most: i64) -> Result<(), String> {
     if (least..=most).contains(&found) {
         return Ok(());
     }
-    Err(format!("field \"{name}\" is {found}; expected {least} to {most}"))
+    Err(format!(
+        "field \"{name}\" is {found}; expected {least} to {most}"
+    ))
 }
 
 #[cfg(test)]
@@ -113,8 +125,12 @@ mod tests {
 
     #[test]
     fn a_departure_after_midnight_is_on_the_next_day() {
-        let enriched =
-            serde_json::to_value(Flight::parse(FLIGHT.as_bytes()).unwrap().enriched(&Settings::default())).unwrap();
+        let enriched = serde_json::to_value(
+            Flight::parse(FLIGHT.as_bytes())
+                .unwrap()
+                .enriched(&Settings::default()),
+        )
+        .unwrap();
         assert_eq!(enriched["scheduled_at"], "2013-07-01T23:59:00-04:00");
         assert_eq!(enriched["departed_at"], "2013-07-02T00:10:00-04:00");
         assert_eq!(enriched["delay_class"], "on_time");
@@ -124,16 +140,31 @@ mod tests {
     #[test]
     fn an_invalid_flight_is_refused_with_field_and_value() {
         for (from, to, reason) in [
-            ("\"day\":1", "\"day\":32", "field \"day\" is 32; expected 1 to 31"),
-            ("\"dep_time\":10", "\"dep_time\":2561", "field \"dep_time\" is 2561; expected 0 to 2400"),
-            ("\"dep_time\":10", "\"dep_time\":1061", "field \"dep_time % 100\" is 61; expected 0 to 59"),
+            (
+                "\"day\":1",
+                "\"day\":32",
+                "field \"day\" is 32; expected 1 to 31",
+            ),
+            (
+                "\"dep_time\":10",
+                "\"dep_time\":2561",
+                "field \"dep_time\" is 2561; expected 0 to 2400",
+            ),
+            (
+                "\"dep_time\":10",
+                "\"dep_time\":1061",
+                "field \"dep_time % 100\" is 61; expected 0 to 59",
+            ),
             (
                 "\"origin\":\"JFK\"",
                 "\"origin\":\"New York\"",
                 "field \"origin\" is \"New York\"; expected an airport's three letters",
             ),
         ] {
-            assert_eq!(Flight::parse(FLIGHT.replace(from, to).as_bytes()).unwrap_err(), reason);
+            assert_eq!(
+                Flight::parse(FLIGHT.replace(from, to).as_bytes()).unwrap_err(),
+                reason
+            );
         }
     }
 }

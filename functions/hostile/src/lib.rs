@@ -1,16 +1,21 @@
 //! A guest for the tests of the Wasm engine that misbehaves as its settings request.
 //!
-//! The settings are a quoted word, or an object with a single word as its value: `{"deed": "loop"}`. A word that starts
-//! with "configure-" applies during configuration, any other to every batch.
+//! The settings are a quoted word, or an object with a single word as its value:
+//! `{"deed": "loop"}`. A word that starts with "configure-" applies during configuration, any other
+//! to every batch.
 
-use millstream::{Batch, Level, Output, Record, Transform, log};
+use millstream::{log, Batch, Level, Output, Record, Transform};
 
 /// The guest with the requested misbehaviour and its whole settings.
 struct Hostile(String, String);
 
 impl Transform for Hostile {
     fn configure(settings: &str) -> Result<Self, String> {
-        let deed = settings.rsplit(':').next().unwrap_or_default().trim_matches(&['"', '{', '}', ' '][..]);
+        let deed = settings
+            .rsplit(':')
+            .next()
+            .unwrap_or_default()
+            .trim_matches(&['"', '{', '}', ' '][..]);
         match deed {
             "configure-refuse" => Err("I do not like these settings".into()),
             "configure-trap" => panic!("no configuration today"),
@@ -28,14 +33,20 @@ impl Transform for Hostile {
         match self.0.as_str() {
             "loop" => forever(),
             "trap" => panic!("on purpose"),
-            "trap-on-seven" if batch.iter().any(|record| record.value() == Some(b"seven")) => panic!("seven"),
+            "trap-on-seven" if batch.iter().any(|record| record.value() == Some(b"seven")) => {
+                panic!("seven")
+            }
             "eat" => eat(),
             "try-eat" => {
                 let mut room = Vec::<u8>::new();
                 let _ = room.try_reserve(1 << 30);
                 std::hint::black_box(room);
             }
-            "no-begin" => return batch.iter().try_for_each(|record| self.process(&record, out)),
+            "no-begin" => {
+                return batch
+                    .iter()
+                    .try_for_each(|record| self.process(&record, out))
+            }
             "quote" => {
                 log(Level::Info, &self.1);
                 out.begin(0);
@@ -59,7 +70,8 @@ impl Transform for Hostile {
                 out.begin(0);
                 out.value("x");
                 let mut packed = out.pack().to_vec();
-                let rows = u32::from_le_bytes([packed[72], packed[73], packed[74], packed[75]]) as usize;
+                let rows =
+                    u32::from_le_bytes([packed[72], packed[73], packed[74], packed[75]]) as usize;
                 packed[rows..rows + 4].copy_from_slice(&u32::MAX.to_le_bytes());
                 emit(&packed);
             }
@@ -141,11 +153,18 @@ fn emit(_batch: &[u8]) {}
 fn wasi(word: &str) {
     match word {
         "print" => {
-            println!("printed {}", std::collections::HashMap::from([(1, 2)]).len());
+            println!(
+                "printed {}",
+                std::collections::HashMap::from([(1, 2)]).len()
+            );
             eprintln!("complained");
         }
         "sleep" => std::thread::sleep(std::time::Duration::from_secs(3600)),
-        "files" => println!("{:?} {:?}", std::fs::read_dir("/").is_err(), std::env::vars().count()),
+        "files" => println!(
+            "{:?} {:?}",
+            std::fs::read_dir("/").is_err(),
+            std::env::vars().count()
+        ),
         "hoard" => {
             #[link(wasm_import_module = "wasi:cli/stdout@0.2.0")]
             extern "C" {

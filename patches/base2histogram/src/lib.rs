@@ -1,9 +1,9 @@
 //! Histogram with four buckets per power of two, in which the Raft library counts its batch sizes.
 //!
-//! The published crate precomputes its bucket bounds for sixteen widths, which takes 26 MiB in every process, more than
-//! all other memory of an idle node. The library only uses one width. This crate replaces the published one (`[patch]`
-//! in the workspace manifest). It has the part of the interface that the library uses, and computes the bounds on
-//! demand.
+//! The published crate precomputes its bucket bounds for sixteen widths, which takes 26 MiB in
+//! every process, more than all other memory of an idle node. The library only uses one width. This
+//! crate replaces the published one (`[patch]` in the workspace manifest). It has the part of the
+//! interface that the library uses, and computes the bounds on demand.
 //!
 //! ```text
 //! value    0 1 2 3   4 5 6 7   8-9 10-11 12-13 14-15   16-19 ...
@@ -20,7 +20,8 @@ const PARTS: u64 = 1 << BITS;
 /// Total number of buckets.
 const BUCKETS: usize = 252;
 
-/// Number of recorded values per bucket. The type parameter only exists for compatibility with the published crate.
+/// Number of recorded values per bucket. The type parameter only exists for compatibility with the
+/// published crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64; BUCKETS]>,
@@ -37,7 +38,10 @@ impl<T> Histogram<T> {
     /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
-        Self { counts: Box::new([0; BUCKETS]), data: PhantomData }
+        Self {
+            counts: Box::new([0; BUCKETS]),
+            data: PhantomData,
+        }
     }
 
     /// Records a value once.
@@ -57,7 +61,8 @@ impl<T> Histogram<T> {
         self.counts.iter().sum()
     }
 
-    /// Returns the lower bound of the bucket that contains this percentile, or 0 without recorded values.
+    /// Returns the lower bound of the bucket that contains this percentile, or 0 without recorded
+    /// values.
     #[must_use]
     pub fn percentile(&self, share: f64) -> u64 {
         let total = self.total();
@@ -110,7 +115,17 @@ pub struct PercentileStats {
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { samples, p0_1, p1, p5, p10, p50, p90, p99, p99_9 } = self;
+        let Self {
+            samples,
+            p0_1,
+            p1,
+            p5,
+            p10,
+            p50,
+            p90,
+            p99,
+            p99_9,
+        } = self;
         write!(
             out,
             "{samples} values: P0.1 {p0_1}, P1 {p1}, P5 {p5}, P10 {p10}, P50 {p50}, P90 {p90}, P99 {p99}, P99.9 {p99_9}"
@@ -142,7 +157,12 @@ impl AsciiChart {
         fmt::from_fn(|out| {
             for (name, histogram) in &self.0 {
                 writeln!(out, "{name}:")?;
-                for (index, count) in histogram.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
+                for (index, count) in histogram
+                    .counts
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, count)| **count > 0)
+                {
                     writeln!(out, "{:>20} {count}", smallest(index))?;
                 }
             }
@@ -202,7 +222,10 @@ mod tests {
         let mut histogram = Histogram::new();
         histogram.record_n(5, 7);
         assert_eq!(
-            AsciiChart::new().add("batches", histogram).detailed().to_string(),
+            AsciiChart::new()
+                .add("batches", histogram)
+                .detailed()
+                .to_string(),
             "batches:\n                   5 7\n"
         );
     }

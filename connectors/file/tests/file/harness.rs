@@ -24,7 +24,10 @@ impl Deref for Node {
 
 impl Node {
     pub fn new() -> Self {
-        Self { node: TestNode::new(ConnectorTypes::default().with_source(FileSource)), folder: TempDir::new().unwrap() }
+        Self {
+            node: TestNode::new(ConnectorTypes::default().with_source(FileSource)),
+            folder: TempDir::new().unwrap(),
+        }
     }
 
     pub fn write(&self, name: &str, content: &[u8]) -> PathBuf {
@@ -35,7 +38,10 @@ impl Node {
 }
 
 pub fn spec(path: &Path, settings: Value, more: Value) -> Value {
-    merged(json!({"type": "file", "topics": ["t"], "settings": merged(json!({"path": path}), settings)}), more)
+    merged(
+        json!({"type": "file", "topics": ["t"], "settings": merged(json!({"path": path}), settings)}),
+        more,
+    )
 }
 
 /// Reads a file to its end with the source and returns the records.
@@ -43,7 +49,9 @@ pub async fn read(name: &str, content: &[u8], settings: Value) -> (Node, Deploym
     let node = Node::new();
     let path = node.write(name, content);
     let host = node.start();
-    host.deploy(key(), spec(&path, settings, json!({}))).await.unwrap();
+    host.deploy(key(), spec(&path, settings, json!({})))
+        .await
+        .unwrap();
     let status = until_state(&host, State::Finished).await;
     assert!(host.stop().await);
     (node, status)

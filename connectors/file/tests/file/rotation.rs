@@ -1,4 +1,5 @@
-//! Files that are renamed, copied, compressed, truncated or replaced, while the node runs and while it is stopped.
+//! Files that are renamed, copied, compressed, truncated or replaced, while the node runs and while
+//! it is stopped.
 
 use crate::harness::{Node, spec};
 use flate2::Compression as Level;
@@ -15,11 +16,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 fn append(path: &Path, text: &str) {
-    OpenOptions::new().append(true).create(true).open(path).unwrap().write_all(text.as_bytes()).unwrap();
+    OpenOptions::new()
+        .append(true)
+        .create(true)
+        .open(path)
+        .unwrap()
+        .write_all(text.as_bytes())
+        .unwrap();
 }
 
 fn gzip(path: &Path) {
-    let mut gzip = GzEncoder::new(File::create(format!("{}.gz", path.display())).unwrap(), Level::fast());
+    let mut gzip = GzEncoder::new(
+        File::create(format!("{}.gz", path.display())).unwrap(),
+        Level::fast(),
+    );
     gzip.write_all(&std::fs::read(path).unwrap()).unwrap();
     let modified = std::fs::metadata(path).unwrap().modified().unwrap();
     gzip.finish().unwrap().set_modified(modified).unwrap();
@@ -30,7 +40,9 @@ fn gzip(path: &Path) {
 async fn follow(node: &Node, path: &Path, lines: &[&str]) -> Host {
     let host = node.start();
     let settings = json!({"format": "lines", "follow": true, "poll_interval_ms": 10});
-    host.deploy(key(), spec(path, settings, json!({}))).await.unwrap();
+    host.deploy(key(), spec(path, settings, json!({})))
+        .await
+        .unwrap();
     until(&format!("{lines:?}"), || node.values() == lines).await;
     host
 }
@@ -47,7 +59,11 @@ async fn while_stopped(change: impl FnOnce(&Path)) -> (Node, PathBuf, Host) {
 
 fn notices(host: &Host) -> Vec<String> {
     let tasks = host.deployment_status(&key()).unwrap().tasks;
-    tasks.into_iter().flat_map(|task| task.notices).map(|notice| notice.message).collect()
+    tasks
+        .into_iter()
+        .flat_map(|task| task.notices)
+        .map(|notice| notice.message)
+        .collect()
 }
 
 fn beside(path: &Path, name: &str) -> PathBuf {
@@ -60,8 +76,14 @@ type Rotate = Box<dyn Fn(&Path)>;
 #[tokio::test]
 async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() {
     let changes: [(&str, Rotate); 5] = [
-        ("renamed", Box::new(|path| std::fs::rename(path, beside(path, "app.log.1")).unwrap())),
-        ("dated", Box::new(|path| std::fs::rename(path, beside(path, "app-20260131.log")).unwrap())),
+        (
+            "renamed",
+            Box::new(|path| std::fs::rename(path, beside(path, "app.log.1")).unwrap()),
+        ),
+        (
+            "dated",
+            Box::new(|path| std::fs::rename(path, beside(path, "app-20260131.log")).unwrap()),
+        ),
         (
             "compressed",
             Box::new(|path| {
@@ -90,7 +112,14 @@ async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() 
             append(path, "c\nlast");
             rotate(path);
             // A new file can start with the same content as the old one.
-            append(path, if name == "copied" { "new 1\nnew 2\n" } else { "a\nb\nnew\n" });
+            append(
+                path,
+                if name == "copied" {
+                    "new 1\nnew 2\n"
+                } else {
+                    "a\nb\nnew\n"
+                },
+            );
         })
         .await;
         let expected: &[&str] = match name {
@@ -98,11 +127,17 @@ async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() 
             "copied" => &["a", "b", "c", "last", "new 1", "new 2"],
             _ => &["a", "b", "c", "last", "a", "b", "new"],
         };
-        until(&format!("{name}: {expected:?}"), || node.values() == expected).await;
+        until(&format!("{name}: {expected:?}"), || {
+            node.values() == expected
+        })
+        .await;
         assert_eq!(notices(&host), [""; 0], "{name}");
         assert!(host.stop().await);
         let host = node.start();
-        until("it reads again", || host.deployment_status(&key()).unwrap().state == State::Running).await;
+        until("it reads again", || {
+            host.deployment_status(&key()).unwrap().state == State::Running
+        })
+        .await;
         assert_eq!(node.values(), expected, "nothing is doubled");
         assert!(host.stop().await);
     }
@@ -110,11 +145,21 @@ async fn a_log_that_was_rotated_while_the_node_was_stopped_is_read_to_its_end() 
 
 #[tokio::test]
 async fn a_truncated_and_regrown_log_is_reread_with_a_notice() {
-    let (node, path, host) = while_stopped(|path| std::fs::write(path, "long line 1\nlong line 2\n").unwrap()).await;
-    until("the new lines are there", || node.values() == ["a", "b", "long line 1", "long line 2"]).await;
+    let (node, path, host) =
+        while_stopped(|path| std::fs::write(path, "long line 1\nlong line 2\n").unwrap()).await;
+    until("the new lines are there", || {
+        node.values() == ["a", "b", "long line 1", "long line 2"]
+    })
+    .await;
     let notices = notices(&host);
-    let expected = format!("{} was truncated or replaced after line 2 (byte 4) was read", path.display());
-    assert!(notices.len() == 1 && notices[0].starts_with(&expected), "{notices:?}");
+    let expected = format!(
+        "{} was truncated or replaced after line 2 (byte 4) was read",
+        path.display()
+    );
+    assert!(
+        notices.len() == 1 && notices[0].starts_with(&expected),
+        "{notices:?}"
+    );
     assert!(host.stop().await);
 }
 
@@ -126,8 +171,15 @@ async fn an_unsupported_compression_is_reported() {
         append(path, "new\n");
     })
     .await;
-    until("the new line is there", || node.values() == ["a", "b", "new"]).await;
-    assert!(notices(&host)[0].contains("app.log.1.xz may have it"), "{:?}", notices(&host));
+    until("the new line is there", || {
+        node.values() == ["a", "b", "new"]
+    })
+    .await;
+    assert!(
+        notices(&host)[0].contains("app.log.1.xz may have it"),
+        "{:?}",
+        notices(&host)
+    );
     assert!(host.stop().await);
 }
 
@@ -136,15 +188,18 @@ async fn copytruncate_and_truncation_are_noticed_while_a_log_is_followed() {
     let node = Node::new();
     let path = node.write("app.log", b"a\nb\nha");
     let host = follow(&node, &path, &["a", "b"]).await;
-    // The test writes both lines at once, because a file that has become longer cannot be detected as replaced by its
-    // length.
+    // The test writes both lines at once, because a file that has become longer cannot be detected
+    // as replaced by its length.
     std::fs::copy(&path, path.with_file_name("app.log.1")).unwrap();
     append(&path.with_file_name("app.log.1"), "lf\nc\n");
     std::fs::write(&path, "new line 1\nnew line 2\n").unwrap();
     let expected = ["a", "b", "half", "c", "new line 1", "new line 2"];
     until(&format!("{expected:?}"), || node.values() == expected).await;
     std::fs::write(&path, "x\n").unwrap();
-    until("the truncated file is there", || node.values().last().unwrap() == "x").await;
+    until("the truncated file is there", || {
+        node.values().last().unwrap() == "x"
+    })
+    .await;
     assert_eq!((node.values().len(), notices(&host)), (7, vec![]));
     assert!(host.stop().await);
 }
@@ -162,7 +217,10 @@ async fn a_renamed_log_that_is_still_written_is_read_to_the_end() {
         until(line, || node.values().last().unwrap() == line).await;
     }
     append(&path, "e\n");
-    until("the new file is there", || node.values() == ["a", "b", "c", "d", "e"]).await;
+    until("the new file is there", || {
+        node.values() == ["a", "b", "c", "d", "e"]
+    })
+    .await;
     assert!(host.stop().await);
 }
 
@@ -176,14 +234,19 @@ async fn a_file_that_was_replaced_by_one_with_the_same_long_header_is_read_from_
     let node = Node::new();
     let path = node.write("f.csv", rows(0..5).as_bytes());
     let host = node.start();
-    host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
+    host.deploy(key(), spec(&path, json!({}), json!({})))
+        .await
+        .unwrap();
     until_state(&host, State::Finished).await;
     assert!(host.stop().await);
     std::fs::write(&path, rows(5..15)).unwrap();
     let host = node.start();
     until("all rows are there", || node.values().len() >= 15).await;
     until_state(&host, State::Finished).await;
-    assert_eq!(crate::numbers(&node.values(), "column_0"), (0..15).collect::<Vec<_>>());
+    assert_eq!(
+        crate::numbers(&node.values(), "column_0"),
+        (0..15).collect::<Vec<_>>()
+    );
     assert!(host.stop().await);
     std::fs::remove_file(&path).unwrap();
     let host = node.start();
@@ -195,34 +258,51 @@ async fn a_file_that_was_replaced_by_one_with_the_same_long_header_is_read_from_
 async fn reading_resumes_from_positions_of_older_versions() {
     let node = Node::new();
     let path = node.write("f.log", b"a\nb\nc\n");
-    let topic = node.topics.create(SOURCE_POSITIONS_TOPIC, 1, &BTreeMap::new()).await.unwrap();
+    let topic = node
+        .topics
+        .create(SOURCE_POSITIONS_TOPIC, 1, &BTreeMap::new())
+        .await
+        .unwrap();
     // FNV-1a of the whole file at the time when it had only one line.
-    let position =
-        json!({"offset": 2, "line": 2, "discarding": false, "inode": 1, "head": {"bytes": 2, "hash": fnv1a(b"a\n")}});
+    let position = json!({"offset": 2, "line": 2, "discarding": false, "inode": 1, "head": {"bytes": 2, "hash": fnv1a(b"a\n")}});
     let mut records = Columns::default();
     records.push(1, Some(b"c/0"), Some(position.to_string().as_bytes()), []);
-    node.topics.append(TopicPartition::new(topic.id, PartitionIndex(0)), &records).await.unwrap();
+    node.topics
+        .append(TopicPartition::new(topic.id, PartitionIndex(0)), &records)
+        .await
+        .unwrap();
     let host = node.start();
-    host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({}))).await.unwrap();
+    host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({})))
+        .await
+        .unwrap();
     until_state(&host, State::Finished).await;
     assert_eq!(node.values(), ["b", "c"]);
     assert!(host.stop().await);
 }
 
 fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 #[tokio::test]
 async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start() {
     let node = Node::new();
-    let (first, second) = (node.write("a.csv", b"id\n1\n"), node.write("b.csv", b"id\n1\n2\n"));
+    let first = node.write("a.csv", b"id\n1\n");
+    let second = node.write("b.csv", b"id\n1\n2\n");
     let host = node.start();
     for path in [first, second] {
-        host.deploy(key(), spec(&path, json!({}), json!({}))).await.unwrap();
+        host.deploy(key(), spec(&path, json!({}), json!({})))
+            .await
+            .unwrap();
         until("it is finished", || {
             let status = host.deployment_status(&key()).unwrap();
-            let read = status.tasks.first().and_then(|task| task.position.clone()).unwrap_or_default();
+            let read = status
+                .tasks
+                .first()
+                .and_then(|task| task.position.clone())
+                .unwrap_or_default();
             status.state == State::Finished && read["path"] == path.to_str().unwrap()
         })
         .await;
@@ -233,11 +313,17 @@ async fn a_connector_that_is_given_another_path_reads_that_file_from_its_start()
 
 #[tokio::test]
 async fn a_rejected_line_duplicates_no_other_line() {
-    let (node, long) = (Node::new(), "x".repeat(3_000));
+    let node = Node::new();
+    let long = "x".repeat(3_000);
     let path = node.write("f.log", format!("a\n{long}\nb\n").as_bytes());
     node.topics.set_append_bytes_max(2_000);
     let host = node.start();
-    host.deploy(key(), spec(&path, json!({"format": "lines"}), json!({"errors": "fail"}))).await.unwrap();
+    host.deploy(
+        key(),
+        spec(&path, json!({"format": "lines"}), json!({"errors": "fail"})),
+    )
+    .await
+    .unwrap();
     until_state(&host, State::Failed).await;
     node.topics.set_append_bytes_max(4_000);
     host.resume(&key()).await.unwrap();
@@ -249,7 +335,8 @@ async fn a_rejected_line_duplicates_no_other_line() {
 /// Moves the modification time of a file forward.
 fn postdate(path: &Path, seconds: u64) {
     let file = File::open(path).unwrap();
-    file.set_modified(file.metadata().unwrap().modified().unwrap() + Duration::from_secs(seconds)).unwrap();
+    file.set_modified(file.metadata().unwrap().modified().unwrap() + Duration::from_secs(seconds))
+        .unwrap();
 }
 
 /// Rotates like `delaycompress`, with a compressor that does not keep the modification time.
@@ -268,11 +355,17 @@ async fn a_log_that_is_compressed_after_it_was_read_is_not_read_again() {
         append(path, "c\n");
     })
     .await;
-    until("the second file is read", || node.values() == ["a", "b", "c"]).await;
+    until("the second file is read", || {
+        node.values() == ["a", "b", "c"]
+    })
+    .await;
     assert!(host.stop().await);
     rotate_and_compress_the_older(&path, "d\n");
     let host = node.start();
-    until("the third file is read", || node.values().last().unwrap() == "d").await;
+    until("the third file is read", || {
+        node.values().last().unwrap() == "d"
+    })
+    .await;
     assert_eq!(node.values(), ["a", "b", "c", "d"]);
     assert!(host.stop().await);
 }
@@ -287,7 +380,10 @@ async fn a_log_that_is_older_than_the_compressed_copy_of_its_predecessor_is_read
         rotate_and_compress_the_older(path, "e\n");
     })
     .await;
-    until("the last file is read", || node.values().last().unwrap() == "e").await;
+    until("the last file is read", || {
+        node.values().last().unwrap() == "e"
+    })
+    .await;
     assert_eq!(node.values(), ["a", "b", "c", "d", "e"]);
     assert!(host.stop().await);
 }
@@ -300,19 +396,34 @@ async fn another_log_with_a_similar_name_is_not_taken_for_a_rotated_file() {
         append(path, "c\n");
     })
     .await;
-    until("the new file", || node.values().last().is_some_and(|last| last == "c")).await;
+    until("the new file", || {
+        node.values().last().is_some_and(|last| last == "c")
+    })
+    .await;
     assert_eq!(node.values(), ["a", "b", "c"]);
-    assert!(notices(&host)[0].starts_with("app-2.log was not read"), "{:?}", notices(&host));
+    assert!(
+        notices(&host)[0].starts_with("app-2.log was not read"),
+        "{:?}",
+        notices(&host)
+    );
     assert!(host.stop().await);
 }
 
 #[tokio::test]
 async fn duplicate_or_split_rows_of_a_changed_file_get_a_notice() {
-    for (changed, expected) in [("A\nb", "it is read from its start"), ("a\nbc\n", "it is read as two rows")] {
+    for (changed, expected) in [
+        ("A\nb", "it is read from its start"),
+        ("a\nbc\n", "it is read as two rows"),
+    ] {
         let (node, _) = crate::harness::read("f", b"a\nb", json!({"format": "lines"})).await;
         node.write("f", changed.as_bytes());
         let host = node.start();
-        until(expected, || notices(&host).iter().any(|notice| notice.contains(expected))).await;
+        until(expected, || {
+            notices(&host)
+                .iter()
+                .any(|notice| notice.contains(expected))
+        })
+        .await;
         assert!(host.stop().await);
     }
 }
@@ -327,14 +438,24 @@ fn copy_and_truncate(path: &Path, number: u64, header: &str) {
 
 #[tokio::test]
 async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_nothing() {
-    for (format, header, last) in [("lines", "", "3\n"), ("lines", "", ""), ("csv", "n\n", "3\n")] {
+    for (format, header, last) in [
+        ("lines", "", "3\n"),
+        ("lines", "", ""),
+        ("csv", "n\n", "3\n"),
+    ] {
         let node = Node::new();
         let path = node.write("app.log", header.as_bytes());
         let host = node.start();
         let settings = json!({"format": format, "follow": true, "poll_interval_ms": 10});
-        host.deploy(key(), spec(&path, settings, json!({}))).await.unwrap();
+        host.deploy(key(), spec(&path, settings, json!({})))
+            .await
+            .unwrap();
         until("the position", || {
-            host.deployment_status(&key()).unwrap().tasks.iter().any(|task| task.position.is_some())
+            host.deployment_status(&key())
+                .unwrap()
+                .tasks
+                .iter()
+                .any(|task| task.position.is_some())
         })
         .await;
         assert!(host.stop().await);
@@ -346,7 +467,12 @@ async fn a_log_that_is_copied_and_truncated_before_its_first_row_was_read_loses_
         let host = node.start();
         let rows = if last.is_empty() { 2 } else { 3 };
         until("all rows", || node.values().len() >= rows).await;
-        let digits: String = node.values().concat().chars().filter(char::is_ascii_digit).collect();
+        let digits: String = node
+            .values()
+            .concat()
+            .chars()
+            .filter(char::is_ascii_digit)
+            .collect();
         assert_eq!(digits, "123"[..rows], "{format}");
         assert!(host.stop().await);
     }
@@ -362,7 +488,10 @@ async fn every_dated_target_of_a_link_is_read() {
     std::fs::remove_file(&link).unwrap();
     std::os::unix::fs::symlink(node.write("2026-01-03.log", b"c\n"), &link).unwrap();
     let host = node.start();
-    until("the newest target", || node.values().last().is_some_and(|last| last == "c")).await;
+    until("the newest target", || {
+        node.values().last().is_some_and(|last| last == "c")
+    })
+    .await;
     assert_eq!(node.values(), ["a", "b", "c"]);
     assert!(host.stop().await);
 }
@@ -373,9 +502,19 @@ async fn duplicates_from_a_replaced_file_get_a_notice() {
         let node = Node::new();
         let path = node.write("app.log", format!("{first}\n").as_bytes());
         let host = follow(&node, &path, &[&first]).await;
-        std::fs::rename(node.write("next", format!("{first}\nz\n").as_bytes()), &path).unwrap();
-        until("the new line", || node.values().last().is_some_and(|last| last == "z")).await;
-        assert_eq!((node.values().len(), notices(&host).len()), (lines, warnings));
+        std::fs::rename(
+            node.write("next", format!("{first}\nz\n").as_bytes()),
+            &path,
+        )
+        .unwrap();
+        until("the new line", || {
+            node.values().last().is_some_and(|last| last == "z")
+        })
+        .await;
+        assert_eq!(
+            (node.values().len(), notices(&host).len()),
+            (lines, warnings)
+        );
         assert!(host.stop().await);
     }
 }

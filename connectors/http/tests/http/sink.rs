@@ -29,8 +29,8 @@ struct Receiver {
     requests: Arc<Mutex<u32>>,
     /// Number of accepted requests after which all others get status 503.
     capacity: Arc<Mutex<Option<usize>>>,
-    /// Stores each request immediately, but delays the first response for each key beyond the client's timeout. Retries
-    /// get status 409.
+    /// Stores each request immediately, but delays the first response for each key beyond the
+    /// client's timeout. Retries get status 409.
     slow: Arc<Mutex<bool>>,
     /// Responds to known keys with 409.
     strict: Arc<Mutex<bool>>,
@@ -42,20 +42,30 @@ impl Receiver {
     async fn start(&self, runtime: &Runtime) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let router = Router::new().route("/", post(receive)).with_state(self.clone());
-        runtime.tasks.spawn("receiver", async move { axum::serve(listener, router).await.unwrap() });
+        let router = Router::new()
+            .route("/", post(receive))
+            .with_state(self.clone());
+        runtime.tasks.spawn("receiver", async move {
+            axum::serve(listener, router).await.unwrap()
+        });
         format!("http://{address}/")
     }
 
     fn bodies(&self) -> Vec<String> {
-        self.accepted.lock().iter().map(|(_, body)| body.clone()).collect()
+        self.accepted
+            .lock()
+            .iter()
+            .map(|(_, body)| body.clone())
+            .collect()
     }
 }
 
 async fn receive(Shared(receiver): Shared<Receiver>, headers: HeaderMap, body: Bytes) -> Response {
     let mut response = classify(&receiver, &headers, &body).into_response();
     if let Some(wait) = receiver.retry_after.lock().clone() {
-        response.headers_mut().insert("retry-after", wait.parse().unwrap());
+        response
+            .headers_mut()
+            .insert("retry-after", wait.parse().unwrap());
     }
     if *receiver.slow.lock() && response.status() == StatusCode::OK {
         std::future::pending::<()>().await;
@@ -69,15 +79,28 @@ fn classify(receiver: &Receiver, headers: &HeaderMap, body: &[u8]) -> (StatusCod
     if let Some(status) = receiver.next.lock().pop_front() {
         return (StatusCode::from_u16(status).unwrap(), "told to");
     }
-    if receiver.rejected_text.lock().as_ref().is_some_and(|rejected_text| body.contains(rejected_text)) {
+    if receiver
+        .rejected_text
+        .lock()
+        .as_ref()
+        .is_some_and(|rejected_text| body.contains(rejected_text))
+    {
         return (StatusCode::UNPROCESSABLE_ENTITY, "I don't want it");
     }
-    if receiver.capacity.lock().is_some_and(|capacity| receiver.accepted.lock().len() >= capacity) {
+    if receiver
+        .capacity
+        .lock()
+        .is_some_and(|capacity| receiver.accepted.lock().len() >= capacity)
+    {
         return (StatusCode::SERVICE_UNAVAILABLE, "I am full");
     }
     let key = headers["idempotency-key"].to_str().unwrap().to_owned();
     if (*receiver.slow.lock() || *receiver.strict.lock())
-        && receiver.accepted.lock().iter().any(|(known, _)| *known == key)
+        && receiver
+            .accepted
+            .lock()
+            .iter()
+            .any(|(known, _)| *known == key)
     {
         return (StatusCode::CONFLICT, "I have that key");
     }
@@ -92,26 +115,39 @@ async fn produce(node: &Node, values: &[&str]) {
 
 async fn sink(node: &Node, url: &str, settings: Value, errors: &str) {
     let settings = merged(json!({ "url": url }), settings);
-    let spec = json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": settings});
+    let spec =
+        json!({"type": "http-sink", "topics": ["t"], "errors": errors, "settings": settings});
     node.host.deploy(key(), spec).await.unwrap();
 }
 
 #[tokio::test]
 async fn batches_arrive_in_order_with_idempotency_keys() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1", "2", "3", "4", "5"]).await;
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
     until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
-    let keys: Vec<String> = receiver.accepted.lock().iter().map(|(key, _)| key.clone()).collect();
+    let keys: Vec<String> = receiver
+        .accepted
+        .lock()
+        .iter()
+        .map(|(key, _)| key.clone())
+        .collect();
     let expected = ["t-0-0-1-", "t-0-2-3-", "t-0-4-4-"];
-    assert!(keys.iter().zip(expected).all(|(key, expected)| key.starts_with(expected)), "{keys:?}");
+    assert!(
+        keys.iter()
+            .zip(expected)
+            .all(|(key, expected)| key.starts_with(expected)),
+        "{keys:?}"
+    );
 }
 
 #[tokio::test]
 async fn only_unaccepted_requests_are_retried() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1", "2", "3"]).await;
     receiver.next.lock().extend([503, 429, 500]);
@@ -119,13 +155,23 @@ async fn only_unaccepted_requests_are_retried() {
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3]"]);
     let status = node.host.deployment_status(&key()).unwrap();
-    assert!(status.last_error.unwrap().message.contains("500 Internal Server Error: told to"));
-    assert_eq!((status.state, *receiver.requests.lock()), (State::Running, 5));
+    assert!(
+        status
+            .last_error
+            .unwrap()
+            .message
+            .contains("500 Internal Server Error: told to")
+    );
+    assert_eq!(
+        (status.state, *receiver.requests.lock()),
+        (State::Running, 5)
+    );
 }
 
 #[tokio::test]
 async fn a_rejected_record_is_isolated_as_a_dead_letter() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     *receiver.rejected_text.lock() = Some("bad".to_owned());
     produce(&node, &["1", "2", "\"bad\"", "4", "not json", "5"]).await;
@@ -134,67 +180,141 @@ async fn a_rejected_record_is_isolated_as_a_dead_letter() {
     assert_eq!(numbers(&receiver), [1, 2, 4, 5]);
     let letters = node.topics.records("c-dead-letters", 0);
     assert_eq!(node.values_of("c-dead-letters"), ["\"bad\"", "not json"]);
-    let cause = letters.headers.get(0).find(|(name, _)| *name == "millstream.error").unwrap().1.unwrap();
-    assert_eq!(cause, b"the receiver responded with 422 Unprocessable Entity: I don't want it");
+    let cause = letters
+        .headers
+        .get(0)
+        .find(|(name, _)| *name == "millstream.error")
+        .unwrap()
+        .1
+        .unwrap();
+    assert_eq!(
+        cause,
+        b"the receiver responded with 422 Unprocessable Entity: I don't want it"
+    );
 }
 
 /// Numbers in the arrays that a receiver accepted.
 fn numbers(receiver: &Receiver) -> Vec<i64> {
-    receiver.bodies().iter().flat_map(|body| serde_json::from_str::<Vec<i64>>(body).unwrap()).collect()
+    receiver
+        .bodies()
+        .iter()
+        .flat_map(|body| serde_json::from_str::<Vec<i64>>(body).unwrap())
+        .collect()
 }
 
 #[tokio::test]
 async fn a_slow_idempotent_receiver_gets_no_duplicates() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     *receiver.slow.lock() = true;
     produce(&node, &["1", "2", "3", "4", "5"]).await;
-    sink(&node, &url, json!({"batch_max": 2, "timeout_ms": 100}), "fail").await;
+    sink(
+        &node,
+        &url,
+        json!({"batch_max": 2, "timeout_ms": 100}),
+        "fail",
+    )
+    .await;
     until("all is committed", || node.committed() == Some(5)).await;
     assert_eq!(receiver.bodies(), ["[1,2]", "[3,4]", "[5]"]);
     assert!(*receiver.requests.lock() >= 6, "every request was retried");
-    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 0);
+    assert_eq!(
+        node.host
+            .deployment_status(&key())
+            .unwrap()
+            .counts
+            .records_failed,
+        0
+    );
 }
 
 #[tokio::test]
 async fn requests_that_the_receiver_has_from_an_earlier_run_are_no_failures() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     *receiver.strict.lock() = true;
     let values: Vec<String> = (0..50).map(|number| number.to_string()).collect();
-    produce(&node, &values.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    sink(&node, &url, json!({"batch_max": 1, "timeout_ms": 100}), "dead-letter").await;
+    produce(
+        &node,
+        &values.iter().map(String::as_str).collect::<Vec<_>>(),
+    )
+    .await;
+    sink(
+        &node,
+        &url,
+        json!({"batch_max": 1, "timeout_ms": 100}),
+        "dead-letter",
+    )
+    .await;
     until("all is committed", || node.committed() == Some(50)).await;
     // Like after a crash, the sink repeats what it has sent.
     node.host.reset(&key(), ResetTo::Earliest).await.unwrap();
     produce(&node, &["50"]).await;
     until("all is committed", || node.committed() == Some(51)).await;
     assert_eq!(numbers(&receiver), (0..51).collect::<Vec<_>>());
-    let notices = node.host.deployment_status(&key()).unwrap().tasks.remove(0).notices;
-    assert!(notices[0].message.contains("got status 409 and counts as delivered"), "{notices:?}");
-    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 0);
+    let notices = node
+        .host
+        .deployment_status(&key())
+        .unwrap()
+        .tasks
+        .remove(0)
+        .notices;
+    assert!(
+        notices[0]
+            .message
+            .contains("got status 409 and counts as delivered"),
+        "{notices:?}"
+    );
+    assert_eq!(
+        node.host
+            .deployment_status(&key())
+            .unwrap()
+            .counts
+            .records_failed,
+        0
+    );
 }
 
 #[tokio::test]
 async fn no_message_has_a_secret_that_the_receiver_repeats() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     receiver.next.lock().extend([404]);
     produce(&node, &["1"]).await;
-    sink(&node, &url, json!({"headers": {"authorization": "told to"}}), "fail").await;
-    let error = || node.host.deployment_status(&key()).and_then(|status| status.error);
+    sink(
+        &node,
+        &url,
+        json!({"headers": {"authorization": "told to"}}),
+        "fail",
+    )
+    .await;
+    let error = || {
+        node.host
+            .deployment_status(&key())
+            .and_then(|status| status.error)
+    };
     until("it stops", || error().is_some()).await;
     let message = error().unwrap().message;
-    assert!(message.starts_with("the receiver responded with 404 Not Found: ***;"), "{message}");
+    assert!(
+        message.starts_with("the receiver responded with 404 Not Found: ***;"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
 async fn an_unexplained_conflict_fails_the_whole_request() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1", "2", "3"]).await;
     sink(&node, &url, json!({"timeout_ms": 50}), "dead-letter").await;
-    until("the receiver took a request", || node.committed() == Some(3)).await;
+    until("the receiver took a request", || {
+        node.committed() == Some(3)
+    })
+    .await;
     receiver.next.lock().extend([409; 1000]);
     produce(&node, &["4", "5"]).await;
     until("all is committed", || node.committed() == Some(5)).await;
@@ -207,8 +327,13 @@ async fn an_unexplained_conflict_fails_the_whole_request() {
 
 #[tokio::test]
 async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
-    for settings in [json!({"format": "single"}), json!({"batch_max": 3}), json!({})] {
-        let (node, receiver) = (Node::new(), Receiver::default());
+    for settings in [
+        json!({"format": "single"}),
+        json!({"batch_max": 3}),
+        json!({}),
+    ] {
+        let node = Node::new();
+        let receiver = Receiver::default();
         let url = receiver.start(&node.runtime).await;
         *receiver.rejected_text.lock() = Some("7".to_owned());
         produce(&node, &["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]).await;
@@ -217,21 +342,35 @@ async fn nothing_after_a_refused_record_is_sent_when_the_sink_stops_there() {
         *receiver.rejected_text.lock() = None;
         node.host.resume(&key()).await.unwrap();
         until("all is committed", || node.committed() == Some(10)).await;
-        let sent = receiver.bodies().concat().replace(|letter: char| !letter.is_ascii_digit(), "");
+        let sent = receiver
+            .bodies()
+            .concat()
+            .replace(|letter: char| !letter.is_ascii_digit(), "");
         assert_eq!(sent, "0123456789");
     }
 }
 
 #[tokio::test]
 async fn retry_after_is_respected() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1"]).await;
     receiver.next.lock().push_back(503);
     *receiver.retry_after.lock() = Some("600".to_owned());
     sink(&node, &url, json!({}), "fail").await;
-    let message = || node.host.deployment_status(&key()).unwrap().error.map(|error| error.message).unwrap_or_default();
-    until("the status says so", || message().contains("accepts the next request in")).await;
+    let message = || {
+        node.host
+            .deployment_status(&key())
+            .unwrap()
+            .error
+            .map(|error| error.message)
+            .unwrap_or_default()
+    };
+    until("the status says so", || {
+        message().contains("accepts the next request in")
+    })
+    .await;
     assert_eq!(*receiver.requests.lock(), 1);
     node.host.pause(&key()).await.unwrap();
     until_state(&node.host, State::Paused).await;
@@ -239,25 +378,48 @@ async fn retry_after_is_respected() {
 
 #[tokio::test]
 async fn single_requests_carry_values_unchanged() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     *receiver.rejected_text.lock() = Some("bad".to_owned());
     produce(&node, &["a b", "bad", "c"]).await;
-    sink(&node, &url, json!({"format": "single", "content_type": "text/plain"}), "skip").await;
+    sink(
+        &node,
+        &url,
+        json!({"format": "single", "content_type": "text/plain"}),
+        "skip",
+    )
+    .await;
     until("all is committed", || node.committed() == Some(3)).await;
     assert_eq!(receiver.bodies(), ["a b", "c"]);
-    assert_eq!(node.host.deployment_status(&key()).unwrap().counts.records_failed, 1);
+    assert_eq!(
+        node.host
+            .deployment_status(&key())
+            .unwrap()
+            .counts
+            .records_failed,
+        1
+    );
 }
 
 #[tokio::test]
 async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1"]).await;
     receiver.next.lock().push_back(401);
     sink(&node, &url, json!({}), "skip").await;
     until_state(&node.host, State::Failed).await;
-    assert_eq!(node.host.deployment_status(&key()).unwrap().error.unwrap().kind, ErrorKind::Unauthorized);
+    assert_eq!(
+        node.host
+            .deployment_status(&key())
+            .unwrap()
+            .error
+            .unwrap()
+            .kind,
+        ErrorKind::Unauthorized
+    );
     let nobody = free_port().await;
     sink(
         &node,
@@ -267,31 +429,52 @@ async fn a_wrong_address_stops_the_sink_and_an_unreachable_one_is_retried() {
     )
     .await;
     until_state(&node.host, State::Retrying).await;
-    let message = node.host.deployment_status(&key()).unwrap().error.unwrap().message;
-    assert!(message.contains("Connection refused") && !message.contains("t0ken"), "{message}");
+    let message = node
+        .host
+        .deployment_status(&key())
+        .unwrap()
+        .error
+        .unwrap()
+        .message;
+    assert!(
+        message.contains("Connection refused") && !message.contains("t0ken"),
+        "{message}"
+    );
     let error = node
         .host
-        .deploy(key(), json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "ftp://x"}}))
+        .deploy(
+            key(),
+            json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "ftp://x"}}),
+        )
         .await
         .unwrap_err();
     assert!(
-        error.message.starts_with("settings.url is \"ftp://x\": expected a URL that begins with"),
+        error
+            .message
+            .starts_with("settings.url is \"ftp://x\": expected a URL that begins with"),
         "{}",
         error.message
     );
     let spec = json!({"type": "http-sink", "topics": ["t"], "settings": {"url": "hooks.example.com/services/T0/x7"}});
     let message = node.host.deploy(key(), spec).await.unwrap_err().message;
-    assert!(message.contains("\"hooks.example.com/***\"") && !message.contains("x7"), "{message}");
+    assert!(
+        message.contains("\"hooks.example.com/***\"") && !message.contains("x7"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
 async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     *receiver.capacity.lock() = Some(2);
     produce(&node, &["1", "2", "3", "4", "5"]).await;
     sink(&node, &url, json!({"batch_max": 2}), "fail").await;
-    until("the accepted requests are committed", || node.committed() == Some(4)).await;
+    until("the accepted requests are committed", || {
+        node.committed() == Some(4)
+    })
+    .await;
     node.host.pause(&key()).await.unwrap();
     until_state(&node.host, State::Paused).await;
     *receiver.capacity.lock() = None;
@@ -302,27 +485,55 @@ async fn a_restart_in_the_middle_of_a_batch_sends_nothing_again() {
 
 #[tokio::test]
 async fn long_numbers_keep_their_digits_in_keys_and_envelopes() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let event = r#"{"id":123456789012345678901234567890,"rate":0.1234567890123456789}"#;
     let address = node.listen(json!({"key": "id"})).await;
-    let request = Client::new().post(format!("http://{address}/t")).header("content-type", "application/json");
-    request.body(event).send().await.unwrap().error_for_status().unwrap();
-    assert_eq!(node.topics.records("t", 0).keys.get(0), Some(&b"123456789012345678901234567890"[..]));
+    let request = Client::new()
+        .post(format!("http://{address}/t"))
+        .header("content-type", "application/json");
+    request
+        .body(event)
+        .send()
+        .await
+        .unwrap()
+        .error_for_status()
+        .unwrap();
+    assert_eq!(
+        node.topics.records("t", 0).keys.get(0),
+        Some(&b"123456789012345678901234567890"[..])
+    );
     node.host.delete(&key()).await.unwrap();
-    sink(&node, &receiver.start(&node.runtime).await, json!({"envelope": true}), "fail").await;
+    sink(
+        &node,
+        &receiver.start(&node.runtime).await,
+        json!({"envelope": true}),
+        "fail",
+    )
+    .await;
     until("it is sent", || node.committed() == Some(1)).await;
     let body = receiver.bodies().remove(0);
     assert!(body.contains(event), "{body}");
-    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()[0]["topic"], "t");
+    assert_eq!(
+        serde_json::from_str::<Value>(&body).unwrap()[0]["topic"],
+        "t"
+    );
 }
 
 #[tokio::test]
 async fn a_topic_that_is_named_twice_is_sent_once() {
-    let (node, receiver) = (Node::new(), Receiver::default());
+    let node = Node::new();
+    let receiver = Receiver::default();
     let url = receiver.start(&node.runtime).await;
     produce(&node, &["1"]).await;
     let spec = json!({"type": "http-sink", "topics": ["t", "t"], "settings": {"url": url}});
     node.host.deploy(key(), spec).await.unwrap();
     until("all is committed", || node.committed() == Some(1)).await;
-    assert_eq!((node.host.deployment_status(&key()).unwrap().tasks.len(), receiver.bodies().len()), (1, 1));
+    assert_eq!(
+        (
+            node.host.deployment_status(&key()).unwrap().tasks.len(),
+            receiver.bodies().len()
+        ),
+        (1, 1)
+    );
 }

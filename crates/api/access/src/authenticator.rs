@@ -24,7 +24,8 @@ use tokio::sync::Semaphore;
 
 /// Prefix of the node's own tokens. Other bearer tokens are JWTs.
 const TOKEN_PREFIX: &str = "mst_";
-/// Prefix of the names of sessions that began at the OpenID provider. Their users have no password on the node.
+/// Prefix of the names of sessions that began at the OpenID provider. Their users have no password
+/// on the node.
 pub const OIDC_SESSION_PREFIX: &str = "oidc-";
 /// Maximum number of passwords that are hashed at the same time.
 const CONCURRENT_HASHES_MAX: usize = 2;
@@ -59,9 +60,20 @@ impl Access {
     ///
     /// # Errors
     /// The operating system has no random numbers.
-    pub fn new(protocol: &'static str, config: AccessConfig, users: &[(String, String)]) -> Result<Arc<Self>, Error> {
-        let (passwords, hashing) = (Passwords::new(users)?, Semaphore::new(CONCURRENT_HASHES_MAX));
-        Ok(Arc::new(Self { config, protocol, passwords, throttle: Mutex::default(), hashing }))
+    pub fn new(
+        protocol: &'static str,
+        config: AccessConfig,
+        users: &[(String, String)],
+    ) -> Result<Arc<Self>, Error> {
+        let passwords = Passwords::new(users)?;
+        let hashing = Semaphore::new(CONCURRENT_HASHES_MAX);
+        Ok(Arc::new(Self {
+            config,
+            protocol,
+            passwords,
+            throttle: Mutex::default(),
+            hashing,
+        }))
     }
 
     /// Returns whether the node has users. This changes when the first SCRAM credential is stored.
@@ -79,14 +91,23 @@ impl Access {
     /// Returns the caller with a verified client certificate of `principal`.
     #[must_use]
     pub fn certified(self: &Arc<Self>, principal: &str, from: IpAddr) -> Caller {
-        self.caller(principal.strip_prefix("User:").unwrap_or(principal), from, Proof::Certificate)
+        self.caller(
+            principal.strip_prefix("User:").unwrap_or(principal),
+            from,
+            Proof::Certificate,
+        )
     }
 
     /// Authenticates a user by password.
     ///
     /// # Errors
     /// `Unauthorized` for a wrong name or password, `Throttled` after too many of them.
-    pub async fn check_password(self: &Arc<Self>, user: &str, password: &str, from: IpAddr) -> Result<Caller, Error> {
+    pub async fn check_password(
+        self: &Arc<Self>,
+        user: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Caller, Error> {
         let (scram, credential) = self.passwords.any_credential(&self.image(), user);
         let fingerprint = self.passwords.fingerprint(&credential, password);
         if self.passwords.is_verified(&fingerprint) {
@@ -97,8 +118,14 @@ impl Access {
         // Other attempts may have failed during the wait.
         self.begin_login(user, from)?;
         let password = password.to_owned();
-        let hashed = self.config.runtime.compute.run(async move { credential.has_password(scram, &password) }).await;
-        let is_verified = hashed.map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))?;
+        let hashed = self
+            .config
+            .runtime
+            .compute
+            .run(async move { credential.has_password(scram, &password) })
+            .await;
+        let is_verified =
+            hashed.map_err(|error| Error::new(ErrorKind::Unavailable, error.to_string()))?;
         if is_verified {
             self.passwords.remember(fingerprint);
         }
@@ -110,52 +137,102 @@ impl Access {
     /// # Errors
     /// `Throttled` after too many failures.
     pub fn begin_login(&self, user: &str, from: IpAddr) -> Result<(), Error> {
-        let wait = self.throttle.lock().delay(user, from, self.config.runtime.clock.elapsed());
+        let wait = self
+            .throttle
+            .lock()
+            .delay(user, from, self.config.runtime.clock.elapsed());
         if wait.is_zero() {
             return Ok(());
         }
-        let message = format!("too many logins from {from} have failed; try again in {} s", wait.as_secs() + 1);
+        let message = format!(
+            "too many logins from {from} have failed; try again in {} s",
+            wait.as_secs() + 1
+        );
         Err(Error::new(ErrorKind::Throttled, message))
     }
 
-    /// Returns the SCRAM credential of a user. An unknown user gets a dummy credential that no password matches.
+    /// Returns the SCRAM credential of a user. An unknown user gets a dummy credential that no
+    /// password matches.
     #[must_use]
     pub fn credential(&self, scram: Scram, user: &str) -> Credential {
         self.passwords.credential(&self.image(), scram, user)
     }
 
-    /// Concludes a login by password. The throttle applies again, so that parallel attempts reveal no more than
-    /// sequential ones.
+    /// Concludes a login by password. The throttle applies again, so that parallel attempts reveal
+    /// no more than sequential ones.
     ///
     /// # Errors
     /// The same as [`Self::check_password`].
-    pub fn end_login(self: &Arc<Self>, user: &str, from: IpAddr, is_verified: bool) -> Result<Caller, Error> {
+    pub fn end_login(
+        self: &Arc<Self>,
+        user: &str,
+        from: IpAddr,
+        is_verified: bool,
+    ) -> Result<Caller, Error> {
         self.begin_login(user, from)?;
         if is_verified {
-            return Ok(self.caller(user, from, Proof::Password { stored_salt: stored_salt(&self.image(), user) }));
+            return Ok(self.caller(
+                user,
+                from,
+                Proof::Password {
+                    stored_salt: stored_salt(&self.image(), user),
+                },
+            ));
         }
-        self.throttle.lock().record_failure(user, from, self.config.runtime.clock.elapsed());
+        self.throttle
+            .lock()
+            .record_failure(user, from, self.config.runtime.clock.elapsed());
         // An unknown name may be a password that was typed into the wrong field.
-        let name = if self.passwords.has_user(&self.image(), user) { user } else { ANONYMOUS };
-        self.caller(name, from, Proof::None).audit(Outcome::LoginFailed, "login", &format!("user:{name}"));
-        Err(Error::new(ErrorKind::Unauthorized, "the user name or the password is wrong"))
+        let name = if self.passwords.has_user(&self.image(), user) {
+            user
+        } else {
+            ANONYMOUS
+        };
+        self.caller(name, from, Proof::None).audit(
+            Outcome::LoginFailed,
+            "login",
+            &format!("user:{name}"),
+        );
+        Err(Error::new(
+            ErrorKind::Unauthorized,
+            "the user name or the password is wrong",
+        ))
     }
 
     /// Authenticates a session, an API token or a JWT.
     pub fn check_token(self: &Arc<Self>, secret: &str, from: IpAddr) -> Result<Caller, Error> {
-        if let Some(jwts) = self.config.jwts.as_ref().filter(|_| !secret.starts_with(TOKEN_PREFIX)) {
+        if let Some(jwts) = self
+            .config
+            .jwts
+            .as_ref()
+            .filter(|_| !secret.starts_with(TOKEN_PREFIX))
+        {
             if !self.is_enforced() {
                 let message = "JWTs are accepted once the cluster has a role, an ACL or super.users; until then each would have all rights";
                 return Err(Error::new(ErrorKind::Unauthorized, message));
             }
-            let claims = jwts.verify(secret).map_err(|error| Error::new(ErrorKind::Unauthorized, error.to_string()))?;
-            return Ok(self.caller(&claims.user, from, Proof::Jwt { expires_ms: claims.expires_ms }));
+            let claims = jwts
+                .verify(secret)
+                .map_err(|error| Error::new(ErrorKind::Unauthorized, error.to_string()))?;
+            return Ok(self.caller(
+                &claims.user,
+                from,
+                Proof::Jwt {
+                    expires_ms: claims.expires_ms,
+                },
+            ));
         }
-        let Token { user, sha256, is_session, .. } = self.token(&digest(secret)).ok_or_else(expired)?;
+        let Token {
+            user,
+            sha256,
+            is_session,
+            ..
+        } = self.token(&digest(secret)).ok_or_else(expired)?;
         Ok(self.caller(&user, from, Proof::Token { sha256, is_session }))
     }
 
-    /// Finds a valid token. The tokens of a user who was removed from the node's options are not valid.
+    /// Finds a valid token. The tokens of a user who was removed from the node's options are not
+    /// valid.
     pub fn token(&self, sha256: &str) -> Option<Token> {
         let image = self.image();
         let token = image.access().token(sha256, self.now_ms())?;
@@ -165,18 +242,35 @@ impl Access {
 
     /// Stores the hash of a new token and returns its secret.
     pub async fn issue_token(&self, token: NewToken<'_>) -> Result<String, Error> {
-        let NewToken { name, user, lifetime, is_session } = token;
-        let (secret, created_ms) = (format!("{TOKEN_PREFIX}{}", random_text()?), self.now_ms());
-        let expires_ms =
-            lifetime.map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
-        let token = Token { name, user: user.to_owned(), sha256: digest(&secret), created_ms, expires_ms, is_session };
+        let NewToken {
+            name,
+            user,
+            lifetime,
+            is_session,
+        } = token;
+        let secret = format!("{TOKEN_PREFIX}{}", random_text()?);
+        let created_ms = self.now_ms();
+        let expires_ms = lifetime
+            .map(|time| created_ms.saturating_add(time.as_millis().try_into().unwrap_or(i64::MAX)));
+        let token = Token {
+            name,
+            user: user.to_owned(),
+            sha256: digest(&secret),
+            created_ms,
+            expires_ms,
+            is_session,
+        };
         self.ask(CreateToken(token)).await?;
         Ok(secret)
     }
 
     /// Sends a command to the controller.
     pub async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
-        self.config.quorum.ask(command).await.map_err(|error| Error::new(error.kind(), error.to_string()))
+        self.config
+            .quorum
+            .ask(command)
+            .await
+            .map_err(|error| Error::new(error.kind(), error.to_string()))
     }
 
     pub fn image(&self) -> Arc<Image> {
@@ -223,7 +317,14 @@ impl Access {
 
     /// Returns the caller for a `proof` that was verified already.
     pub fn caller(self: &Arc<Self>, user: &str, host: IpAddr, proof: Proof) -> Caller {
-        Caller::new(self.clone(), Identity { user: user.to_owned(), host: host.to_canonical(), proof })
+        Caller::new(
+            self.clone(),
+            Identity {
+                user: user.to_owned(),
+                host: host.to_canonical(),
+                proof,
+            },
+        )
     }
 }
 
@@ -236,7 +337,10 @@ pub struct NewToken<'a> {
 }
 
 pub(crate) fn expired() -> Error {
-    Error::new(ErrorKind::Unauthorized, "the session or token has expired, was deleted or is unknown; log in again")
+    Error::new(
+        ErrorKind::Unauthorized,
+        "the session or token has expired, was deleted or is unknown; log in again",
+    )
 }
 
 fn digest(secret: &str) -> String {
@@ -247,7 +351,12 @@ fn digest(secret: &str) -> String {
 pub fn random_bytes<const LEN: usize>() -> Result<[u8; LEN], Error> {
     let mut bytes = [0; LEN];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map(|()| bytes).map_err(|_| Error::new(ErrorKind::Internal, "the operating system has no random numbers"))
+    filled.map(|()| bytes).map_err(|_| {
+        Error::new(
+            ErrorKind::Internal,
+            "the operating system has no random numbers",
+        )
+    })
 }
 
 /// Returns 256 random bits as text that is safe in URLs and cookies.

@@ -23,7 +23,8 @@ pub enum Right<'a> {
     DescribeConfigs(&'a str),
     AlterConfigs(&'a str),
     DescribeGroup(&'a str),
-    /// Deleting a group or moving its offsets. Read is not enough, because read-only users have it for their consumers.
+    /// Deleting a group or moving its offsets. Read is not enough, because read-only users have it
+    /// for their consumers.
     ChangeGroup(&'a str),
     DescribeCluster,
     Admin,
@@ -37,7 +38,8 @@ impl<'a> Right<'a> {
             Self::Write(topic) => (Operation::Write, Resource::topic(topic)),
             // As in Kafka, Create on the cluster covers every topic.
             Self::Create(name)
-                if name != access::AUDIT_TOPIC && permissions.allows(Operation::Create, Resource::CLUSTER) =>
+                if name != access::AUDIT_TOPIC
+                    && permissions.allows(Operation::Create, Resource::CLUSTER) =>
             {
                 (Operation::Create, Resource::CLUSTER)
             }
@@ -96,7 +98,8 @@ impl Caller {
         &self.identity.user
     }
 
-    /// Returns whether the caller has a right. A refusal is not audited, so listings can use it as a filter.
+    /// Returns whether the caller has a right. A refusal is not audited, so listings can use it as
+    /// a filter.
     #[must_use]
     pub fn may(&self, right: Right<'_>) -> bool {
         let permissions = self.permissions();
@@ -112,32 +115,52 @@ impl Caller {
         self.require_login()?;
         let permissions = self.permissions();
         let (operation, resource) = right.in_acls(&permissions);
-        permissions.check(operation, resource).map_err(|denied| Error::new(ErrorKind::Unauthorized, denied.to_string()))
+        permissions
+            .check(operation, resource)
+            .map_err(|denied| Error::new(ErrorKind::Unauthorized, denied.to_string()))
     }
 
-    /// Returns whether the caller may see a deployment with its errors and logs, which can quote the records of
-    /// earlier generations too.
+    /// Returns whether the caller may see a deployment with its errors and logs, which can quote
+    /// the records of earlier generations too.
     #[must_use]
     pub fn may_see(&self, deployment: &Deployment) -> bool {
-        let mut specs = deployment.history.iter().map(|(_, spec)| spec).chain([&deployment.spec]);
-        specs.all(|spec| self.footprint(&deployment.key, spec).to_see().into_iter().all(|right| self.may(right)))
+        let mut specs = deployment
+            .history
+            .iter()
+            .map(|(_, spec)| spec)
+            .chain([&deployment.spec]);
+        specs.all(|spec| {
+            self.footprint(&deployment.key, spec)
+                .to_see()
+                .into_iter()
+                .all(|right| self.may(right))
+        })
     }
 
-    /// Checks the rights to change or delete a stored deployment. The caller must also be allowed to read the inputs of
-    /// earlier generations, because new generations push those out of the history that [`Self::may_see`] checks.
+    /// Checks the rights to change or delete a stored deployment. The caller must also be allowed
+    /// to read the inputs of earlier generations, because new generations push those out of the
+    /// history that [`Self::may_see`] checks.
     ///
     /// # Errors
     /// `Unauthorized`. It names a topic only if the caller may see the deployment.
     pub fn require_stored(&self, stored: &Deployment) -> Result<(), Error> {
         let mut checked = self.require_deployment(&stored.key, &stored.spec);
-        for topic in stored.history.iter().flat_map(|(_, spec)| self.footprint(&stored.key, spec).reads) {
+        for topic in stored
+            .history
+            .iter()
+            .flat_map(|(_, spec)| self.footprint(&stored.key, spec).reads)
+        {
             checked = checked.and_then(|()| self.require(Right::Read(&topic)));
         }
         if checked.is_ok() || self.may_see(stored) {
             return checked;
         }
-        let (user, kind, name) = (self.name(), stored.key.kind.as_str(), &stored.key.name);
-        let message = format!("user {user:?} lacks the permission to change {kind} {name:?}: ask an administrator");
+        let user = self.name();
+        let kind = stored.key.kind.as_str();
+        let name = &stored.key.name;
+        let message = format!(
+            "user {user:?} lacks the permission to change {kind} {name:?}: ask an administrator"
+        );
         Err(Error::new(ErrorKind::Unauthorized, message))
     }
 
@@ -150,10 +173,20 @@ impl Caller {
         self.to_run(&footprint).into_iter().try_for_each(|right| {
             self.require(right).map_err(|error| {
                 let needs = match right {
-                    Right::Admin => "an administrator, because it can reach the node's disk, network or secrets",
+                    Right::Admin => {
+                        "an administrator, because it can reach the node's disk, network or secrets"
+                    }
                     _ => "the rights on its topics",
                 };
-                Error::new(error.kind, format!("{} {:?} needs {needs}: {}", key.kind.as_str(), key.name, error.message))
+                Error::new(
+                    error.kind,
+                    format!(
+                        "{} {:?} needs {needs}: {}",
+                        key.kind.as_str(),
+                        key.name,
+                        error.message
+                    ),
+                )
             })
         })
     }
@@ -167,14 +200,23 @@ impl Caller {
     #[must_use]
     pub fn permissions(&self) -> Permissions {
         let Identity { user, host, .. } = &self.identity;
-        let caller = access::Caller { user: user.clone(), host: *host, protocol: self.access.protocol };
-        self.access.config.authorizer.permissions(&self.access.image(), caller)
+        let caller = access::Caller {
+            user: user.clone(),
+            host: *host,
+            protocol: self.access.protocol,
+        };
+        self.access
+            .config
+            .authorizer
+            .permissions(&self.access.image(), caller)
     }
 
-    /// Checks that the credentials are still valid, for long-lived connections and streaming responses.
+    /// Checks that the credentials are still valid, for long-lived connections and streaming
+    /// responses.
     ///
     /// # Errors
-    /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has expired.
+    /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has
+    /// expired.
     pub fn require_valid_credentials(&self) -> Result<(), Error> {
         let is_current = match &self.identity.proof {
             Proof::None | Proof::Certificate => return self.require_login(),
@@ -190,12 +232,17 @@ impl Caller {
     }
 
     pub fn may_change(&self, deployment: &Deployment) -> bool {
-        self.to_run(&self.footprint(&deployment.key, &deployment.spec)).into_iter().all(|right| self.may(right))
+        self.to_run(&self.footprint(&deployment.key, &deployment.spec))
+            .into_iter()
+            .all(|right| self.may(right))
     }
 
     /// Returns whether the caller has the operation on at least one topic.
     pub fn may_on_some_topic(&self, operation: Operation) -> bool {
-        !self.lacks_login() && self.permissions().allows_any(operation, ResourceType::Topic)
+        !self.lacks_login()
+            && self
+                .permissions()
+                .allows_any(operation, ResourceType::Topic)
     }
 
     pub fn lacks_login(&self) -> bool {
@@ -203,9 +250,12 @@ impl Caller {
     }
 
     pub fn require_login(&self) -> Result<(), Error> {
-        let message =
-            "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
-        if self.lacks_login() { Err(Error::new(ErrorKind::Unauthorized, message)) } else { Ok(()) }
+        let message = "this node needs a login: run `millstream profile login`, or send HTTP Basic credentials or a bearer token";
+        if self.lacks_login() {
+            Err(Error::new(ErrorKind::Unauthorized, message))
+        } else {
+            Ok(())
+        }
     }
 
     pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {

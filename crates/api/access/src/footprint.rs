@@ -1,5 +1,5 @@
-//! Derives the rights needed to run or see a deployment from its spec. A spec of an unknown form needs an
-//! administrator.
+//! Derives the rights needed to run or see a deployment from its spec. A spec of an unknown form
+//! needs an administrator.
 
 use crate::Right;
 use millstream_bus::{RuleSpec, Target};
@@ -14,7 +14,8 @@ pub struct Footprint {
     pub reads: Vec<String>,
     writes: Vec<String>,
     group: String,
-    /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the node.
+    /// Set if the deployment uses nothing but topics: no files, no network and no secrets of the
+    /// node.
     is_contained: bool,
 }
 
@@ -26,47 +27,92 @@ impl Footprint {
             DeploymentKind::Rule => Self::of_rule(spec),
         };
         footprint.writes.extend(dead_letters(key, spec));
-        Self { group: key.group(), ..footprint }
+        Self {
+            group: key.group(),
+            ..footprint
+        }
     }
 
-    /// Returns the rights to deploy, change or delete the deployment. They include the right to create its missing output topics.
+    /// Returns the rights to deploy, change or delete the deployment. They include the right to
+    /// create its missing output topics.
     pub fn to_run(&self, exists: impl Fn(&str) -> bool) -> Vec<Right<'_>> {
         let mut rights = Vec::from_iter((!self.is_contained).then_some(Right::Admin));
         rights.extend(self.reads.iter().map(|topic| Right::Read(topic)));
         rights.extend(self.writes.iter().map(|topic| Right::Write(topic)));
-        rights.extend(self.writes.iter().filter(|topic| !exists(topic)).map(|topic| Right::Create(topic)));
+        rights.extend(
+            self.writes
+                .iter()
+                .filter(|topic| !exists(topic))
+                .map(|topic| Right::Create(topic)),
+        );
         // Without this, every reader could deploy and delete functions that have no output.
-        rights.extend((self.is_contained && self.writes.is_empty()).then_some(Right::ChangeGroup(&self.group)));
+        rights.extend(
+            (self.is_contained && self.writes.is_empty())
+                .then_some(Right::ChangeGroup(&self.group)),
+        );
         rights
     }
 
     pub fn to_see(&self) -> Vec<Right<'_>> {
-        let quoted = if self.reads.is_empty() { &self.writes } else { &self.reads };
+        let quoted = if self.reads.is_empty() {
+            &self.writes
+        } else {
+            &self.reads
+        };
         if quoted.is_empty() {
             return vec![Right::Admin];
         }
         let described = self.writes.iter().map(|topic| Right::Describe(topic));
-        quoted.iter().map(|topic| Right::Read(topic)).chain(described).collect()
+        quoted
+            .iter()
+            .map(|topic| Right::Read(topic))
+            .chain(described)
+            .collect()
     }
 
     fn of_operator(spec: &Value) -> Self {
-        let (reads, writes) = (names(spec, &["input", "inputs"]), names(spec, &["output", "outputs", "late_topic"]));
-        Self { is_contained: !reads.is_empty(), reads, writes, ..Self::default() }
+        let reads = names(spec, &["input", "inputs"]);
+        let writes = names(spec, &["output", "outputs", "late_topic"]);
+        Self {
+            is_contained: !reads.is_empty(),
+            reads,
+            writes,
+            ..Self::default()
+        }
     }
 
     fn of_connector(spec: &Value, types: &ConnectorTypes) -> Self {
-        let Resources { reads, writes, needs_admin } = types.resources(spec);
-        Self { reads, writes, is_contained: !needs_admin, ..Self::default() }
+        let Resources {
+            reads,
+            writes,
+            needs_admin,
+        } = types.resources(spec);
+        Self {
+            reads,
+            writes,
+            is_contained: !needs_admin,
+            ..Self::default()
+        }
     }
 
     fn of_rule(spec: &Value) -> Self {
-        let Ok(rule) = RuleSpec::deserialize(spec) else { return Self::default() };
-        let (reads, dead_letters) = (vec![rule.input.topic()], rule.dead_letter_topic().to_owned());
+        let Ok(rule) = RuleSpec::deserialize(spec) else {
+            return Self::default();
+        };
+        let reads = vec![rule.input.topic()];
+        let dead_letters = rule.dead_letter_topic().to_owned();
         match rule.target {
-            Target::Topic(topic) => {
-                Self { reads, writes: vec![topic, dead_letters], is_contained: true, ..Self::default() }
-            }
-            Target::Http(_) => Self { reads, writes: vec![dead_letters], ..Self::default() },
+            Target::Topic(topic) => Self {
+                reads,
+                writes: vec![topic, dead_letters],
+                is_contained: true,
+                ..Self::default()
+            },
+            Target::Http(_) => Self {
+                reads,
+                writes: vec![dead_letters],
+                ..Self::default()
+            },
         }
     }
 }
@@ -74,15 +120,25 @@ impl Footprint {
 /// Collects the topic names in `fields`, each of which is a name or a list of names.
 fn names(spec: &Value, fields: &[&str]) -> Vec<String> {
     let values = fields.iter().map(|field| &spec[*field]);
-    let values = values.flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
-    values.filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    let values = values.flat_map(|value| {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    });
+    values
+        .filter_map(Value::as_str)
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 fn dead_letters(key: &DeploymentKey, spec: &Value) -> Option<String> {
-    let is_set =
-        |field: &str| ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter);
+    let is_set = |field: &str| {
+        ErrorPolicy::deserialize(&spec[field]).is_ok_and(|policy| policy == ErrorPolicy::DeadLetter)
+    };
     let named = spec["dead_letter_topic"].as_str().map(str::to_owned);
-    (is_set("on_error") || is_set("errors")).then(|| named.unwrap_or_else(|| format!("{}-dead-letters", key.name)))
+    (is_set("on_error") || is_set("errors"))
+        .then(|| named.unwrap_or_else(|| format!("{}-dead-letters", key.name)))
 }
 
 #[cfg(test)]
@@ -95,28 +151,73 @@ mod tests {
     use serde_json::json;
 
     fn source(name: &'static str, needs_admin: bool) -> FakeSource {
-        FakeSource(About { name, version: "", summary: "", one_topic: true, needs_admin, secret_fields: &[] })
+        FakeSource(About {
+            name,
+            version: "",
+            summary: "",
+            one_topic: true,
+            needs_admin,
+            secret_fields: &[],
+        })
     }
 
     #[test]
     fn every_topic_and_every_way_out_needs_a_right() {
-        let types = ConnectorTypes::default().with_source(source("generator", false)).with_source(source("file", true));
+        let types = ConnectorTypes::default()
+            .with_source(source("generator", false))
+            .with_source(source("file", true));
         let rule = |target| json!({"input": {"bus": "b"}, "pattern": {}, "target": target, "dead_letter_topic": "d"});
-        let generator = |settings| json!({"type": "generator", "topics": ["b"], "settings": settings});
+        let generator =
+            |settings| json!({"type": "generator", "topics": ["b"], "settings": settings});
         let dead_letters = json!({"input": "a", "output": "b", "on_error": {"dead-letter": null}});
         for (kind, spec, expected) in [
-            (Function, json!({"inputs": ["a"], "outputs": ["new"]}), vec![Read("a"), Write("new"), Create("new")]),
-            (Function, json!({"inputs": ["a"]}), vec![Read("a"), ChangeGroup("millstream-function-x")]),
+            (
+                Function,
+                json!({"inputs": ["a"], "outputs": ["new"]}),
+                vec![Read("a"), Write("new"), Create("new")],
+            ),
+            (
+                Function,
+                json!({"inputs": ["a"]}),
+                vec![Read("a"), ChangeGroup("millstream-function-x")],
+            ),
             // Serde also reads a struct from an array.
             (Function, json!(["hash", ["a"], ["b"]]), vec![Admin]),
-            (Stream, dead_letters, vec![Read("a"), Write("b"), Write("x-dead-letters")]),
-            (Rule, rule(json!({"topic": "t"})), vec![Read("bus.b"), Write("t"), Write("d")]),
-            (Rule, rule(json!({"http": {"url": "http://a"}})), vec![Admin, Read("bus.b"), Write("d")]),
+            (
+                Stream,
+                dead_letters,
+                vec![Read("a"), Write("b"), Write("x-dead-letters")],
+            ),
+            (
+                Rule,
+                rule(json!({"topic": "t"})),
+                vec![Read("bus.b"), Write("t"), Write("d")],
+            ),
+            (
+                Rule,
+                rule(json!({"http": {"url": "http://a"}})),
+                vec![Admin, Read("bus.b"), Write("d")],
+            ),
             (Connector, generator(json!({})), vec![Write("b")]),
-            (Connector, generator(json!({"key": "${env:MILLSTREAM_SECRET_A}"})), vec![Admin, Write("b")]),
-            (Connector, json!({"type": "file", "topics": ["b"]}), vec![Admin, Write("b")]),
+            (
+                Connector,
+                generator(json!({"key": "${env:MILLSTREAM_SECRET_A}"})),
+                vec![Admin, Write("b")],
+            ),
+            (
+                Connector,
+                json!({"type": "file", "topics": ["b"]}),
+                vec![Admin, Write("b")],
+            ),
         ] {
-            let footprint = Footprint::of(&DeploymentKey { kind, name: "x".into() }, &spec, &types);
+            let footprint = Footprint::of(
+                &DeploymentKey {
+                    kind,
+                    name: "x".into(),
+                },
+                &spec,
+                &types,
+            );
             assert_eq!(footprint.to_run(|topic| topic != "new"), expected, "{spec}");
         }
     }

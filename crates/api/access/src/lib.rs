@@ -1,7 +1,8 @@
-//! Logins and permissions of the HTTP and PostgreSQL listeners, which share their users with the Kafka listeners.
+//! Logins and permissions of the HTTP and PostgreSQL listeners, which share their users with the
+//! Kafka listeners.
 //!
-//! [`Access`] authenticates a client and returns a [`Caller`]. The caller checks each [`Right`] against the roles and
-//! ACLs of the `metadata` crate, and writes to the audit log.
+//! [`Access`] authenticates a client and returns a [`Caller`]. The caller checks each [`Right`]
+//! against the roles and ACLs of the `metadata` crate, and writes to the audit log.
 
 mod authenticator;
 mod caller;
@@ -9,5 +10,7 @@ mod footprint;
 mod passwords;
 mod throttle;
 
-pub use authenticator::{Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text};
+pub use authenticator::{
+    Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text,
+};
 pub use caller::{Caller, Identity, Proof, Right};

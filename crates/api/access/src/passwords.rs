@@ -1,4 +1,5 @@
-//! Password credentials from the metadata and from the node's options, with a cache of verified passwords.
+//! Password credentials from the metadata and from the node's options, with a cache of verified
+//! passwords.
 
 use crate::random_bytes;
 use millstream_metadata::Image;
@@ -16,7 +17,8 @@ pub struct Passwords {
     configured: BTreeMap<String, BTreeMap<Scram, Credential>>,
     /// Random key of this process.
     secret: [u8; 32],
-    /// Fingerprints of correct passwords. HTTP Basic sends the password with every request, and PBKDF2 takes milliseconds.
+    /// Fingerprints of correct passwords. HTTP Basic sends the password with every request, and
+    /// PBKDF2 takes milliseconds.
     verified: Mutex<BTreeSet<Vec<u8>>>,
 }
 
@@ -26,11 +28,19 @@ impl Passwords {
         for (name, password) in users {
             for scram in Scram::ALL {
                 let salt = random_bytes::<16>()?.to_vec();
-                let credential = Credential::from_password(scram, password, salt, Credential::ITERATIONS_MIN);
-                configured.entry(name.clone()).or_default().insert(scram, credential);
+                let credential =
+                    Credential::from_password(scram, password, salt, Credential::ITERATIONS_MIN);
+                configured
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(scram, credential);
             }
         }
-        Ok(Self { configured, secret: random_bytes()?, verified: Mutex::default() })
+        Ok(Self {
+            configured,
+            secret: random_bytes()?,
+            verified: Mutex::default(),
+        })
     }
 
     pub fn configured_users(&self) -> impl Iterator<Item = &str> {
@@ -45,13 +55,19 @@ impl Passwords {
         self.is_configured(user) || stored_mechanism(image, user).is_some()
     }
 
-    /// Returns the credential for one mechanism. Any stored credential replaces the password from the options.
+    /// Returns the credential for one mechanism. Any stored credential replaces the password from
+    /// the options.
     pub fn credential(&self, image: &Image, scram: Scram, user: &str) -> Credential {
         let known = match stored_mechanism(image, user) {
             Some(_) => image.scram_credential(user, scram).map(|stored| &**stored),
-            None => self.configured.get(user).and_then(|credentials| credentials.get(&scram)),
+            None => self
+                .configured
+                .get(user)
+                .and_then(|credentials| credentials.get(&scram)),
         };
-        known.cloned().unwrap_or_else(|| Credential::for_unknown_user(scram, user, &self.secret))
+        known
+            .cloned()
+            .unwrap_or_else(|| Credential::for_unknown_user(scram, user, &self.secret))
     }
 
     /// Returns a credential that can verify the user's password.
@@ -60,10 +76,16 @@ impl Passwords {
         (scram, self.credential(image, scram, user))
     }
 
-    /// Returns the cache key of a password. It covers the credential, so a replaced password is not found.
+    /// Returns the cache key of a password. It covers the credential, so a replaced password is not
+    /// found.
     pub fn fingerprint(&self, credential: &Credential, password: &str) -> Vec<u8> {
         let pair = serde_json::json!([credential, password]).to_string();
-        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), pair.as_bytes()).as_ref().to_vec()
+        hmac::sign(
+            &hmac::Key::new(hmac::HMAC_SHA256, &self.secret),
+            pair.as_bytes(),
+        )
+        .as_ref()
+        .to_vec()
     }
 
     pub fn is_verified(&self, fingerprint: &[u8]) -> bool {
@@ -81,9 +103,13 @@ impl Passwords {
 
 /// Returns the salt of the user's credential in the metadata. Every new password gets a new salt.
 pub fn stored_salt(image: &Image, user: &str) -> Option<Vec<u8>> {
-    image.scram_credential(user, stored_mechanism(image, user)?).map(|credential| credential.salt.clone())
+    image
+        .scram_credential(user, stored_mechanism(image, user)?)
+        .map(|credential| credential.salt.clone())
 }
 
 fn stored_mechanism(image: &Image, user: &str) -> Option<Scram> {
-    Scram::ALL.into_iter().find(|scram| image.scram_credential(user, *scram).is_some())
+    Scram::ALL
+        .into_iter()
+        .find(|scram| image.scram_credential(user, *scram).is_some())
 }

@@ -1,4 +1,5 @@
-//! Limits failed logins by client address, and by address and user. Failures never lock a user out at other addresses.
+//! Limits failed logins by client address, and by address and user. Failures never lock a user out
+//! at other addresses.
 
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -7,8 +8,14 @@ use std::time::Duration;
 
 /// Maximum number of counters.
 const COUNTERS_MAX: usize = 10_000;
-const USER_RATE: Rate = Rate { burst: 10, interval: Duration::from_secs(10) };
-const ADDRESS_RATE: Rate = Rate { burst: 100, interval: Duration::from_secs(1) };
+const USER_RATE: Rate = Rate {
+    burst: 10,
+    interval: Duration::from_secs(10),
+};
+const ADDRESS_RATE: Rate = Rate {
+    burst: 100,
+    interval: Duration::from_secs(1),
+};
 
 /// Rate limit that allows `burst` failures at once, then one failure per `interval`.
 struct Rate {
@@ -26,9 +33,18 @@ pub struct Throttle(BTreeMap<Key, Duration>);
 impl Throttle {
     /// Returns the time until the next attempt is allowed.
     pub fn delay(&self, user: &str, from: IpAddr, now: Duration) -> Duration {
-        let wait =
-            |(key, rate): (Key, Rate)| Some(self.0.get(&key)?.saturating_sub(now + rate.interval * (rate.burst - 1)));
-        limits(user, from).into_iter().filter_map(wait).max().unwrap_or_default()
+        let wait = |(key, rate): (Key, Rate)| {
+            Some(
+                self.0
+                    .get(&key)?
+                    .saturating_sub(now + rate.interval * (rate.burst - 1)),
+            )
+        };
+        limits(user, from)
+            .into_iter()
+            .filter_map(wait)
+            .max()
+            .unwrap_or_default()
     }
 
     pub fn record_failure(&mut self, user: &str, from: IpAddr, now: Duration) {
@@ -55,7 +71,10 @@ fn limits(user: &str, from: IpAddr) -> [(Key, Rate); 2] {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         address @ IpAddr::V4(_) => address,
     };
-    [((address, Some(Sha256::digest(user).into())), USER_RATE), ((address, None), ADDRESS_RATE)]
+    [
+        ((address, Some(Sha256::digest(user).into())), USER_RATE),
+        ((address, None), ADDRESS_RATE),
+    ]
 }
 
 #[cfg(test)]
@@ -70,22 +89,32 @@ mod tests {
 
     #[test]
     fn failures_delay_one_user_in_one_network() {
-        let (mut throttle, from) = (Throttle::default(), address("2001:db8::1"));
+        let mut throttle = Throttle::default();
+        let from = address("2001:db8::1");
         for _ in 0..10 {
             assert!(throttle.delay("ann", from, NOW).is_zero());
             throttle.record_failure("ann", from, NOW);
         }
-        assert_eq!(throttle.delay("ann", address("2001:db8::2"), NOW), USER_RATE.interval);
+        assert_eq!(
+            throttle.delay("ann", address("2001:db8::2"), NOW),
+            USER_RATE.interval
+        );
         assert!(throttle.delay("ann", from, USER_RATE.interval).is_zero());
         assert!(throttle.delay("bob", from, NOW).is_zero());
-        assert!(throttle.delay("ann", address("2001:db8:1::1"), NOW).is_zero());
+        assert!(
+            throttle
+                .delay("ann", address("2001:db8:1::1"), NOW)
+                .is_zero()
+        );
     }
 
     #[test]
     fn many_names_delay_the_address_and_a_flood_does_not_reset_it() {
-        let (mut throttle, from) = (Throttle::default(), address("10.0.0.1"));
+        let mut throttle = Throttle::default();
+        let from = address("10.0.0.1");
         (0..100).for_each(|name| throttle.record_failure(&name.to_string(), from, NOW));
-        (0..12_000_u32).for_each(|other| throttle.record_failure("ann", other.to_be_bytes().into(), NOW));
+        (0..12_000_u32)
+            .for_each(|other| throttle.record_failure("ann", other.to_be_bytes().into(), NOW));
         assert!(throttle.0.len() <= COUNTERS_MAX);
         assert_eq!(throttle.delay("new", from, NOW), ADDRESS_RATE.interval);
     }

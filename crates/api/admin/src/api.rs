@@ -1,5 +1,5 @@
-//! Registration of routes together with their descriptions. One call adds both, so the OpenAPI document describes
-//! exactly the routes that are served.
+//! Registration of routes together with their descriptions. One call adds both, so the OpenAPI
+//! document describes exactly the routes that are served.
 
 use crate::middleware::authorization::{Permission, Policies};
 use crate::openapi;
@@ -46,7 +46,13 @@ macro_rules! methods {
 impl Api {
     methods!(get Get, post Post, put Put, patch Patch, delete Delete);
 
-    fn add(mut self, method: HttpMethod, path: String, route: MethodRouter<Arc<Node>>, doc: RouteDoc) -> Self {
+    fn add(
+        mut self,
+        method: HttpMethod,
+        path: String,
+        route: MethodRouter<Arc<Node>>,
+        doc: RouteDoc,
+    ) -> Self {
         self.router = self.router.route(&path, route);
         self.operations.push(Operation { method, path, doc });
         self
@@ -76,7 +82,13 @@ impl Api {
         let document = Arc::new(openapi::document(&self.operations));
         let serve_document = move || {
             let document = document.clone();
-            async move { ([(header::CONTENT_TYPE, "application/json")], document.to_string()).into_response() }
+            async move {
+                (
+                    [(header::CONTENT_TYPE, "application/json")],
+                    document.to_string(),
+                )
+                    .into_response()
+            }
         };
         self.router.route(DOCUMENT, routing::get(serve_document))
     }
@@ -89,6 +101,12 @@ impl Api {
 }
 
 fn document_operation() -> Operation {
-    let doc = RouteDoc::new("Get this document.").needs(Permission::Login).response_like(json!({"openapi": "3.1.0"}));
-    Operation { method: HttpMethod::Get, path: DOCUMENT.to_owned(), doc }
+    let doc = RouteDoc::new("Get this document.")
+        .needs(Permission::Login)
+        .response_like(json!({"openapi": "3.1.0"}));
+    Operation {
+        method: HttpMethod::Get,
+        path: DOCUMENT.to_owned(),
+        doc,
+    }
 }

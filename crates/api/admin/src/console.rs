@@ -1,7 +1,8 @@
-//! The web console at `/`: static files built from the folder `console` of the repository and checked in, so that a
-//! build needs no Node.js.
+//! The web console at `/`: static files built from the folder `console` of the repository and
+//! checked in, so that a build needs no Node.js.
 //!
-//! The console uses only the public API. Its files are the same for everyone, so they need no permissions.
+//! The console uses only the public API. Its files are the same for everyone, so they need no
+//! permissions.
 
 use crate::response::no_such_path;
 use axum::extract::Request;
@@ -14,7 +15,8 @@ use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::sync::LazyLock;
 
-/// Restricts the page to its own scripts and to requests to this node, and forbids other sites to frame it.
+/// Restricts the page to its own scripts and to requests to this node, and forbids other sites to
+/// frame it.
 const SECURITY_POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data: blob:; object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 macro_rules! files {
@@ -52,9 +54,18 @@ impl File {
     fn new(&(name, content_type, plain): &(&'static str, &'static str, &'static [u8])) -> Self {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::new(7));
         // Writing to memory does not fail. If it did, clients would get the plain content.
-        let compressed = encoder.write_all(plain).and_then(|()| encoder.finish()).unwrap_or_default();
+        let compressed = encoder
+            .write_all(plain)
+            .and_then(|()| encoder.finish())
+            .unwrap_or_default();
         let etag = format!("\"{}\"", hex::encode(&Sha256::digest(plain)[..12]));
-        Self { name, content_type, plain, compressed: compressed.into(), etag }
+        Self {
+            name,
+            content_type,
+            plain,
+            compressed: compressed.into(),
+            etag,
+        }
     }
 
     fn response(&self, request: &HeaderMap) -> Response {
@@ -65,11 +76,23 @@ impl File {
                 .is_some_and(|text| text.contains(wanted))
         };
         let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static(self.content_type),
+        );
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(SECURITY_POLICY));
-        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+        headers.insert(
+            header::CONTENT_SECURITY_POLICY,
+            HeaderValue::from_static(SECURITY_POLICY),
+        );
+        headers.insert(
+            header::X_CONTENT_TYPE_OPTIONS,
+            HeaderValue::from_static("nosniff"),
+        );
+        headers.insert(
+            header::REFERRER_POLICY,
+            HeaderValue::from_static("no-referrer"),
+        );
         headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
         headers.extend(HeaderValue::from_str(&self.etag).map(|etag| (header::ETAG, etag)));
         if header_contains(header::IF_NONE_MATCH, &self.etag) {
@@ -85,15 +108,24 @@ impl File {
 
 /// Returns whether `path` is that of a file of the console.
 pub fn has_file(path: &str) -> bool {
-    path == "/" || FILES.iter().any(|(name, ..)| *name == path.trim_start_matches('/'))
+    path == "/"
+        || FILES
+            .iter()
+            .any(|(name, ..)| *name == path.trim_start_matches('/'))
 }
 
 /// Serves the console's files, and an error for every other unknown path.
 pub async fn file_or_error(request: Request) -> Response {
     let path = request.uri().path();
-    let name = if path == "/" { "index.html" } else { path.trim_start_matches('/') };
+    let name = if path == "/" {
+        "index.html"
+    } else {
+        path.trim_start_matches('/')
+    };
     match SERVED.iter().find(|file| file.name == name) {
-        Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => file.response(request.headers()),
+        Some(file) if matches!(*request.method(), Method::GET | Method::HEAD) => {
+            file.response(request.headers())
+        }
         _ => no_such_path(request.uri().clone()).await.into_response(),
     }
 }
@@ -105,7 +137,11 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     async fn get(path: &str, name: header::HeaderName, value: &str) -> Response {
-        let request = Request::builder().uri(path).header(name, value).body(Body::empty()).unwrap();
+        let request = Request::builder()
+            .uri(path)
+            .header(name, value)
+            .body(Body::empty())
+            .unwrap();
         file_or_error(request).await
     }
 
@@ -114,17 +150,25 @@ mod tests {
         let page = get("/", header::ACCEPT, "text/html").await;
         assert_eq!(page.status(), StatusCode::OK);
         let etag = page.headers()[header::ETAG].to_str().unwrap().to_owned();
-        assert_eq!(get("/", header::IF_NONE_MATCH, &etag).await.status(), StatusCode::NOT_MODIFIED);
+        assert_eq!(
+            get("/", header::IF_NONE_MATCH, &etag).await.status(),
+            StatusCode::NOT_MODIFIED
+        );
         let script = get("/app.js", header::ACCEPT_ENCODING, "gzip, br").await;
         assert_eq!(script.headers()[header::CONTENT_ENCODING], "gzip");
-        assert_eq!(get("/app.txt", header::ACCEPT, "*/*").await.status(), StatusCode::NOT_FOUND);
+        assert_eq!(
+            get("/app.txt", header::ACCEPT, "*/*").await.status(),
+            StatusCode::NOT_FOUND
+        );
     }
 
     #[test]
     fn every_built_file_is_served() {
         let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
-        let mut found: Vec<String> =
-            std::fs::read_dir(built).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let mut found: Vec<String> = std::fs::read_dir(built)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
         found.retain(|name| name != "sources.txt");
         let mut served: Vec<&str> = FILES.iter().map(|(name, ..)| *name).collect();
         found.sort();
@@ -133,8 +177,15 @@ mod tests {
     }
 
     fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-        for entry in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-            if entry.is_dir() { sources(&entry, found) } else { found.push(entry) }
+        for entry in std::fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+        {
+            if entry.is_dir() {
+                sources(&entry, found)
+            } else {
+                found.push(entry)
+            }
         }
     }
 
@@ -142,13 +193,25 @@ mod tests {
     #[test]
     fn built_files_match_their_sources() {
         let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../console");
-        let mut files =
-            vec![console.join("index.html"), console.join("package-lock.json"), console.join("vite.config.ts")];
+        let mut files = vec![
+            console.join("index.html"),
+            console.join("package-lock.json"),
+            console.join("vite.config.ts"),
+        ];
         sources(&console.join("src"), &mut files);
         sources(&console.join("public"), &mut files);
         let mut names: Vec<(String, PathBuf)> = files
             .into_iter()
-            .map(|path| (path.strip_prefix(&console).unwrap().to_str().unwrap().replace('\\', "/"), path))
+            .map(|path| {
+                (
+                    path.strip_prefix(&console)
+                        .unwrap()
+                        .to_str()
+                        .unwrap()
+                        .replace('\\', "/"),
+                    path,
+                )
+            })
             .collect();
         names.sort();
         let mut hash = Sha256::new();

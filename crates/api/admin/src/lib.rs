@@ -1,8 +1,9 @@
-//! HTTP on one port: the console at `/`, Millstream's own API under `/v1`, the schema registry's paths, metrics and
-//! health.
+//! HTTP on one port: the console at `/`, Millstream's own API under `/v1`, the schema registry's
+//! paths, metrics and health.
 //!
-//! This crate translates between HTTP and the ports in [`Node`], which the composition root implements. `routes` has the
-//! handlers, each with its description and the permission that it needs. `middleware` has the layers around them.
+//! This crate translates between HTTP and the ports in [`Node`], which the composition root
+//! implements. `routes` has the handlers, each with its description and the permission that it
+//! needs. `middleware` has the layers around them.
 
 mod api;
 mod console;
@@ -23,7 +24,9 @@ pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use routes::traffic::Traffic;
 
-use crate::middleware::{authentication, authorization, body_timeout, cross_site, forwarding, metrics};
+use crate::middleware::{
+    authentication, authorization, body_timeout, cross_site, forwarding, metrics,
+};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
@@ -32,8 +35,8 @@ use std::sync::Arc;
 /// Size limit of a JSON body. Components, events and records have their own limits.
 const JSON_BYTES_MAX: usize = 8 << 20;
 
-/// Builds the router over `node`. The layers apply to all routes; the last one sees a request first. Requests
-/// need the extension [`Peer`].
+/// Builds the router over `node`. The layers apply to all routes; the last one sees a request
+/// first. Requests need the extension [`Peer`].
 pub fn router(node: Arc<Node>) -> Router {
     let api = routes::all();
     let types = Arc::new(api.media_types());
@@ -42,10 +45,19 @@ pub fn router(node: Arc<Node>) -> Router {
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies.clone(), authorization::enforce))
-        .layer(from_fn_with_state(node.clone(), forwarding::forward_to_home))
-        .layer(from_fn_with_state((node.clone(), policies), authentication::authenticate_client))
+        .layer(from_fn_with_state(
+            node.clone(),
+            forwarding::forward_to_home,
+        ))
+        .layer(from_fn_with_state(
+            (node.clone(), policies),
+            authentication::authenticate_client,
+        ))
         .layer(from_fn_with_state(node.clone(), body_timeout::limit))
-        .layer(from_fn_with_state((node.clone(), types), cross_site::refuse_cross_site))
+        .layer(from_fn_with_state(
+            (node.clone(), types),
+            cross_site::refuse_cross_site,
+        ))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
         .with_state(node)
 }
@@ -58,7 +70,10 @@ pub fn router_for_nodes(node: Arc<Node>) -> Router {
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies, authorization::enforce))
-        .layer(from_fn_with_state(node.clone(), authentication::adopt_identity))
+        .layer(from_fn_with_state(
+            node.clone(),
+            authentication::adopt_identity,
+        ))
         .layer(from_fn_with_state(node.clone(), forwarding::require_home))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
         .with_state(node)

@@ -7,14 +7,25 @@ use utoipa::openapi::path::{OperationBuilder, Parameter, ParameterBuilder, Param
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, SchemaType, Type};
-use utoipa::openapi::{ComponentsBuilder, InfoBuilder, OpenApiBuilder, Paths, RefOr, Required, Schema};
+use utoipa::openapi::{
+    ComponentsBuilder, InfoBuilder, OpenApiBuilder, Paths, RefOr, Required, Schema,
+};
 
 /// Descriptions of the path parameters.
 const PARAMETERS: [(&str, &str); 6] = [
-    ("name", "Name of the topic, group, bus, user, token, connector type or deployment."),
-    ("verb", "Action: pause, resume, restart, restart-failed, rollback or reset."),
+    (
+        "name",
+        "Name of the topic, group, bus, user, token, connector type or deployment.",
+    ),
+    (
+        "verb",
+        "Action: pause, resume, restart, restart-failed, rollback or reset.",
+    ),
     ("id", "Schema id."),
-    ("subject", "Subject name; by convention the topic name followed by `-value` or `-key`."),
+    (
+        "subject",
+        "Subject name; by convention the topic name followed by `-value` or `-key`.",
+    ),
     ("version", "Version number, or `latest`."),
     ("bus", "Name of the bus."),
 ];
@@ -29,23 +40,36 @@ pub fn document(operations: &[Operation]) -> Value {
     }
     let description = "API of a Millstream node. A node with users takes HTTP Basic credentials or a bearer token. Errors have the form `{\"error\": {\"kind\", \"message\"}}`; those of the schema \
                  registry's paths have the form `{\"error_code\", \"message\"}`.";
-    let info = InfoBuilder::new().title("Millstream").version(env!("CARGO_PKG_VERSION")).description(Some(description));
-    let document = OpenApiBuilder::new().info(info.build()).paths(paths).components(Some(components.build())).build();
+    let info = InfoBuilder::new()
+        .title("Millstream")
+        .version(env!("CARGO_PKG_VERSION"))
+        .description(Some(description));
+    let document = OpenApiBuilder::new()
+        .info(info.build())
+        .paths(paths)
+        .components(Some(components.build()))
+        .build();
     serde_json::to_value(document).unwrap_or_default()
 }
 
 fn operation(path: &str, doc: &RouteDoc) -> OperationBuilder {
-    let path_names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let queries = doc.queries.iter().map(|(name, description)| parameter(name, description, ParameterIn::Query));
+    let path_names = path
+        .split('/')
+        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let queries = doc
+        .queries
+        .iter()
+        .map(|(name, description)| parameter(name, description, ParameterIn::Query));
     let parameters: Vec<Parameter> = path_names.map(path_parameter).chain(queries).collect();
     let mut success = ResponseBuilder::new().description(success_description(doc.status));
     if let Some(body) = &doc.response {
         success = success.content(body.content_type, content(body));
     }
-    let request = doc
-        .request
-        .as_ref()
-        .map(|body| RequestBodyBuilder::new().required(Some(Required::True)).content(body.content_type, content(body)));
+    let request = doc.request.as_ref().map(|body| {
+        RequestBodyBuilder::new()
+            .required(Some(Required::True))
+            .content(body.content_type, content(body))
+    });
     OperationBuilder::new()
         .tag(tag(path))
         .summary(Some(doc.summary.as_str()))
@@ -72,14 +96,27 @@ fn content(media: &Media) -> Content {
 }
 
 fn path_parameter(name: &str) -> Parameter {
-    let description = PARAMETERS.iter().find(|(known, _)| *known == name).map_or("", |(_, description)| description);
+    let description = PARAMETERS
+        .iter()
+        .find(|(known, _)| *known == name)
+        .map_or("", |(_, description)| description);
     parameter(name, description, ParameterIn::Path)
 }
 
 fn parameter(name: &str, description: &str, location: ParameterIn) -> Parameter {
-    let required = if location == ParameterIn::Path { Required::True } else { Required::False };
-    let parameter = ParameterBuilder::new().name(name).parameter_in(location).required(required);
-    parameter.description(Some(description)).schema(Some(scalar_schema(Type::String))).build()
+    let required = if location == ParameterIn::Path {
+        Required::True
+    } else {
+        Required::False
+    };
+    let parameter = ParameterBuilder::new()
+        .name(name)
+        .parameter_in(location)
+        .required(required);
+    parameter
+        .description(Some(description))
+        .schema(Some(scalar_schema(Type::String)))
+        .build()
 }
 
 /// Returns the tag of a path: the segment after `/v1`, the schema registry, or the node itself.
@@ -94,7 +131,15 @@ fn tag(path: &str) -> &str {
 
 /// Returns whether a path belongs to the schema registry's API.
 pub fn is_registry(path: &str) -> bool {
-    ["/subjects", "/schemas", "/compatibility", "/config", "/mode"].iter().any(|start| path.starts_with(start))
+    [
+        "/subjects",
+        "/schemas",
+        "/compatibility",
+        "/config",
+        "/mode",
+    ]
+    .iter()
+    .any(|start| path.starts_with(start))
 }
 
 fn error_response(path: &str) -> Response {
@@ -103,10 +148,14 @@ fn error_response(path: &str) -> Response {
         let schema = object()
             .property("error_code", scalar_schema(Type::Integer))
             .property("message", scalar_schema(Type::String));
-        (schema, serde_json::json!({"error_code": 40401, "message": "subject \"orders-value\" not found"}))
+        (
+            schema,
+            serde_json::json!({"error_code": 40401, "message": "subject \"orders-value\" not found"}),
+        )
     } else {
-        let error =
-            object().property("kind", scalar_schema(Type::String)).property("message", scalar_schema(Type::String));
+        let error = object()
+            .property("kind", scalar_schema(Type::String))
+            .property("message", scalar_schema(Type::String));
         (
             object().property("error", error),
             serde_json::json!({"error": {"kind": "not_found", "message": "topic \"orders\" does not exist"}}),
@@ -114,9 +163,14 @@ fn error_response(path: &str) -> Response {
     };
     let mut content = Content::new(Some(RefOr::<Schema>::from(schema)));
     content.example = Some(example);
-    ResponseBuilder::new().description("Error.").content("application/json", content).build()
+    ResponseBuilder::new()
+        .description("Error.")
+        .content("application/json", content)
+        .build()
 }
 
 fn scalar_schema(kind: Type) -> RefOr<Schema> {
-    ObjectBuilder::new().schema_type(SchemaType::Type(kind)).into()
+    ObjectBuilder::new()
+        .schema_type(SchemaType::Type(kind))
+        .into()
 }

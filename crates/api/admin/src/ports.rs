@@ -6,7 +6,8 @@ use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
 use millstream_connect::ConnectorTypes;
 use millstream_operations::{
-    Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records, Schemas, Tiering,
+    Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records,
+    Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -57,7 +58,11 @@ pub struct Node {
 
 impl Node {
     pub(crate) fn records(&self) -> Records {
-        Records { runtime: self.runtime.clone(), topics: self.topics.clone(), lookup: self.lookup.clone() }
+        Records {
+            runtime: self.runtime.clone(),
+            topics: self.topics.clone(),
+            lookup: self.lookup.clone(),
+        }
     }
 }
 
@@ -74,10 +79,20 @@ pub trait Sql: Send + Sync + 'static {
     ) -> Result<QueryResult, Error>;
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
     async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), Error>;
-    /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the rights.
+    /// Deletes a stream, or a materialized view that no deployment reads. The route has checked the
+    /// rights.
     async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), Error>;
     /// Returns the rows of a query and then their changes, as JSON lines.
-    async fn follow(&self, caller: &Caller, query: &str) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error>;
+    async fn follow(
+        &self,
+        caller: &Caller,
+        query: &str,
+    ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error>;
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
-    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, Error>;
+    async fn condition(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        text: &str,
+    ) -> Result<Arc<dyn Condition>, Error>;
 }

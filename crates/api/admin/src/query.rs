@@ -11,25 +11,34 @@ use serde::de::value::{Error as ValueError, MapDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
-/// Query parameters as a `T`. Booleans are accepted in any case, because Python clients send `False`
-/// (`test_compatibility` of confluent-kafka).
+/// Query parameters as a `T`. Booleans are accepted in any case, because Python clients send
+/// `False` (`test_compatibility` of confluent-kafka).
 pub struct Query<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Response> {
-        parse(&parts.uri).map(Self).map_err(|error| error_response(parts.uri.path(), error))
+        parse(&parts.uri)
+            .map(Self)
+            .map_err(|error| error_response(parts.uri.path(), error))
     }
 }
 
 fn parse<T: DeserializeOwned>(uri: &Uri) -> Result<T, Error> {
-    let invalid =
-        |reason: String| Error::new(ErrorKind::Invalid, format!("the URL's query string is invalid: {reason}"));
+    let invalid = |reason: String| {
+        Error::new(
+            ErrorKind::Invalid,
+            format!("the URL's query string is invalid: {reason}"),
+        )
+    };
     let pairs = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri);
     let pairs = pairs.map_err(|rejection| invalid(rejection.body_text()))?.0;
-    let parameters = pairs.into_iter().map(|(name, text)| (name.clone(), Parameter { name, text }));
-    T::deserialize(MapDeserializer::new(parameters)).map_err(|error: ValueError| invalid(error.to_string()))
+    let parameters = pairs
+        .into_iter()
+        .map(|(name, text)| (name.clone(), Parameter { name, text }));
+    T::deserialize(MapDeserializer::new(parameters))
+        .map_err(|error: ValueError| invalid(error.to_string()))
 }
 
 /// A parameter value, deserialized to the type that the field asks for.
@@ -48,7 +57,10 @@ impl IntoDeserializer<'_, ValueError> for Parameter {
 
 impl Parameter {
     fn invalid_value(&self, expected: &str) -> ValueError {
-        ValueError::custom(format_args!("{}={}: expected {expected}", self.name, self.text))
+        ValueError::custom(format_args!(
+            "{}={}: expected {expected}",
+            self.name, self.text
+        ))
     }
 }
 
@@ -133,21 +145,45 @@ mod tests {
 
     #[test]
     fn booleans_are_read_in_any_case() {
-        for (text, verbose) in [("False", false), ("True", true), ("TRUE", true), ("true", true), ("0", false)] {
-            assert_eq!(read(&format!("verbose={text}")).unwrap().verbose, verbose, "{text}");
+        for (text, verbose) in [
+            ("False", false),
+            ("True", true),
+            ("TRUE", true),
+            ("true", true),
+            ("0", false),
+        ] {
+            assert_eq!(
+                read(&format!("verbose={text}")).unwrap().verbose,
+                verbose,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn other_parameters_keep_their_type_and_text() {
         let flags = read("prefix=True%20a&limit=7&normalize=False").unwrap();
-        assert_eq!(flags, Flags { verbose: false, limit: Some(7), prefix: "True a".into() });
+        assert_eq!(
+            flags,
+            Flags {
+                verbose: false,
+                limit: Some(7),
+                prefix: "True a".into()
+            }
+        );
     }
 
     #[test]
     fn error_names_the_value_and_the_expected_type() {
         let error = read("verbose=maybe").unwrap_err();
-        assert_eq!(error, "the URL's query string is invalid: verbose=maybe: expected true or false");
-        assert!(read("limit=-1").unwrap_err().contains("limit=-1: expected a number"));
+        assert_eq!(
+            error,
+            "the URL's query string is invalid: verbose=maybe: expected true or false"
+        );
+        assert!(
+            read("limit=-1")
+                .unwrap_err()
+                .contains("limit=-1: expected a number")
+        );
     }
 }

@@ -39,14 +39,17 @@ pub const fn status(kind: ErrorKind) -> StatusCode {
         ErrorKind::NotFound => StatusCode::NOT_FOUND,
         ErrorKind::Conflict | ErrorKind::Fenced => StatusCode::CONFLICT,
         ErrorKind::Throttled => StatusCode::TOO_MANY_REQUESTS,
-        ErrorKind::NotLeader | ErrorKind::Exhausted | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorKind::NotLeader | ErrorKind::Exhausted | ErrorKind::Unavailable => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         ErrorKind::Timeout => StatusCode::GATEWAY_TIMEOUT,
         ErrorKind::Guest => StatusCode::UNPROCESSABLE_ENTITY,
         ErrorKind::Corrupt | ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 
-/// Response to a request that is rejected before it reaches its route, in the error format of the path's API.
+/// Response to a request that is rejected before it reaches its route, in the error format of the
+/// path's API.
 pub fn error_response(path: &str, error: Error) -> Response {
     if crate::openapi::is_registry(path) {
         return crate::routes::registry::error_response(error);
@@ -83,16 +86,21 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         match Json::<T>::from_request(request, state).await {
             Ok(Json(body)) => Ok(Self(body)),
-            Err(JsonRejection::MissingJsonContentType(_)) => {
-                Err(invalid("the body must be JSON: set content-type: application/json"))
-            }
-            Err(JsonRejection::BytesRejection(error)) if error.status() == StatusCode::PAYLOAD_TOO_LARGE => {
+            Err(JsonRejection::MissingJsonContentType(_)) => Err(invalid(
+                "the body must be JSON: set content-type: application/json",
+            )),
+            Err(JsonRejection::BytesRejection(error))
+                if error.status() == StatusCode::PAYLOAD_TOO_LARGE =>
+            {
                 Err(invalid(format!(
                     "the body is too large; the limit is {} bytes: send less at once",
                     crate::JSON_BYTES_MAX
                 )))
             }
-            Err(other) => Err(invalid(format!("the request body is invalid: {}", other.body_text()))),
+            Err(other) => Err(invalid(format!(
+                "the request body is invalid: {}",
+                other.body_text()
+            ))),
         }
     }
 }

@@ -6,7 +6,8 @@ use utoipa::ToSchema;
 use utoipa::openapi::schema::{ArrayBuilder, ArrayItems, ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{HttpMethod, RefOr, Schema};
 
-/// Fields without a fixed schema: their content depends on the deployed function, stream, connector or rule.
+/// Fields without a fixed schema: their content depends on the deployed function, stream, connector
+/// or rule.
 const UNTYPED_FIELDS: [&str; 6] = ["spec", "settings", "status", "history", "event", "target"];
 
 /// One method of one path.
@@ -64,7 +65,8 @@ impl RouteDoc {
         self
     }
 
-    /// Turns off the automatic audit record, for a route that changes no metadata or writes its own, more detailed record.
+    /// Turns off the automatic audit record, for a route that changes no metadata or writes its
+    /// own, more detailed record.
     pub const fn unaudited(mut self) -> Self {
         self.policy.is_audited = false;
         self
@@ -85,52 +87,85 @@ impl RouteDoc {
     /// Sets a JSON request body of type `T`.
     pub fn request<T: ToSchema>(mut self, example: Value) -> Self {
         T::schemas(&mut self.schemas);
-        self.request = Some(Media { content_type: "application/json", schema: T::schema(), example });
+        self.request = Some(Media {
+            content_type: "application/json",
+            schema: T::schema(),
+            example,
+        });
         self
     }
 
     /// Sets a request body that is not JSON, or JSON without a fixed schema.
     pub fn untyped_request(mut self, content_type: &'static str, example: Value) -> Self {
-        self.request = Some(Media { content_type, schema: any_schema(), example });
+        self.request = Some(Media {
+            content_type,
+            schema: any_schema(),
+            example,
+        });
         self
     }
 
     /// Sets a JSON response body of type `T`.
     pub fn response<T: ToSchema>(mut self, example: Value) -> Self {
         T::schemas(&mut self.schemas);
-        self.response = Some(Media { content_type: "application/json", schema: T::schema(), example });
+        self.response = Some(Media {
+            content_type: "application/json",
+            schema: T::schema(),
+            example,
+        });
         self
     }
 
-    /// Sets a JSON response body with the schema of the example. A null in the example allows any value.
+    /// Sets a JSON response body with the schema of the example. A null in the example allows any
+    /// value.
     pub fn response_like(mut self, example: Value) -> Self {
-        self.response = Some(Media { content_type: "application/json", schema: schema_of_example(&example), example });
+        self.response = Some(Media {
+            content_type: "application/json",
+            schema: schema_of_example(&example),
+            example,
+        });
         self
     }
 
     /// Like [`Self::response_like`], with the content type of the schema registry.
     pub fn registry_response(mut self, example: Value) -> Self {
         let schema = schema_of_example(&example);
-        self.response = Some(Media { content_type: "application/vnd.schemaregistry.v1+json", schema, example });
+        self.response = Some(Media {
+            content_type: "application/vnd.schemaregistry.v1+json",
+            schema,
+            example,
+        });
         self
     }
 
     /// Sets a response body of text or lines.
     pub fn text_response(mut self, content_type: &'static str, example: &str) -> Self {
-        let schema = ObjectBuilder::new().schema_type(SchemaType::Type(Type::String)).into();
-        self.response = Some(Media { content_type, schema, example: Value::String(example.to_owned()) });
+        let schema = ObjectBuilder::new()
+            .schema_type(SchemaType::Type(Type::String))
+            .into();
+        self.response = Some(Media {
+            content_type,
+            schema,
+            example: Value::String(example.to_owned()),
+        });
         self
     }
 }
 
 fn any_schema() -> RefOr<Schema> {
-    ObjectBuilder::new().schema_type(SchemaType::AnyValue).into()
+    ObjectBuilder::new()
+        .schema_type(SchemaType::AnyValue)
+        .into()
 }
 
-/// Derives a schema from an example: all fields of an object are required, and all items of an array are like the
-/// first.
+/// Derives a schema from an example: all fields of an object are required, and all items of an
+/// array are like the first.
 fn schema_of_example(example: &Value) -> RefOr<Schema> {
-    let scalar = |kind: Type| ObjectBuilder::new().schema_type(SchemaType::Type(kind)).into();
+    let scalar = |kind: Type| {
+        ObjectBuilder::new()
+            .schema_type(SchemaType::Type(kind))
+            .into()
+    };
     match example {
         Value::Null => any_schema(),
         Value::Bool(_) => scalar(Type::Boolean),
@@ -138,14 +173,19 @@ fn schema_of_example(example: &Value) -> RefOr<Schema> {
         Value::Number(_) => scalar(Type::Integer),
         Value::String(_) => scalar(Type::String),
         Value::Array(items) => {
-            let item = ArrayItems::RefOrSchema(Box::new(items.first().map_or_else(any_schema, schema_of_example)));
+            let item = ArrayItems::RefOrSchema(Box::new(
+                items.first().map_or_else(any_schema, schema_of_example),
+            ));
             ArrayBuilder::new().items(item).into()
         }
         Value::Object(fields) => {
             let object = ObjectBuilder::new().schema_type(SchemaType::Type(Type::Object));
             let with = |object: ObjectBuilder, (name, value): (&String, &Value)| {
-                let schema =
-                    if UNTYPED_FIELDS.contains(&name.as_str()) { any_schema() } else { schema_of_example(value) };
+                let schema = if UNTYPED_FIELDS.contains(&name.as_str()) {
+                    any_schema()
+                } else {
+                    schema_of_example(value)
+                };
                 object.property(name, schema).required(name)
             };
             fields.iter().fold(object, with).into()

@@ -62,7 +62,8 @@ pub struct PartitionDetail {
     pub replicas: Vec<i32>,
     /// Node ids of the replicas that are in sync.
     pub isr: Vec<i32>,
-    /// Node ids of the eligible leader replicas, which are not in sync but have all committed records (KIP-966).
+    /// Node ids of the eligible leader replicas, which are not in sync but have all committed
+    /// records (KIP-966).
     pub elr: Vec<i32>,
     /// Log start offset.
     pub log_start: Option<i64>,
@@ -130,7 +131,8 @@ pub struct BrokerRow {
     pub at_risk: String,
 }
 
-/// A broker with the result of a call to it. The metadata alone are outdated while the voters have no majority.
+/// A broker with the result of a call to it. The metadata alone are outdated while the voters have
+/// no majority.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct NodeStatus {
     #[serde(flatten)]
@@ -148,7 +150,8 @@ pub trait Cluster: Send + Sync + 'static {
     fn ready(&self) -> Result<(), String>;
     /// Folders that hold the node's data.
     fn data_folders(&self) -> Vec<PathBuf>;
-    /// Describes partitions of this node with damaged or missing records, and what to do about them.
+    /// Describes partitions of this node with damaged or missing records, and what to do about
+    /// them.
     fn problems(&self) -> Vec<String> {
         Vec::new()
     }
@@ -163,7 +166,8 @@ pub trait Cluster: Send + Sync + 'static {
     async fn node_statuses(&self) -> Vec<NodeStatus>;
     /// Removes a stopped node from the cluster.
     async fn remove_node(&self, node: i32) -> Result<(), Error>;
-    /// Elects the running replica with the longest log for each partition that has no leader, although it may lack committed records.
+    /// Elects the running replica with the longest log for each partition that has no leader,
+    /// although it may lack committed records.
     async fn accept_loss(&self) -> Result<Vec<UncleanElection>, Error>;
     /// Returns the token with which nodes on other machines join.
     fn join_token(&self) -> Result<String, Error>;

@@ -7,15 +7,24 @@ use millstream_task::{Deployment, Error};
 
 #[async_trait]
 pub trait Buses: Send + Sync + 'static {
-    /// Appends the events of an HTTP request to a bus. `headers` have lower-case names. Returns the number of accepted
-    /// events and of duplicates.
-    async fn put(&self, bus: &str, headers: &[(String, String)], body: Bytes) -> Result<(usize, usize), Error>;
+    /// Appends the events of an HTTP request to a bus. `headers` have lower-case names. Returns the
+    /// number of accepted events and of duplicates.
+    async fn put(
+        &self,
+        bus: &str,
+        headers: &[(String, String)],
+        body: Bytes,
+    ) -> Result<(usize, usize), Error>;
     /// Name of the topic that stores a bus.
     fn topic(&self, bus: &str) -> String;
     /// Name of the bus that a topic stores, if any.
     fn bus_of(&self, topic: &str) -> Option<String>;
     /// Returns the rules that match an event.
-    fn test(&self, event: &serde_json::Value, rules: &[(String, serde_json::Value)]) -> Result<Vec<bool>, Error>;
+    fn test(
+        &self,
+        event: &serde_json::Value,
+        rules: &[(String, serde_json::Value)],
+    ) -> Result<Vec<bool>, Error>;
 }
 
 /// Wasm components of functions.
@@ -26,12 +35,18 @@ pub trait Components: Send + Sync + 'static {
     /// Last log lines of a function, each with time, level and message.
     fn logs(&self, function: &str) -> Vec<serde_json::Value>;
     /// Runs a function that is not deployed over records of `topic`, and writes nothing.
-    async fn dry_run(&self, draft: &Deployment, topic: &str, records: &Columns) -> Result<DryRun, Error>;
+    async fn dry_run(
+        &self,
+        draft: &Deployment,
+        topic: &str,
+        records: &Columns,
+    ) -> Result<DryRun, Error>;
 }
 
 /// Results of a function that is not deployed.
 pub struct DryRun {
-    /// One outcome per record, in order. The last ones are missing if the run reached a limit of time or size.
+    /// One outcome per record, in order. The last ones are missing if the run reached a limit of
+    /// time or size.
     pub outcomes: Vec<Outcome>,
     /// Log lines, as those of [`Components::logs`].
     pub log: Vec<serde_json::Value>,

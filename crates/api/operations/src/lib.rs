@@ -1,8 +1,9 @@
-//! Operations on topics, records and groups, independent of a transport: the types and ports of the API, the selection
-//! and encoding of records, and plans of offset resets.
+//! Operations on topics, records and groups, independent of a transport: the types and ports of the
+//! API, the selection and encoding of records, and plans of offset resets.
 //!
-//! The HTTP routes run them on a node. The option `--brokers` runs the same code on any Kafka cluster, so this crate
-//! must not depend on HTTP or on the metadata quorum. It checks no permissions.
+//! The HTTP routes run them on a node. The option `--brokers` runs the same code on any Kafka
+//! cluster, so this crate must not depend on HTTP or on the metadata quorum. It checks no
+//! permissions.
 
 mod cluster;
 mod deployments;
@@ -15,16 +16,16 @@ mod schemas;
 mod tier;
 
 pub use cluster::{
-    AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
-    UncleanElection,
+    AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail,
+    TopicDetail, TopicRow, UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 pub use position::TopicPosition;
 pub use query::{Condition, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
-    Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records, RequestContent, bytes_to_json,
-    parse_time,
+    Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,
+    RequestContent, bytes_to_json, parse_time,
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};

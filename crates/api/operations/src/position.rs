@@ -36,8 +36,8 @@ impl TopicPosition {
         Ok(Self::Time(TimestampMs(time.timestamp_millis())))
     }
 
-    /// Finds the offset in each of the given partitions of `topic`. Offsets outside a partition move to its nearest
-    /// end, because partitions differ in length.
+    /// Finds the offset in each of the given partitions of `topic`. Offsets outside a partition
+    /// move to its nearest end, because partitions differ in length.
     ///
     /// # Errors
     /// `Invalid` for an offset that is in none of the partitions, and errors of the log.
@@ -51,8 +51,16 @@ impl TopicPosition {
         for partition in partitions {
             bounds.push(topics.bounds(*partition).await?);
         }
-        let start = bounds.iter().map(|bounds| bounds.log_start).min().unwrap_or(Offset::ZERO);
-        let end = bounds.iter().map(|bounds| bounds.high_watermark).max().unwrap_or(Offset::ZERO);
+        let start = bounds
+            .iter()
+            .map(|bounds| bounds.log_start)
+            .min()
+            .unwrap_or(Offset::ZERO);
+        let end = bounds
+            .iter()
+            .map(|bounds| bounds.high_watermark)
+            .max()
+            .unwrap_or(Offset::ZERO);
         if let Self::Offset(offset) = self
             && !(start..=end).contains(&offset)
         {
@@ -67,7 +75,10 @@ impl TopicPosition {
                 Self::Earliest => bounds.log_start,
                 Self::Latest => bounds.high_watermark,
                 Self::Offset(offset) => offset.clamp(bounds.log_start, bounds.high_watermark),
-                Self::Time(time) => topics.offset_for_time(*partition, time).await?.unwrap_or(bounds.high_watermark),
+                Self::Time(time) => topics
+                    .offset_for_time(*partition, time)
+                    .await?
+                    .unwrap_or(bounds.high_watermark),
             });
         }
         Ok(offsets)
@@ -91,10 +102,24 @@ mod tests {
 
     #[test]
     fn every_form_is_parsed() {
-        assert_eq!(TopicPosition::parse("earliest"), Ok(TopicPosition::Earliest));
-        assert_eq!(TopicPosition::parse("17"), Ok(TopicPosition::Offset(Offset(17))));
-        assert_eq!(TopicPosition::parse("1970-01-01T00:00:01Z"), Ok(TopicPosition::Time(TimestampMs(1000))));
+        assert_eq!(
+            TopicPosition::parse("earliest"),
+            Ok(TopicPosition::Earliest)
+        );
+        assert_eq!(
+            TopicPosition::parse("17"),
+            Ok(TopicPosition::Offset(Offset(17)))
+        );
+        assert_eq!(
+            TopicPosition::parse("1970-01-01T00:00:01Z"),
+            Ok(TopicPosition::Time(TimestampMs(1000)))
+        );
         let error = TopicPosition::parse("yesterday").unwrap_err();
-        assert!(error.message.starts_with("\"yesterday\" is not a position in a topic"), "{error}");
+        assert!(
+            error
+                .message
+                .starts_with("\"yesterday\" is not a position in a topic"),
+            "{error}"
+        );
     }
 }

@@ -32,8 +32,8 @@ pub struct QueryResult {
     pub skipped: Box<dyn Fn() -> Vec<SkippedRecords> + Send>,
 }
 
-/// Number of records that a query skipped because they do not match the schema of their topic. The table
-/// `"topic$quarantine"` contains them.
+/// Number of records that a query skipped because they do not match the schema of their topic. The
+/// table `"topic$quarantine"` contains them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkippedRecords {
     pub topic: String,

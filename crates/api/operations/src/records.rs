@@ -39,11 +39,16 @@ fn partition(topic: &TopicView, index: i32) -> Result<TopicPartition, Error> {
     }
     Err(Error::new(
         ErrorKind::NotFound,
-        format!("topic {:?} has no partition {index}: it has 0 to {}", topic.name, topic.partitions - 1),
+        format!(
+            "topic {:?} has no partition {index}: it has 0 to {}",
+            topic.name,
+            topic.partitions - 1
+        ),
     ))
 }
 
-/// Reads and appends records in the formats of the API. The routes use the node's log; `--brokers` uses a Kafka cluster.
+/// Reads and appends records in the formats of the API. The routes use the node's log; `--brokers`
+/// uses a Kafka cluster.
 pub struct Records {
     pub runtime: Runtime,
     pub topics: Arc<dyn Topics>,
@@ -76,7 +81,9 @@ impl Records {
     /// Finds a topic, or returns `NotFound`.
     pub fn topic(&self, name: &str) -> Result<TopicView, Error> {
         self.topics.topic(name).ok_or_else(|| {
-            let message = format!("topic {name:?} does not exist; `millstream topic create {name}` creates it");
+            let message = format!(
+                "topic {name:?} does not exist; `millstream topic create {name}` creates it"
+            );
             Error::new(ErrorKind::NotFound, message)
         })
     }
@@ -96,38 +103,76 @@ impl Records {
         let now = self.runtime.clock.now();
         let (since, until) = query.times(now)?;
         if query.from.is_some() && since.is_some() {
-            return Err(Error::new(ErrorKind::Invalid, "from and since both set the start position: use one of them"));
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "from and since both set the start position: use one of them",
+            ));
         }
         let key = query.key.as_ref().map(|key| key.clone().into_bytes());
-        let selection = Selection { key, since: since.map(|time| time.0), until: until.map(|time| time.0), condition };
-        let read_bytes = (READ_BYTES_ALL / partitions.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES);
-        let source = Source { topics: self.topics.clone(), name: name.to_owned(), selection, read_bytes };
+        let selection = Selection {
+            key,
+            since: since.map(|time| time.0),
+            until: until.map(|time| time.0),
+            condition,
+        };
+        let read_bytes =
+            (READ_BYTES_ALL / partitions.len().max(1)).clamp(READ_BYTES_MIN, READ_BYTES);
+        let source = Source {
+            topics: self.topics.clone(),
+            name: name.to_owned(),
+            selection,
+            read_bytes,
+        };
         let mut ranges = query.ranges(&source, &partitions, now).await?;
         let mut quarantined = None;
         if let Some(count) = query.last {
             let (starts, counted) = tail::starts(&source, &ranges, count).await?;
-            ranges.iter_mut().zip(starts).for_each(|(range, start)| range.1 = start);
+            ranges
+                .iter_mut()
+                .zip(starts)
+                .for_each(|(range, start)| range.1 = start);
             quarantined = counted;
         }
-        let starts = ranges.iter().map(|(partition, start, _)| (*partition, *start));
+        let starts = ranges
+            .iter()
+            .map(|(partition, start, _)| (*partition, *start));
         Ok(Reader {
-            start: query.show_start.then(|| ReadPosition::new(topic.id, starts, since)),
+            start: query
+                .show_start
+                .then(|| ReadPosition::new(topic.id, starts, since)),
             source,
-            cursors: ranges.into_iter().map(|(partition, start, end)| Cursor::new(partition, start, end)).collect(),
+            cursors: ranges
+                .into_iter()
+                .map(|(partition, start, end)| Cursor::new(partition, start, end))
+                .collect(),
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),
             remaining: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
-            discovery: query.partition.is_none().then(|| self.runtime.clock.clone()),
+            discovery: query
+                .partition
+                .is_none()
+                .then(|| self.runtime.clock.clone()),
             quarantined: quarantined.unwrap_or_default(),
             counts_quarantined: quarantined.is_none(),
         })
     }
 
-    /// Reads the newest records of a topic, and returns them with the partition of each. No further record is read
-    /// after `bytes_max`.
-    pub async fn newest(&self, name: &str, count: u64, bytes_max: usize) -> Result<(Columns, Vec<i32>), Error> {
-        let (topics, selection) = (self.topics.clone(), Selection::default());
-        let source = Source { topics, name: name.to_owned(), selection, read_bytes: READ_BYTES_MIN };
+    /// Reads the newest records of a topic, and returns them with the partition of each. No further
+    /// record is read after `bytes_max`.
+    pub async fn newest(
+        &self,
+        name: &str,
+        count: u64,
+        bytes_max: usize,
+    ) -> Result<(Columns, Vec<i32>), Error> {
+        let topics = self.topics.clone();
+        let selection = Selection::default();
+        let source = Source {
+            topics,
+            name: name.to_owned(),
+            selection,
+            read_bytes: READ_BYTES_MIN,
+        };
         let all: Vec<_> = self.topic(name)?.topic_partitions().collect();
         let mut ranges = Vec::new();
         for partition in all {
@@ -135,11 +180,15 @@ impl Records {
             ranges.push((partition, bounds.log_start, bounds.high_watermark));
         }
         let (starts, _) = tail::starts(&source, &ranges, count).await?;
-        let (mut records, mut partitions) = (Columns::default(), Vec::new());
+        let mut records = Columns::default();
+        let mut partitions = Vec::new();
         for ((partition, _, end), mut next) in ranges.into_iter().zip(starts) {
             while next < end && records.payload_bytes() < bytes_max {
                 let chunk = source.read(partition, next, end).await?;
-                chunk.selected.iter().for_each(|index| records.push_from(&chunk.records, *index as usize));
+                chunk
+                    .selected
+                    .iter()
+                    .for_each(|index| records.push_from(&chunk.records, *index as usize));
                 partitions.resize(records.len(), partition.partition.0);
                 next = chunk.next;
             }
@@ -159,12 +208,18 @@ impl Records {
 impl Consume {
     /// Parses `since` and `until`.
     fn times(&self, now: TimestampMs) -> Result<(Option<TimestampMs>, Option<TimestampMs>), Error> {
-        let time = |text: &Option<String>| text.as_deref().map(|text| time::parse(text, now)).transpose();
+        let time = |text: &Option<String>| {
+            text.as_deref()
+                .map(|text| time::parse(text, now))
+                .transpose()
+        };
         Ok((time(&self.since)?, time(&self.until)?))
     }
 
     fn partitions(&self, topic: &TopicView) -> Result<Vec<TopicPartition>, Error> {
-        let Some(list) = &self.partition else { return Ok(topic.topic_partitions().collect()) };
+        let Some(list) = &self.partition else {
+            return Ok(topic.topic_partitions().collect());
+        };
         let one = |text: &str| {
             let index = text.trim().parse().map_err(|_| {
                 Error::new(
@@ -191,13 +246,20 @@ impl Consume {
         let (since, until) = self.times(now)?;
         let text = self.from.as_deref().unwrap_or("earliest");
         // A negative offset counts from the end.
-        let from_end = text.strip_prefix('-').and_then(|digits| digits.parse::<i64>().ok());
+        let from_end = text
+            .strip_prefix('-')
+            .and_then(|digits| digits.parse::<i64>().ok());
         let from = match (since, from_end) {
             (Some(time), _) => TopicPosition::Time(time),
             (None, Some(_)) => TopicPosition::Latest,
             (None, None) => parse_start(text, now)?,
         };
-        let explicit = self.offsets.as_deref().map(resume::parse_offsets).transpose()?.unwrap_or_default();
+        let explicit = self
+            .offsets
+            .as_deref()
+            .map(resume::parse_offsets)
+            .transpose()?
+            .unwrap_or_default();
         let starts = from.offsets(topics, &source.name, partitions).await?;
         let mut ranges = Vec::with_capacity(partitions.len());
         for (partition, mut start) in partitions.iter().copied().zip(starts) {
@@ -210,7 +272,10 @@ impl Consume {
                 start = bounds.log_start.max(Offset(*offset));
             }
             if let Some(until) = until {
-                end = topics.offset_for_time(partition, until).await?.map_or(end, |first| first.min(end));
+                end = topics
+                    .offset_for_time(partition, until)
+                    .await?
+                    .map_or(end, |first| first.min(end));
             }
             ranges.push((partition, start.min(end), end));
         }
@@ -218,7 +283,8 @@ impl Consume {
     }
 }
 
-/// Parses a start position: the forms of [`TopicPosition`], the words of kcat and rpk, and all forms of times.
+/// Parses a start position: the forms of [`TopicPosition`], the words of kcat and rpk, and all
+/// forms of times.
 fn parse_start(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
     match text {
         "beginning" | "start" => return Ok(TopicPosition::Earliest),
@@ -226,5 +292,9 @@ fn parse_start(text: &str, now: TimestampMs) -> Result<TopicPosition, Error> {
         _ => {}
     }
     let time = text.strip_prefix('@').unwrap_or(text);
-    TopicPosition::parse(text).or_else(|error| time::parse(time, now).map(TopicPosition::Time).map_err(|_| error))
+    TopicPosition::parse(text).or_else(|error| {
+        time::parse(time, now)
+            .map(TopicPosition::Time)
+            .map_err(|_| error)
+    })
 }

@@ -1,9 +1,12 @@
-//! Reset of the committed offsets of a consumer group: parsing of the request, plan for each partition, and commit.
+//! Reset of the committed offsets of a consumer group: parsing of the request, plan for each
+//! partition, and commit.
 
 use crate::groups::GroupDetail;
 use crate::position::TopicPosition;
 use millstream_task::{CommittedOffset, Error, TopicView, Topics};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition,
+};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -21,8 +24,8 @@ pub struct Reset {
     /// Selects every topic in which the group has committed offsets, instead of `topics`.
     #[serde(default)]
     all_topics: bool,
-    /// New position: `earliest`, `latest`, `current`, an offset, a shift such as `-100` or `+100`, an age such as `1h`,
-    /// or a time such as 2026-01-31T12:00:00Z.
+    /// New position: `earliest`, `latest`, `current`, an offset, a shift such as `-100` or `+100`,
+    /// an age such as `1h`, or a time such as 2026-01-31T12:00:00Z.
     pub to: String,
     /// Returns the plan without changing anything.
     #[serde(default)]
@@ -95,7 +98,9 @@ impl Target {
         }
         if let Some(age) = parse_age(text) {
             let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-            return Ok(Self::Position(TopicPosition::Time(TimestampMs(now.0.saturating_sub(age)))));
+            return Ok(Self::Position(TopicPosition::Time(TimestampMs(
+                now.0.saturating_sub(age),
+            ))));
         }
         TopicPosition::parse(text).map(Self::Position).map_err(|_| {
             let message = format!(
@@ -108,7 +113,8 @@ impl Target {
 
 /// Parses `90s`, `30m`, `1h30m`, `7d` or `2w`.
 fn parse_age(text: &str) -> Option<Duration> {
-    let (mut total, mut rest) = (Duration::ZERO, text);
+    let mut total = Duration::ZERO;
+    let mut rest = text;
     while !rest.is_empty() {
         let digits = rest.find(|character: char| !character.is_ascii_digit())?;
         let number: u32 = rest[..digits].parse().ok()?;
@@ -127,10 +133,16 @@ fn parse_age(text: &str) -> Option<Duration> {
 }
 
 /// Resolves `orders` or `orders:0,2` to partitions.
-fn resolve_partitions(topics: &dyn Topics, name: &str) -> Result<(TopicView, Vec<TopicPartition>), Error> {
-    let (topic, numbers) = name.split_once(':').map_or((name, None), |(topic, numbers)| (topic, Some(numbers)));
+fn resolve_partitions(
+    topics: &dyn Topics,
+    name: &str,
+) -> Result<(TopicView, Vec<TopicPartition>), Error> {
+    let (topic, numbers) = name
+        .split_once(':')
+        .map_or((name, None), |(topic, numbers)| (topic, Some(numbers)));
     let Some(view) = topics.topic(topic) else {
-        let message = format!("topic {topic:?} does not exist; `millstream topic list` shows all topics");
+        let message =
+            format!("topic {topic:?} does not exist; `millstream topic list` shows all topics");
         return Err(Error::new(ErrorKind::NotFound, message));
     };
     let Some(numbers) = numbers else {
@@ -138,7 +150,11 @@ fn resolve_partitions(topics: &dyn Topics, name: &str) -> Result<(TopicView, Vec
         return Ok((view, all));
     };
     let number = |text: &str| {
-        let number = text.trim().parse::<i32>().ok().filter(|number| (0..view.partitions).contains(number));
+        let number = text
+            .trim()
+            .parse::<i32>()
+            .ok()
+            .filter(|number| (0..view.partitions).contains(number));
         let number = number.ok_or_else(|| {
             let message = format!(
                 "topic {topic:?} has no partition {text:?}: it has 0 to {}, as in {topic}:0",
@@ -148,7 +164,10 @@ fn resolve_partitions(topics: &dyn Topics, name: &str) -> Result<(TopicView, Vec
         })?;
         Ok(TopicPartition::new(view.id, PartitionIndex(number)))
     };
-    let partitions = numbers.split(',').map(number).collect::<Result<_, Error>>()?;
+    let partitions = numbers
+        .split(',')
+        .map(number)
+        .collect::<Result<_, Error>>()?;
     Ok((view, partitions))
 }
 
@@ -201,8 +220,8 @@ impl Reset {
         Target::parse(&self.to, now).map(drop)
     }
 
-    /// Returns the selected partitions, each as `orders` or `orders:0,2`. `described` is the outcome of describing the
-    /// group, and `exists` tests the name of a topic.
+    /// Returns the selected partitions, each as `orders` or `orders:0,2`. `described` is the
+    /// outcome of describing the group, and `exists` tests the name of a topic.
     ///
     /// # Errors
     /// The request selects nothing, or the group has members or does not exist.
@@ -217,24 +236,34 @@ impl Reset {
         }
         let known = match described {
             Ok(known) => known,
-            Err(error) if error.kind == ErrorKind::NotFound && self.create => return Ok(self.topics.clone()),
+            Err(error) if error.kind == ErrorKind::NotFound && self.create => {
+                return Ok(self.topics.clone());
+            }
             Err(error) if error.kind == ErrorKind::NotFound => {
-                let message =
-                    format!("{}; --create (\"create\": true) creates the group with these offsets", error.message);
+                let message = format!(
+                    "{}; --create (\"create\": true) creates the group with these offsets",
+                    error.message
+                );
                 return Err(Error::new(ErrorKind::NotFound, message));
             }
             Err(error) => return Err(error),
         };
-        check_group_empty(&known, "its offsets can only be reset while the group is inactive")?;
+        check_group_empty(
+            &known,
+            "its offsets can only be reset while the group is inactive",
+        )?;
         if !self.all_topics {
             return Ok(self.topics.clone());
         }
         // Only partitions with a committed offset, as kafka-consumer-groups does.
         let offsets = known.offsets.into_iter().filter(|one| exists(&one.topic));
-        Ok(offsets.map(|one| format!("{}:{}", one.topic, one.partition)).collect())
+        Ok(offsets
+            .map(|one| format!("{}:{}", one.topic, one.partition))
+            .collect())
     }
 
-    /// Plans the change of the [`Self::select_partitions`] partitions, and commits it unless the request is a dry run.
+    /// Plans the change of the [`Self::select_partitions`] partitions, and commits it unless the
+    /// request is a dry run.
     ///
     /// # Errors
     /// The new position is invalid, a topic or partition does not exist, or the log fails.
@@ -246,22 +275,32 @@ impl Reset {
         now: TimestampMs,
     ) -> Result<ResetOutcome, Error> {
         let target = Target::parse(&self.to, now)?;
-        let (mut moves, mut offsets) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut offsets = Vec::new();
         for name in names {
             let (topic, partitions) = resolve_partitions(topics, name)?;
             let planned = plan(topics, group, (&topic.name, &partitions), target).await?;
-            offsets.extend(partitions.into_iter().zip(&planned).map(|(partition, planned)| CommittedOffset {
-                partition,
-                offset: Offset(planned.new_offset),
-                leader_epoch: LeaderEpoch::NONE,
-                metadata: String::new(),
-            }));
+            offsets.extend(
+                partitions
+                    .into_iter()
+                    .zip(&planned)
+                    .map(|(partition, planned)| CommittedOffset {
+                        partition,
+                        offset: Offset(planned.new_offset),
+                        leader_epoch: LeaderEpoch::NONE,
+                        metadata: String::new(),
+                    }),
+            );
             moves.extend(planned);
         }
         if !self.dry_run {
             topics.commit(group, &offsets).await?;
         }
-        Ok(ResetOutcome { group: group.to_owned(), applied: !self.dry_run, partitions: moves })
+        Ok(ResetOutcome {
+            group: group.to_owned(),
+            applied: !self.dry_run,
+            partitions: moves,
+        })
     }
 }
 
@@ -274,7 +313,13 @@ pub fn check_group_empty(group: &GroupDetail, why: &str) -> Result<(), Error> {
     let mut named: Vec<String> = members
         .iter()
         .take(LISTED_MEMBERS_MAX)
-        .map(|member| format!("{:?} at {}", member.client_id, member.client_host.trim_start_matches('/')))
+        .map(|member| {
+            format!(
+                "{:?} at {}",
+                member.client_id,
+                member.client_host.trim_start_matches('/')
+            )
+        })
         .collect();
     if members.len() > LISTED_MEMBERS_MAX {
         named.push(format!("{} more", members.len() - LISTED_MEMBERS_MAX));
@@ -306,17 +351,30 @@ mod tests {
             ("17", Target::Position(TopicPosition::Offset(Offset(17)))),
             ("-100", Target::Shift(-100)),
             ("+5", Target::Shift(5)),
-            ("1h30m", Target::Position(TopicPosition::Time(TimestampMs(10_000_000 - 5_400_000)))),
-            ("1970-01-01T00:00:01Z", Target::Position(TopicPosition::Time(TimestampMs(1000)))),
+            (
+                "1h30m",
+                Target::Position(TopicPosition::Time(TimestampMs(10_000_000 - 5_400_000))),
+            ),
+            (
+                "1970-01-01T00:00:01Z",
+                Target::Position(TopicPosition::Time(TimestampMs(1000))),
+            ),
         ] {
             assert_eq!(Target::parse(text, NOW), Ok(target), "{text}");
         }
         for text in ["", "yesterday", "1y", "h", "--5"] {
-            assert!(Target::parse(text, NOW).unwrap_err().message.contains("a shift such as -100"), "{text}");
+            assert!(
+                Target::parse(text, NOW)
+                    .unwrap_err()
+                    .message
+                    .contains("a shift such as -100"),
+                "{text}"
+            );
         }
     }
 
-    /// Creates a topic with ten records in each of two partitions. Group `g` has committed offset 4 in partition 0.
+    /// Creates a topic with ten records in each of two partitions. Group `g` has committed offset 4
+    /// in partition 0.
     async fn topics() -> MemoryTopics {
         let topics = MemoryTopics::new();
         let topic = topics.create("orders", 2, &BTreeMap::new()).await.unwrap();
@@ -326,8 +384,12 @@ mod tests {
             topics.append(partition, &records).await.unwrap();
         }
         let partition = topic.topic_partitions().next().unwrap();
-        let read =
-            CommittedOffset { partition, offset: Offset(4), leader_epoch: LeaderEpoch::NONE, metadata: String::new() };
+        let read = CommittedOffset {
+            partition,
+            offset: Offset(4),
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: String::new(),
+        };
         topics.commit("g", &[read]).await.unwrap();
         topics
     }
@@ -335,7 +397,9 @@ mod tests {
     async fn moves(topics: &MemoryTopics, name: &str, to: &str) -> Result<Vec<Move>, String> {
         let (_, partitions) = resolve_partitions(topics, name).map_err(|error| error.message)?;
         let target = Target::parse(to, NOW).unwrap();
-        plan(topics, "g", ("orders", &partitions), target).await.map_err(|error| error.message)
+        plan(topics, "g", ("orders", &partitions), target)
+            .await
+            .map_err(|error| error.message)
     }
 
     #[tokio::test]
@@ -362,7 +426,10 @@ mod tests {
             assert_eq!(planned, [expected], "{to}");
         }
         let all = moves(&topics, "orders", "earliest").await.unwrap();
-        assert_eq!((all.len(), all[1].old_offset, all[1].read_again), (2, None, None));
+        assert_eq!(
+            (all.len(), all[1].old_offset, all[1].read_again),
+            (2, None, None)
+        );
     }
 
     #[tokio::test]
@@ -370,7 +437,11 @@ mod tests {
         let topics = topics().await;
         for (name, to, expected) in [
             ("order", "earliest", "topic \"order\" does not exist"),
-            ("orders:2", "earliest", "topic \"orders\" has no partition \"2\": it has 0 to 1"),
+            (
+                "orders:2",
+                "earliest",
+                "topic \"orders\" has no partition \"2\": it has 0 to 1",
+            ),
             ("orders:x", "earliest", "no partition \"x\""),
             ("orders:1", "-5", "no committed offset in partition 1"),
             ("orders", "11", "offset 11 is not in topic"),
@@ -396,11 +467,19 @@ mod tests {
             members: 7,
             lag: 0,
         };
-        let mut group = GroupDetail { row, member_details: (1..=7).map(member).collect(), offsets: Vec::new() };
+        let mut group = GroupDetail {
+            row,
+            member_details: (1..=7).map(member).collect(),
+            offsets: Vec::new(),
+        };
         let error = check_group_empty(&group, "it can't be deleted").unwrap_err();
         assert_eq!(error.kind, ErrorKind::Conflict);
-        for part in ["\"billing\" is not empty", "the current state is Stable", "\"billing-1\" at 127.0.0.1", "2 more"]
-        {
+        for part in [
+            "\"billing\" is not empty",
+            "the current state is Stable",
+            "\"billing-1\" at 127.0.0.1",
+            "2 more",
+        ] {
             assert!(error.message.contains(part), "{error}");
         }
         group.member_details.clear();
@@ -411,6 +490,9 @@ mod tests {
     fn single_topic_needs_no_list() {
         let read = |text: &str| serde_json::from_str::<Reset>(text).unwrap().topics;
         assert_eq!(read(r#"{"topic": "orders", "to": "earliest"}"#), ["orders"]);
-        assert_eq!(read(r#"{"topics": ["a", "b:0"], "to": "earliest"}"#), ["a", "b:0"]);
+        assert_eq!(
+            read(r#"{"topics": ["a", "b:0"], "to": "earliest"}"#),
+            ["a", "b:0"]
+        );
     }
 }

@@ -21,11 +21,28 @@ pub trait Schemas: Send + Sync + 'static {
     fn image(&self) -> Arc<Image>;
     async fn register(&self, request: Register) -> Result<Registered, SchemasError>;
     /// Deletes a version, by default the latest, and returns its number.
-    async fn delete_version(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<i32, SchemasError>;
+    async fn delete_version(
+        &self,
+        subject: &str,
+        version: Option<i32>,
+        permanent: bool,
+    ) -> Result<i32, SchemasError>;
     /// Deletes a subject and returns its versions.
-    async fn delete_subject(&self, subject: &str, permanent: bool) -> Result<Vec<i32>, SchemasError>;
+    async fn delete_subject(
+        &self,
+        subject: &str,
+        permanent: bool,
+    ) -> Result<Vec<i32>, SchemasError>;
     /// Sets the compatibility level of a subject, or the global level.
-    async fn set_compatibility(&self, subject: Option<&str>, level: &str) -> Result<(), SchemasError>;
-    /// Restores the default compatibility level of a subject, or the global default, and returns the previous level.
-    async fn delete_compatibility(&self, subject: Option<&str>) -> Result<Option<String>, SchemasError>;
+    async fn set_compatibility(
+        &self,
+        subject: Option<&str>,
+        level: &str,
+    ) -> Result<(), SchemasError>;
+    /// Restores the default compatibility level of a subject, or the global default, and returns
+    /// the previous level.
+    async fn delete_compatibility(
+        &self,
+        subject: Option<&str>,
+    ) -> Result<Option<String>, SchemasError>;
 }

@@ -33,11 +33,11 @@ pub struct TierRow {
 pub trait Tiering: Send + Sync + 'static {
     /// Status of every partition whose topic has remote storage.
     async fn status(&self) -> Vec<TierRow>;
-    /// Rolls the active segments of a topic and copies all closed ones to the object store. Returns the numbers of
-    /// segments and bytes copied, and of bytes deleted locally.
+    /// Rolls the active segments of a topic and copies all closed ones to the object store. Returns
+    /// the numbers of segments and bytes copied, and of bytes deleted locally.
     async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error>;
-    /// Gives up the records of a topic that are neither local nor in the object store. Returns the number of their
-    /// offsets.
+    /// Gives up the records of a topic that are neither local nor in the object store. Returns the
+    /// number of their offsets.
     async fn accept_loss(&self, topic: &str) -> Result<i64, Error>;
     /// Recreates a topic from the object store and returns its number of partitions.
     async fn recover(&self, topic: &str) -> Result<i32, Error>;

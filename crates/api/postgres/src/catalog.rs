@@ -1,5 +1,6 @@
-//! `pg_catalog` and `information_schema` as PostgreSQL's clients expect them. A statement gets only the tables and
-//! functions that it names, made from the topics and views that its caller may describe.
+//! `pg_catalog` and `information_schema` as PostgreSQL's clients expect them. A statement gets only
+//! the tables and functions that it names, made from the topics and views that its caller may
+//! describe.
 
 mod functions;
 mod rewrite;
@@ -14,7 +15,9 @@ use crate::settings::{DATABASE, Settings};
 use crate::values::Column;
 use arrow::datatypes::Schema;
 use async_trait::async_trait;
-use datafusion::catalog::{CatalogProvider, MemoryCatalogProvider, MemorySchemaProvider, SchemaProvider};
+use datafusion::catalog::{
+    CatalogProvider, MemoryCatalogProvider, MemorySchemaProvider, SchemaProvider,
+};
 use datafusion::common::Result;
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{Statement, VisitMut};
@@ -34,16 +37,28 @@ pub(crate) struct PostgresFrontend {
 
 impl PostgresFrontend {
     pub(crate) const fn new(settings: Settings) -> Self {
-        Self { settings, names: OnceLock::new() }
+        Self {
+            settings,
+            names: OnceLock::new(),
+        }
     }
 
-    /// Returns the columns of the statement's result, with names such as `count` instead of `count(*)`.
+    /// Returns the columns of the statement's result, with names such as `count` instead of
+    /// `count(*)`.
     pub(crate) fn columns(&self, schema: &Schema) -> Vec<Column> {
-        let (mut columns, names) = (Column::all(schema), self.names.get().map_or(&[][..], Vec::as_slice));
+        let mut columns = Column::all(schema);
+        let names = self.names.get().map_or(&[][..], Vec::as_slice);
         if names.len() == columns.len() || names.contains(&None) {
             let rename = |(column, name): (&mut Column, &String)| column.name.clone_from(name);
-            columns.iter_mut().zip(names.iter().map_while(Option::as_ref)).for_each(rename);
-            columns.iter_mut().rev().zip(names.iter().rev().map_while(Option::as_ref)).for_each(rename);
+            columns
+                .iter_mut()
+                .zip(names.iter().map_while(Option::as_ref))
+                .for_each(rename);
+            columns
+                .iter_mut()
+                .rev()
+                .zip(names.iter().rev().map_while(Option::as_ref))
+                .for_each(rename);
         }
         columns
     }
@@ -51,8 +66,15 @@ impl PostgresFrontend {
 
 #[async_trait]
 impl Frontend for PostgresFrontend {
-    async fn prepare(&self, statement: &mut Statement, state: &mut SessionState, relations: &Relations) -> Result<()> {
-        let Statement::Query(query) = statement else { return Ok(()) };
+    async fn prepare(
+        &self,
+        statement: &mut Statement,
+        state: &mut SessionState,
+        relations: &Relations,
+    ) -> Result<()> {
+        let Statement::Query(query) = statement else {
+            return Ok(());
+        };
         self.names.get_or_init(|| syntax::column_names(&query.body));
         let mut used = Rewriter::default();
         // The rewriter never stops early.
@@ -61,8 +83,16 @@ impl Frontend for PostgresFrontend {
             simplify::simplify(query, state);
         }
         let mut snapshot = Snapshot::new(self.settings.clone());
-        if !used.tables.is_empty() || used.functions.iter().any(|name| functions::reads_relations(name)) {
-            let has_columns = used.tables.iter().any(|(_, name)| ["pg_attribute", "columns"].contains(&name.as_str()));
+        if !used.tables.is_empty()
+            || used
+                .functions
+                .iter()
+                .any(|name| functions::reads_relations(name))
+        {
+            let has_columns = used
+                .tables
+                .iter()
+                .any(|(_, name)| ["pg_attribute", "columns"].contains(&name.as_str()));
             snapshot.load(relations, has_columns).await?;
         }
         if !used.tables.is_empty() {
@@ -72,11 +102,17 @@ impl Frontend for PostgresFrontend {
     }
 }
 
-fn add_tables(state: &mut SessionState, used: &BTreeSet<(&'static str, String)>, snapshot: &Snapshot) -> Result<()> {
+fn add_tables(
+    state: &mut SessionState,
+    used: &BTreeSet<(&'static str, String)>,
+    snapshot: &Snapshot,
+) -> Result<()> {
     let catalog = MemoryCatalogProvider::new();
     if let Some(own) = state.catalog_list().catalog(DATABASE) {
         for name in own.schema_names() {
-            own.schema(&name).map(|schema| catalog.register_schema(&name, schema)).transpose()?;
+            own.schema(&name)
+                .map(|schema| catalog.register_schema(&name, schema))
+                .transpose()?;
         }
     }
     for schema in [PG_CATALOG, INFORMATION_SCHEMA] {
@@ -86,7 +122,9 @@ fn add_tables(state: &mut SessionState, used: &BTreeSet<(&'static str, String)>,
         }
         catalog.register_schema(schema, Arc::new(provider))?;
     }
-    state.catalog_list().register_catalog(DATABASE.to_owned(), Arc::new(catalog));
+    state
+        .catalog_list()
+        .register_catalog(DATABASE.to_owned(), Arc::new(catalog));
     let options = state.config_mut().options_mut();
     // DataFusion's own information schema has Arrow's names of types.
     options.catalog.information_schema = false;

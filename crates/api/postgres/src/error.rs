@@ -53,21 +53,34 @@ pub(crate) struct Error {
 
 impl Error {
     pub(crate) fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_fatal: false }
+        Self {
+            code,
+            message: message.into(),
+            is_fatal: false,
+        }
     }
 
     pub(crate) fn fatal(code: &'static str, message: impl Into<String>) -> Self {
-        Self { is_fatal: true, ..Self::new(code, message) }
+        Self {
+            is_fatal: true,
+            ..Self::new(code, message)
+        }
     }
 
     pub(crate) fn protocol(what: &str) -> Self {
-        Self::fatal(code::PROTOCOL_VIOLATION, format!("{what}; this port expects version 3 of PostgreSQL's protocol"))
+        Self::fatal(
+            code::PROTOCOL_VIOLATION,
+            format!("{what}; this port expects version 3 of PostgreSQL's protocol"),
+        )
     }
 }
 
 impl From<std::io::Error> for Error {
     fn from(error: std::io::Error) -> Self {
-        Self::fatal(code::CONNECTION_FAILURE, format!("the connection failed: {error}"))
+        Self::fatal(
+            code::CONNECTION_FAILURE,
+            format!("the connection failed: {error}"),
+        )
     }
 }
 
@@ -82,8 +95,12 @@ impl From<Sql> for Error {
             Sql::MemoryLimit { .. } => code::OUT_OF_MEMORY,
             Sql::Cancelled { .. } => code::CANCELLED,
             Sql::Stopping => code::SHUTDOWN,
-            Sql::Invalid { reason } if reason.starts_with("division by zero") => code::DIVISION_BY_ZERO,
-            Sql::Invalid { reason } if reason.starts_with("function \"") => code::UNDEFINED_FUNCTION,
+            Sql::Invalid { reason } if reason.starts_with("division by zero") => {
+                code::DIVISION_BY_ZERO
+            }
+            Sql::Invalid { reason } if reason.starts_with("function \"") => {
+                code::UNDEFINED_FUNCTION
+            }
             other => of_kind(other.kind()),
         };
         Self::new(code, error.to_string())

@@ -5,8 +5,8 @@
 //!            on the node that it connects to          on the home node
 //! ```
 //!
-//! `pgwire` provides the types and encodes the server's messages. This crate decodes the client's messages itself,
-//! because `pgwire` panics on short ones and buffers up to 1 GiB of one.
+//! `pgwire` provides the types and encodes the server's messages. This crate decodes the client's
+//! messages itself, because `pgwire` panics on short ones and buffers up to 1 GiB of one.
 
 mod catalog;
 mod error;

@@ -34,7 +34,9 @@ pub(crate) struct Login<'a> {
 impl Login<'_> {
     pub(crate) async fn run(mut self, hello: Hello) -> Result<Client, Error> {
         let parameters = self.startup(Fields(hello.packet.into()))?;
-        let user = parameters.get("user").ok_or_else(|| Error::protocol("the startup message has no user"))?;
+        let user = parameters
+            .get("user")
+            .ok_or_else(|| Error::protocol("the startup message has no user"))?;
         let is_anonymous = !hello.needs_login && !self.access.needs_login();
         let caller = match &hello.principal {
             Some(principal) => self.access.certified(principal, hello.from),
@@ -42,49 +44,81 @@ impl Login<'_> {
             None => self.scram(user, hello.from).await?,
         };
         self.writer.send(&Authentication::Ok)?;
-        Ok(Client { connection: Arc::new(Connection::new(self.statements.clone(), caller)), parameters })
+        Ok(Client {
+            connection: Arc::new(Connection::new(self.statements.clone(), caller)),
+            parameters,
+        })
     }
 
     fn startup(&mut self, mut packet: Fields) -> Result<BTreeMap<String, String>, Error> {
         let version = packet.int32()?;
         if version >> 16 != VERSION >> 16 {
-            return Err(Error::protocol(&format!("the client asks for version {}", version >> 16)));
+            return Err(Error::protocol(&format!(
+                "the client asks for version {}",
+                version >> 16
+            )));
         }
         let mut parameters = BTreeMap::new();
         while let Some(name) = Some(packet.text()?).filter(|name| !name.is_empty()) {
             parameters.insert(name, packet.text()?);
         }
-        let extensions: Vec<String> = parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
+        let extensions: Vec<String> = parameters
+            .keys()
+            .filter(|name| name.starts_with("_pq_."))
+            .cloned()
+            .collect();
         if version != VERSION || !extensions.is_empty() {
-            self.writer.send(&NegotiateProtocolVersion::new(VERSION, extensions))?;
+            self.writer
+                .send(&NegotiateProtocolVersion::new(VERSION, extensions))?;
         }
         Ok(parameters)
     }
 
     async fn scram(&mut self, user: &str, from: IpAddr) -> Result<Caller, Error> {
-        // psql disconnects here to prompt for the password, so a login attempt counts only once the first SASL message arrives.
-        let mut first = Fields(self.challenge_client(Authentication::SASL(vec![MECHANISM.to_owned()])).await?);
+        // psql disconnects here to prompt for the password, so a login attempt counts only once the
+        // first SASL message arrives.
+        let mut first = Fields(
+            self.challenge_client(Authentication::SASL(vec![MECHANISM.to_owned()]))
+                .await?,
+        );
         if first.text()? != MECHANISM {
-            return Err(Error::new(code::INVALID_AUTHORIZATION, format!("the only SASL mechanism is {MECHANISM}")));
+            return Err(Error::new(
+                code::INVALID_AUTHORIZATION,
+                format!("the only SASL mechanism is {MECHANISM}"),
+            ));
         }
-        self.access.begin_login(user, from).map_err(millstream_sql::Error::from)?;
+        self.access
+            .begin_login(user, from)
+            .map_err(millstream_sql::Error::from)?;
         let credential = StartupUser(self.access.credential(Scram::Sha256, user));
-        let mut exchange = Exchange::for_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
+        let mut exchange =
+            Exchange::for_user(Scram::Sha256, hex::encode(random::<18>()?), user.to_owned());
         let mut token = first.value()?.unwrap_or_default();
         let signature = loop {
             match exchange.step(&token, &credential) {
                 Ok(Step::Challenge(challenge)) => {
-                    token = self.challenge_client(Authentication::SASLContinue(challenge.into())).await?
+                    token = self
+                        .challenge_client(Authentication::SASLContinue(challenge.into()))
+                        .await?
                 }
                 Ok(Step::Done { token, .. }) => break Some(token),
                 Err(_) => break None,
             }
         };
         // Tools match on the exact text of this PostgreSQL error.
-        let failed =
-            |_| Error::new(code::INVALID_PASSWORD, format!("password authentication failed for user {user:?}"));
-        let caller = self.access.end_login(user, from, signature.is_some()).map_err(failed)?;
-        self.writer.send(&Authentication::SASLFinal(signature.unwrap_or_default().into()))?;
+        let failed = |_| {
+            Error::new(
+                code::INVALID_PASSWORD,
+                format!("password authentication failed for user {user:?}"),
+            )
+        };
+        let caller = self
+            .access
+            .end_login(user, from, signature.is_some())
+            .map_err(failed)?;
+        self.writer.send(&Authentication::SASLFinal(
+            signature.unwrap_or_default().into(),
+        ))?;
         Ok(caller)
     }
 
@@ -93,7 +127,9 @@ impl Login<'_> {
         self.writer.flush().await?;
         match self.reader.next(LOGIN_BYTES_MAX).await? {
             (b'p', body) => Ok(body),
-            _ => Err(Error::protocol("the client did not answer the request to log in")),
+            _ => Err(Error::protocol(
+                "the client did not answer the request to log in",
+            )),
         }
     }
 }
@@ -101,7 +137,9 @@ impl Login<'_> {
 /// Returns unpredictable bytes. The runtime's random numbers are not made for secrets.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::fatal(code::SYSTEM, "the system gave no random bytes"))?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Error::fatal(code::SYSTEM, "the system gave no random bytes"))?;
     Ok(bytes)
 }
 

@@ -38,20 +38,27 @@ pub(crate) enum Target {
     Portal(String),
 }
 
-/// Format codes of values (true means binary). An empty list means text, a single code applies to all values, and otherwise each value has its own.
+/// Format codes of values (true means binary). An empty list means text, a single code applies to
+/// all values, and otherwise each value has its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Formats(Vec<bool>);
 
 impl Formats {
     pub(crate) fn is_binary(&self, index: usize) -> bool {
-        self.0.get(index).or(self.0.first()).is_some_and(|is_binary| *is_binary)
+        self.0
+            .get(index)
+            .or(self.0.first())
+            .is_some_and(|is_binary| *is_binary)
     }
 
     pub(crate) fn check(&self, values: usize) -> Result<(), Error> {
         if self.0.len() <= 1 || self.0.len() == values {
             return Ok(());
         }
-        Err(Error::new(code::PROTOCOL_VIOLATION, format!("Bind has {} formats for {values} values", self.0.len())))
+        Err(Error::new(
+            code::PROTOCOL_VIOLATION,
+            format!("Bind has {} formats for {values} values", self.0.len()),
+        ))
     }
 }
 
@@ -64,7 +71,11 @@ impl Message {
         let body = &mut Fields(body);
         Ok(match tag {
             Self::QUERY => Self::Query(body.text()?),
-            b'P' => Self::Parse { name: body.text()?, sql: body.text()?, types: body.list(Fields::uint32)? },
+            b'P' => Self::Parse {
+                name: body.text()?,
+                sql: body.text()?,
+                types: body.list(Fields::uint32)?,
+            },
             b'B' => Self::Bind(Bind {
                 portal: body.text()?,
                 statement: body.text()?,
@@ -73,11 +84,19 @@ impl Message {
                 result_formats: body.formats()?,
             }),
             b'D' => Self::Describe(body.target()?),
-            b'E' => Self::Execute { portal: body.text()?, rows_max: body.int32()?.try_into().unwrap_or(0) },
+            b'E' => Self::Execute {
+                portal: body.text()?,
+                rows_max: body.int32()?.try_into().unwrap_or(0),
+            },
             b'C' => Self::Close(body.target()?),
             b'H' => Self::Flush,
             Self::SYNC => Self::Sync,
-            _ => return Err(Error::protocol(&format!("messages of type {:?} are not supported", char::from(tag)))),
+            _ => {
+                return Err(Error::protocol(&format!(
+                    "messages of type {:?} are not supported",
+                    char::from(tag)
+                )));
+            }
         })
     }
 }
@@ -95,9 +114,18 @@ impl Fields {
     }
 
     pub(crate) fn text(&mut self) -> Result<String, Error> {
-        let length = self.0.iter().position(|byte| *byte == 0).ok_or_else(truncated)?;
+        let length = self
+            .0
+            .iter()
+            .position(|byte| *byte == 0)
+            .ok_or_else(truncated)?;
         let text = String::from_utf8(self.0.split_to(length + 1)[..length].to_vec());
-        text.map_err(|_| Error::new(code::NOT_IN_ENCODING, "a message has text that is not UTF-8; send UTF-8"))
+        text.map_err(|_| {
+            Error::new(
+                code::NOT_IN_ENCODING,
+                "a message has text that is not UTF-8; send UTF-8",
+            )
+        })
     }
 
     /// Reads a length-prefixed value. A negative length stands for null.
@@ -110,7 +138,9 @@ impl Fields {
     }
 
     fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
-        (0..self.0.try_get_u16().map_err(|_| truncated())?).map(|_| item(self)).collect()
+        (0..self.0.try_get_u16().map_err(|_| truncated())?)
+            .map(|_| item(self))
+            .collect()
     }
 
     fn formats(&mut self) -> Result<Formats, Error> {
@@ -125,7 +155,9 @@ impl Fields {
         match self.0.try_get_u8() {
             Ok(b'S') => self.text().map(Target::Statement),
             Ok(b'P') => self.text().map(Target::Portal),
-            _ => Err(Error::protocol("a message names neither a statement nor a portal")),
+            _ => Err(Error::protocol(
+                "a message names neither a statement nor a portal",
+            )),
         }
     }
 }

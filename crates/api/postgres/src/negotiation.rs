@@ -41,7 +41,9 @@ impl Hello {
     /// The connection failed.
     pub async fn write(&self, stream: &mut impl Io) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
-        stream.write_u16(u16::try_from(json.len()).map_err(io::Error::other)?).await?;
+        stream
+            .write_u16(u16::try_from(json.len()).map_err(io::Error::other)?)
+            .await?;
         stream.write_all(&json).await?;
         stream.flush().await
     }
@@ -57,40 +59,67 @@ impl Hello {
     }
 }
 
-/// Answers the requests for encryption and reads the first packet. With `tls`, sessions must use it. Returns `None` if
-/// the connection has ended.
+/// Answers the requests for encryption and reads the first packet. With `tls`, sessions must use
+/// it. Returns `None` if the connection has ended.
 pub async fn negotiate(stream: Box<dyn Io>, tls: Option<TlsAcceptor>) -> Option<Negotiated> {
-    let negotiated = tokio::time::timeout(LOGIN_TIME_MAX, first_packet(stream, tls)).await.ok()?;
-    negotiated.inspect_err(|error| tracing::debug!(%error, "a PostgreSQL connection ended before its login")).ok()?
+    let negotiated = tokio::time::timeout(LOGIN_TIME_MAX, first_packet(stream, tls))
+        .await
+        .ok()?;
+    negotiated
+        .inspect_err(
+            |error| tracing::debug!(%error, "a PostgreSQL connection ended before its login"),
+        )
+        .ok()?
 }
 
 /// Ends a connection that no node can serve now.
 pub async fn refuse(stream: Box<dyn Io>, reason: &str) {
-    wire::split(stream).1.close(Error::new(code::CANNOT_CONNECT_NOW, reason)).await;
+    wire::split(stream)
+        .1
+        .close(Error::new(code::CANNOT_CONNECT_NOW, reason))
+        .await;
 }
 
-async fn first_packet(mut stream: Box<dyn Io>, mut tls: Option<TlsAcceptor>) -> io::Result<Option<Negotiated>> {
+async fn first_packet(
+    mut stream: Box<dyn Io>,
+    mut tls: Option<TlsAcceptor>,
+) -> io::Result<Option<Negotiated>> {
     let mut certificates = Vec::new();
     let error = loop {
-        // The reads have no buffer, so that no plain text is taken for a part of the TLS session (CVE-2021-23214).
+        // The reads have no buffer, so that no plain text is taken for a part of the TLS session
+        // (CVE-2021-23214).
         let mut packet = match body_length(stream.read_u32().await?, LOGIN_BYTES_MAX) {
             Ok(length) => vec![0; length],
             Err(error) => break error,
         };
         stream.read_exact(&mut packet).await?;
-        let request = packet.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
+        let request = packet
+            .first_chunk()
+            .map_or(0, |bytes| u32::from_be_bytes(*bytes));
         if let Some(acceptor) = tls.take_if(|_| request == TLS_REQUEST) {
             stream.write_all(b"S").await?;
             let secured = acceptor.accept(stream).await?;
-            certificates = secured.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+            certificates = secured
+                .get_ref()
+                .1
+                .peer_certificates()
+                .unwrap_or_default()
+                .to_vec();
             stream = Box::new(secured);
         } else if matches!(request, TLS_REQUEST | GSS_REQUEST) {
             stream.write_all(b"N").await?;
         } else if tls.is_none() || request == CANCEL_REQUEST {
             // Most clients send cancel requests without TLS.
-            return Ok(Some(Negotiated { stream, packet, certificates }));
+            return Ok(Some(Negotiated {
+                stream,
+                packet,
+                certificates,
+            }));
         } else {
-            break Error::new(code::INVALID_AUTHORIZATION, "this listener needs TLS; connect with sslmode=verify-full");
+            break Error::new(
+                code::INVALID_AUTHORIZATION,
+                "this listener needs TLS; connect with sslmode=verify-full",
+            );
         }
     };
     wire::split(stream).1.close(error).await;

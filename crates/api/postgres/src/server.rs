@@ -33,11 +33,23 @@ pub struct Server {
 
 impl Server {
     #[must_use]
-    pub fn new(runtime: Runtime, access: Arc<Access>, statements: Arc<Statements>, sessions_max: usize) -> Self {
-        Self { runtime, access, statements, sessions_max, sessions: Mutex::default() }
+    pub fn new(
+        runtime: Runtime,
+        access: Arc<Access>,
+        statements: Arc<Statements>,
+        sessions_max: usize,
+    ) -> Self {
+        Self {
+            runtime,
+            access,
+            statements,
+            sessions_max,
+            sessions: Mutex::default(),
+        }
     }
 
-    /// Serves a connection from its first packet to its end. `address_max` is the limit of sessions for its address.
+    /// Serves a connection from its first packet to its end. `address_max` is the limit of sessions
+    /// for its address.
     pub async fn serve(&self, stream: Box<dyn Io>, hello: Hello, address_max: usize) {
         let (mut reader, mut writer) = wire::split(stream);
         let shutdown = self.runtime.tasks.shutdown();
@@ -63,8 +75,16 @@ impl Server {
             return Ok(());
         }
         let from = hello.from;
-        let login = Login { access: &self.access, statements: &self.statements, reader, writer }.run(hello);
-        let client = tokio::time::timeout(LOGIN_TIME_MAX, login).await.map_err(std::io::Error::from)??;
+        let login = Login {
+            access: &self.access,
+            statements: &self.statements,
+            reader,
+            writer,
+        }
+        .run(hello);
+        let client = tokio::time::timeout(LOGIN_TIME_MAX, login)
+            .await
+            .map_err(std::io::Error::from)??;
         let ((process, secret), cancelled) = self.register(from, address_max)?;
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
         let settings = Settings::new(&client, process);
@@ -74,8 +94,17 @@ impl Server {
             if tag == Message::TERMINATE {
                 return Ok(());
             }
-            let ended = |_| Error::new(code::INVALID_AUTHORIZATION, "the users of the node have changed; log in again");
-            client.connection.caller().require_valid_credentials().map_err(ended)?;
+            let ended = |_| {
+                Error::new(
+                    code::INVALID_AUTHORIZATION,
+                    "the users of the node have changed; log in again",
+                )
+            };
+            client
+                .connection
+                .caller()
+                .require_valid_credentials()
+                .map_err(ended)?;
             let timeout = session.statement_timeout();
             let handled = tokio::select! {
                 biased;
@@ -90,7 +119,10 @@ impl Server {
 
     /// Adds a session, which counts against the session limit until the returned signal is dropped.
     fn register(&self, from: IpAddr, address_max: usize) -> Result<(Key, Arc<Notify>), Error> {
-        let key = (i32::from_be_bytes(random()?) & i32::MAX, i32::from_be_bytes(random()?));
+        let key = (
+            i32::from_be_bytes(random()?) & i32::MAX,
+            i32::from_be_bytes(random()?),
+        );
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, (_, signal)| signal.strong_count() > 0);
         if sessions.len() >= self.sessions_max {
@@ -100,7 +132,12 @@ impl Server {
             );
             return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
         }
-        if sessions.values().filter(|(address, _)| *address == from).count() >= address_max {
+        if sessions
+            .values()
+            .filter(|(address, _)| *address == from)
+            .count()
+            >= address_max
+        {
             let message = format!(
                 "{address_max} sessions from {from} are open, which is the limit; close one, or raise postgres.max.connections.per.ip"
             );
@@ -112,17 +149,27 @@ impl Server {
     }
 
     fn cancel(&self, key: Key) {
-        if let Some(signal) = self.sessions.lock().get(&key).and_then(|(_, signal)| signal.upgrade()) {
+        if let Some(signal) = self
+            .sessions
+            .lock()
+            .get(&key)
+            .and_then(|(_, signal)| signal.upgrade())
+        {
             signal.notify_waiters();
         }
     }
 
     async fn expired(&self, timeout: Option<Duration>) -> Error {
-        let Some(timeout) = timeout else { return std::future::pending().await };
+        let Some(timeout) = timeout else {
+            return std::future::pending().await;
+        };
         self.runtime.clock.sleep(timeout).await;
         Error::new(
             code::CANCELLED,
-            format!("the statement was cancelled by the statement_timeout of {} ms", timeout.as_millis()),
+            format!(
+                "the statement was cancelled by the statement_timeout of {} ms",
+                timeout.as_millis()
+            ),
         )
     }
 }

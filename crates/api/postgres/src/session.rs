@@ -18,7 +18,9 @@ use crate::wire::Writer;
 use bytes::Bytes;
 use millstream_sql::{Outcome, Parameter, Request, split_statements};
 use millstream_statements::Connection;
-use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::response::{
+    CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus,
+};
 use pgwire::messages::startup::ParameterStatus;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -70,7 +72,11 @@ impl<'a> Session<'a> {
                 PREPARED_MAX,
                 [code::UNKNOWN_STATEMENT, code::DUPLICATE_STATEMENT],
             ),
-            portals: Registry::new("portal", PORTALS_MAX, [code::UNKNOWN_PORTAL, code::DUPLICATE_PORTAL]),
+            portals: Registry::new(
+                "portal",
+                PORTALS_MAX,
+                [code::UNKNOWN_PORTAL, code::DUPLICATE_PORTAL],
+            ),
         };
         session.ready().await?;
         Ok(session)
@@ -80,7 +86,8 @@ impl<'a> Session<'a> {
         self.settings.statement_timeout()
     }
 
-    /// Handles one message. Dropping the future cancels its statement. [`Self::finish_message`] must follow in either case.
+    /// Handles one message. Dropping the future cancels its statement. [`Self::finish_message`]
+    /// must follow in either case.
     pub(crate) async fn handle(&mut self, tag: u8, body: Bytes) -> Result<(), Error> {
         if self.is_skipping {
             return Ok(());
@@ -98,7 +105,11 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the error of a message, and `ReadyForQuery` where the protocol requires it.
-    pub(crate) async fn finish_message(&mut self, tag: u8, handled: Result<(), Error>) -> Result<(), Error> {
+    pub(crate) async fn finish_message(
+        &mut self,
+        tag: u8,
+        handled: Result<(), Error>,
+    ) -> Result<(), Error> {
         match handled {
             Ok(()) => {}
             Err(error) if error.is_fatal => return Err(error),
@@ -126,7 +137,8 @@ impl<'a> Session<'a> {
         for (name, value) in self.settings.reported() {
             if self.reported.get(name).is_none_or(|known| known != value) {
                 self.reported.insert(name, value.to_owned());
-                self.writer.send(&ParameterStatus::new(name.to_owned(), value.to_owned()))?;
+                self.writer
+                    .send(&ParameterStatus::new(name.to_owned(), value.to_owned()))?;
             }
         }
         self.writer.send(&ReadyForQuery::new(self.transaction))?;
@@ -147,7 +159,8 @@ impl<'a> Session<'a> {
         for sql in statements {
             let mut response = self.run(&Statement::parse(sql)?, Vec::new()).await?;
             if let Response::Rows(cursor) = &response {
-                self.writer.send(&cursor::description(&cursor.columns, &Formats::default())?)?;
+                self.writer
+                    .send(&cursor::description(&cursor.columns, &Formats::default())?)?;
             }
             self.respond(&mut response, &Formats::default(), 0).await?;
             self.writer.flush_if_full().await?;
@@ -155,7 +168,11 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn run(&mut self, statement: &Statement, parameters: Vec<Parameter>) -> Result<Response, Error> {
+    async fn run(
+        &mut self,
+        statement: &Statement,
+        parameters: Vec<Parameter>,
+    ) -> Result<Response, Error> {
         if self.transaction == TransactionStatus::Error && !statement.ends_failed_transaction() {
             return Err(Error::new(
                 code::FAILED_TRANSACTION,
@@ -164,17 +181,25 @@ impl<'a> Session<'a> {
         }
         let sql = match statement {
             Statement::Empty => return Ok(Response::Empty),
-            Statement::Control(control) => return self.control(control).map(|tag| Response::Done(tag.to_owned())),
+            Statement::Control(control) => {
+                return self
+                    .control(control)
+                    .map(|tag| Response::Done(tag.to_owned()));
+            }
             Statement::Show(name) => return Ok(Response::Rows(Box::new(self.show(name)?))),
             Statement::Change(_) if self.settings.is_read_only() => {
-                let message = "the transaction is read-only; run this statement after BEGIN READ WRITE";
+                let message =
+                    "the transaction is read-only; run this statement after BEGIN READ WRITE";
                 return Err(Error::new(code::READ_ONLY_TRANSACTION, message));
             }
             Statement::Query(sql) | Statement::Change(sql) => sql,
         };
         let (request, frontend) = self.request(sql, parameters);
         match self.connection.execute(request).await? {
-            Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(frontend.columns(&rows.schema), rows)))),
+            Outcome::Rows(rows) => Ok(Response::Rows(Box::new(Cursor::new(
+                frontend.columns(&rows.schema),
+                rows,
+            )))),
             Outcome::Done { tag, left_out, .. } => {
                 cursor::warn_left_out(&left_out, self.writer)?;
                 self.has_changed = true;
@@ -185,10 +210,22 @@ impl<'a> Session<'a> {
 
     fn request(&self, sql: &str, parameters: Vec<Parameter>) -> (Request, Arc<PostgresFrontend>) {
         let frontend = Arc::new(PostgresFrontend::new(self.settings.clone()));
-        (Request { sql: sql.to_owned(), parameters, frontend: Some(frontend.clone()) }, frontend)
+        (
+            Request {
+                sql: sql.to_owned(),
+                parameters,
+                frontend: Some(frontend.clone()),
+            },
+            frontend,
+        )
     }
 
-    async fn respond(&mut self, response: &mut Response, formats: &Formats, rows_max: u64) -> Result<(), Error> {
+    async fn respond(
+        &mut self,
+        response: &mut Response,
+        formats: &Formats,
+        rows_max: u64,
+    ) -> Result<(), Error> {
         match response {
             Response::Empty => self.writer.send(&EmptyQueryResponse::new()),
             Response::Rows(cursor) => cursor.send(self.writer, formats, rows_max).await,

@@ -15,7 +15,8 @@ const VALUE_BYTES_MAX: usize = 256;
 enum Rule {
     /// Any value is stored.
     Any,
-    /// The setting cannot change. `SET` accepts only its current value, or a list that contains one of these alternative spellings.
+    /// The setting cannot change. `SET` accepts only its current value, or a list that contains one
+    /// of these alternative spellings.
     Fixed(&'static [&'static str]),
 }
 
@@ -29,7 +30,11 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("client_min_messages", "notice", Any),
     ("DateStyle", "ISO, MDY", Fixed(&["iso"])),
     ("default_table_access_method", "heap", Fixed(&[])),
-    ("default_transaction_isolation", "read committed", Fixed(&[])),
+    (
+        "default_transaction_isolation",
+        "read committed",
+        Fixed(&[]),
+    ),
     ("default_transaction_read_only", "off", Any),
     ("extra_float_digits", "1", Any),
     ("idle_in_transaction_session_timeout", "0", Any),
@@ -47,7 +52,11 @@ const DEFINITIONS: &[(&str, &str, Rule)] = &[
     ("server_version_num", "150000", Fixed(&[])),
     ("standard_conforming_strings", "on", Fixed(&["true"])),
     ("statement_timeout", "0", Any),
-    ("TimeZone", "UTC", Fixed(&["etc/utc", "gmt", "z", "0", "+00:00"])),
+    (
+        "TimeZone",
+        "UTC",
+        Fixed(&["etc/utc", "gmt", "z", "0", "+00:00"]),
+    ),
     ("transaction_isolation", "read committed", Fixed(&[])),
     ("transaction_read_only", "off", Any),
 ];
@@ -81,15 +90,32 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(client: &Client, process: i32) -> Self {
         let user = client.connection.caller().name().to_owned();
-        let mut settings =
-            Self { user, process, initial: BTreeMap::new(), session: BTreeMap::new(), local: BTreeMap::new() };
-        let options = client.parameters.get("options").into_iter().flat_map(|options| options.split_whitespace());
-        let options =
-            options.filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
-        for (name, value) in
-            client.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(options)
+        let mut settings = Self {
+            user,
+            process,
+            initial: BTreeMap::new(),
+            session: BTreeMap::new(),
+            local: BTreeMap::new(),
+        };
+        let options = client
+            .parameters
+            .get("options")
+            .into_iter()
+            .flat_map(|options| options.split_whitespace());
+        let options = options.filter_map(|option| {
+            option
+                .trim_start_matches("-c")
+                .trim_start_matches("--")
+                .split_once('=')
+        });
+        for (name, value) in client
+            .parameters
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .chain(options)
         {
-            // Drivers send the time zone and encoding of their machine, and then follow the reported values.
+            // Drivers send the time zone and encoding of their machine, and then follow the
+            // reported values.
             let _ = settings.set(name, Some(value), false);
         }
         settings.initial = std::mem::take(&mut settings.session);
@@ -99,14 +125,21 @@ impl Settings {
     /// Returns the proper name and the value of a setting.
     pub(crate) fn get(&self, name: &str) -> Result<(&'static str, &str), Error> {
         let (name, default, _) = definition(name)?;
-        match [&self.local, &self.session, &self.initial].into_iter().find_map(|values| values.get(name)) {
-            None if name == "transaction_read_only" => Ok((name, self.get("default_transaction_read_only")?.1)),
+        match [&self.local, &self.session, &self.initial]
+            .into_iter()
+            .find_map(|values| values.get(name))
+        {
+            None if name == "transaction_read_only" => {
+                Ok((name, self.get("default_transaction_read_only")?.1))
+            }
             value => Ok((name, value.map_or(default, String::as_str))),
         }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        DEFINITIONS.iter().filter_map(|(name, ..)| self.get(name).ok())
+        DEFINITIONS
+            .iter()
+            .filter_map(|(name, ..)| self.get(name).ok())
     }
 
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &str)> {
@@ -114,14 +147,26 @@ impl Settings {
     }
 
     /// Sets a value. `None` restores the initial value.
-    pub(crate) fn set(&mut self, name: &str, value: Option<&str>, is_local: bool) -> Result<(), Error> {
+    pub(crate) fn set(
+        &mut self,
+        name: &str,
+        value: Option<&str>,
+        is_local: bool,
+    ) -> Result<(), Error> {
         let (name, default, rule) = definition(name)?;
         let value = value.unwrap_or(self.initial.get(name).map_or(default, String::as_str));
         if let Fixed(spellings) = rule {
             let is_same = value.eq_ignore_ascii_case(default)
-                || value.to_lowercase().split(',').any(|item| spellings.contains(&item.trim()));
+                || value
+                    .to_lowercase()
+                    .split(',')
+                    .any(|item| spellings.contains(&item.trim()));
             let message = format!("{name} is always {default:?} and can't be set to {value:?}");
-            return if is_same { Ok(()) } else { Err(Error::new(code::NOT_SUPPORTED, message)) };
+            return if is_same {
+                Ok(())
+            } else {
+                Err(Error::new(code::NOT_SUPPORTED, message))
+            };
         }
         let value = check_value(name, value)
             .map_err(|expected| {
@@ -132,7 +177,11 @@ impl Settings {
             })?
             .to_owned();
         self.local.remove(name);
-        let values = if is_local || name == "transaction_read_only" { &mut self.local } else { &mut self.session };
+        let values = if is_local || name == "transaction_read_only" {
+            &mut self.local
+        } else {
+            &mut self.session
+        };
         values.insert(name, value);
         Ok(())
     }
@@ -155,28 +204,50 @@ impl Settings {
 }
 
 fn definition(name: &str) -> Result<(&'static str, &'static str, Rule), Error> {
-    DEFINITIONS.iter().copied().find(|(known, ..)| known.eq_ignore_ascii_case(name)).ok_or_else(|| {
-        Error::new(code::UNDEFINED_OBJECT, format!("the setting {name:?} does not exist; SHOW ALL lists the settings"))
-    })
+    DEFINITIONS
+        .iter()
+        .copied()
+        .find(|(known, ..)| known.eq_ignore_ascii_case(name))
+        .ok_or_else(|| {
+            Error::new(
+                code::UNDEFINED_OBJECT,
+                format!("the setting {name:?} does not exist; SHOW ALL lists the settings"),
+            )
+        })
 }
 
 /// Returns the value to store, or the expected form.
 fn check_value<'a>(name: &str, value: &'a str) -> Result<&'a str, &'static str> {
     match name {
         _ if value.len() > VALUE_BYTES_MAX || value.contains('\0') => Err("a short text"),
-        "statement_timeout" => duration(value).map(|_| value).ok_or("a duration such as 500ms, 30s or 5min"),
-        "transaction_read_only" | "default_transaction_read_only" => match value.to_ascii_lowercase().as_str() {
-            "on" | "true" | "yes" | "1" => Ok("on"),
-            "off" | "false" | "no" | "0" => Ok("off"),
-            _ => Err("on or off"),
-        },
+        "statement_timeout" => duration(value)
+            .map(|_| value)
+            .ok_or("a duration such as 500ms, 30s or 5min"),
+        "transaction_read_only" | "default_transaction_read_only" => {
+            match value.to_ascii_lowercase().as_str() {
+                "on" | "true" | "yes" | "1" => Ok("on"),
+                "off" | "false" | "no" | "0" => Ok("off"),
+                _ => Err("on or off"),
+            }
+        }
         _ => Ok(value),
     }
 }
 
 fn duration(text: &str) -> Option<Duration> {
-    let (count, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
-    let units = [("", 1), ("ms", 1), ("s", 1_000), ("min", 60_000), ("h", 3_600_000)];
+    let (count, unit) = text.split_at(
+        text.find(|character: char| !character.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
+    let units = [
+        ("", 1),
+        ("ms", 1),
+        ("s", 1_000),
+        ("min", 60_000),
+        ("h", 3_600_000),
+    ];
     let (_, unit_ms) = units.into_iter().find(|(name, _)| *name == unit.trim())?;
-    Some(Duration::from_millis(u64::from(count.parse::<u32>().ok()?) * unit_ms))
+    Some(Duration::from_millis(
+        u64::from(count.parse::<u32>().ok()?) * unit_ms,
+    ))
 }

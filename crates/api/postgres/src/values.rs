@@ -1,5 +1,6 @@
-//! Encodes Arrow columns in PostgreSQL's text and binary formats. `arrow-pg` is not used for it, because it fails on
-//! decimals of more than 28 digits and on the results of `->`, and turns null intervals into zeros.
+//! Encodes Arrow columns in PostgreSQL's text and binary formats. `arrow-pg` is not used for it,
+//! because it fails on decimals of more than 28 digits and on the results of `->`, and turns null
+//! intervals into zeros.
 
 mod numeric;
 pub(crate) mod parameter;
@@ -11,8 +12,8 @@ use arrow::array::{Array, ArrayRef, AsArray, ListArray};
 use arrow::buffer::NullBuffer;
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{
-    DataType, Date32Type, FieldRef, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit,
-    Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    DataType, Date32Type, FieldRef, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType,
+    IntervalUnit, Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use bytes::{BufMut, BytesMut};
 use millstream_schema::Encoder;
@@ -60,30 +61,62 @@ impl Values {
         let failed = |error: &dyn Display| {
             Error::new(
                 code::DATA_EXCEPTION,
-                format!("the column {:?} can't be sent: {error}; cast it to text", field.name()),
+                format!(
+                    "the column {:?} can't be sent: {error}; cast it to text",
+                    field.name()
+                ),
             )
         };
-        let options = CastOptions { safe: false, ..CastOptions::default() };
-        let cast = |to: &DataType| cast_with_options(array, to, &options).map_err(|error| failed(&error));
-        let (data_type, nulls) = (types::of_field(field), array.logical_nulls());
-        if let Some(item) = types::list_item(array.data_type()).filter(|_| types::element(&data_type).is_some()) {
+        let options = CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        };
+        let cast =
+            |to: &DataType| cast_with_options(array, to, &options).map_err(|error| failed(&error));
+        let data_type = types::of_field(field);
+        let nulls = array.logical_nulls();
+        if let Some(item) =
+            types::list_item(array.data_type()).filter(|_| types::element(&data_type).is_some())
+        {
             let array = cast(&DataType::List(item.clone()))?;
             let elements = Self::new(item, array.as_list::<i32>().values())?;
-            return Ok(Self { data_type, array, nulls, elements: Some(Box::new(elements)) });
+            return Ok(Self {
+                data_type,
+                array,
+                nulls,
+                elements: Some(Box::new(elements)),
+            });
         }
         let array = match array.data_type().is_nested() {
-            true => Arc::new(Encoder::new().texts(field, array.as_ref()).map_err(|error| failed(&error))?),
+            true => Arc::new(
+                Encoder::new()
+                    .texts(field, array.as_ref())
+                    .map_err(|error| failed(&error))?,
+            ),
             false => cast(&arrow_type(&data_type))?,
         };
-        Ok(Self { data_type, array, nulls, elements: None })
+        Ok(Self {
+            data_type,
+            array,
+            nulls,
+            elements: None,
+        })
     }
 
     /// Appends the value of a row with its length prefix.
-    pub(crate) fn write(&self, row: usize, is_binary: bool, out: &mut BytesMut) -> Result<(), Error> {
+    pub(crate) fn write(
+        &self,
+        row: usize,
+        is_binary: bool,
+        out: &mut BytesMut,
+    ) -> Result<(), Error> {
         self.put(row, is_binary, out).ok_or_else(|| {
             Error::new(
                 code::DATA_EXCEPTION,
-                format!("a value is out of the range of the type {}", self.data_type.name()),
+                format!(
+                    "a value is out of the range of the type {}",
+                    self.data_type.name()
+                ),
             )
         })
     }
@@ -118,20 +151,37 @@ impl Values {
                     elements.text(index).map(|one| text::element(&one))
                 }
             };
-            let texts: Vec<String> = range(array.as_list(), row)?.map(element).collect::<Option<_>>()?;
+            let texts: Vec<String> = range(array.as_list(), row)?
+                .map(element)
+                .collect::<Option<_>>()?;
             return Some(format!("{{{}}}", texts.join(",")).into());
         }
         Some(match self.data_type {
-            Type::BOOL => if array.as_boolean().value(row) { "t" } else { "f" }.into(),
-            Type::INT2 | Type::INT4 | Type::INT8 => array.as_primitive::<Int64Type>().value(row).to_string().into(),
+            Type::BOOL => if array.as_boolean().value(row) {
+                "t"
+            } else {
+                "f"
+            }
+            .into(),
+            Type::INT2 | Type::INT4 | Type::INT8 => array
+                .as_primitive::<Int64Type>()
+                .value(row)
+                .to_string()
+                .into(),
             Type::FLOAT4 => text::float(array.as_primitive::<Float32Type>().value(row), 6).into(),
             Type::FLOAT8 => text::float(array.as_primitive::<Float64Type>().value(row), 15).into(),
-            Type::BYTEA => format!("\\x{}", hex::encode(array.as_binary::<i32>().value(row))).into(),
+            Type::BYTEA => {
+                format!("\\x{}", hex::encode(array.as_binary::<i32>().value(row))).into()
+            }
             Type::DATE => text::date(array.as_primitive::<Date32Type>().value(row))?.into(),
-            Type::TIME => text::time(array.as_primitive::<Time64MicrosecondType>().value(row)).into(),
+            Type::TIME => {
+                text::time(array.as_primitive::<Time64MicrosecondType>().value(row)).into()
+            }
             Type::TIMESTAMP => text::timestamp(self.micros(row))?.into(),
             Type::TIMESTAMPTZ => (text::timestamp(self.micros(row))? + "+00").into(),
-            Type::INTERVAL => text::interval(array.as_primitive::<IntervalMonthDayNanoType>().value(row)).into(),
+            Type::INTERVAL => {
+                text::interval(array.as_primitive::<IntervalMonthDayNanoType>().value(row)).into()
+            }
             _ => array.as_string::<i32>().value(row).into(),
         })
     }
@@ -151,9 +201,16 @@ impl Values {
             Type::FLOAT8 => out.put_f64(array.as_primitive::<Float64Type>().value(row)),
             Type::NUMERIC => numeric::encode(array.as_string::<i32>().value(row), out)?,
             Type::BYTEA => out.put_slice(array.as_binary::<i32>().value(row)),
-            Type::DATE => out.put_i32(array.as_primitive::<Date32Type>().value(row).checked_sub(EPOCH_DAYS)?),
+            Type::DATE => out.put_i32(
+                array
+                    .as_primitive::<Date32Type>()
+                    .value(row)
+                    .checked_sub(EPOCH_DAYS)?,
+            ),
             Type::TIME => out.put_i64(array.as_primitive::<Time64MicrosecondType>().value(row)),
-            Type::TIMESTAMP | Type::TIMESTAMPTZ => out.put_i64(self.micros(row).checked_sub(EPOCH_MICROS)?),
+            Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+                out.put_i64(self.micros(row).checked_sub(EPOCH_MICROS)?)
+            }
             Type::INTERVAL => {
                 let interval = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
                 out.put_i64(interval.nanoseconds / 1_000);
@@ -165,7 +222,8 @@ impl Values {
         Some(())
     }
 
-    /// Appends the number of dimensions, a flag for nulls, the type, length and first index, and the elements.
+    /// Appends the number of dimensions, a flag for nulls, the type, length and first index, and
+    /// the elements.
     fn binary_array(&self, mut rows: Range<usize>, out: &mut BytesMut) -> Option<()> {
         out.put_i32((!rows.is_empty()).into());
         out.put_i32(rows.clone().any(|row| self.is_null(row)).into());
@@ -178,7 +236,9 @@ impl Values {
     }
 
     fn micros(&self, row: usize) -> i64 {
-        self.array.as_primitive::<TimestampMicrosecondType>().value(row)
+        self.array
+            .as_primitive::<TimestampMicrosecondType>()
+            .value(row)
     }
 }
 

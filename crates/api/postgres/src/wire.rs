@@ -14,7 +14,8 @@ pub(crate) const LOGIN_BYTES_MAX: usize = 10_000;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Time limit of the TLS handshake, and of the login.
 pub(crate) const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
-/// Size at which responses are sent without waiting for `Sync`, and up to which requests are read ahead.
+/// Size at which responses are sent without waiting for `Sync`, and up to which requests are read
+/// ahead.
 const BUFFER_BYTES: usize = 64 << 10;
 /// Longest wait for a client to read the final error message.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -28,7 +29,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
 pub(crate) fn split(stream: Box<dyn Io>) -> (Reader, Writer) {
     let (read, write) = tokio::io::split(stream);
-    (Reader { stream: read, buffer: BytesMut::new() }, Writer { stream: write, buffer: BytesMut::new() })
+    (
+        Reader {
+            stream: read,
+            buffer: BytesMut::new(),
+        },
+        Writer {
+            stream: write,
+            buffer: BytesMut::new(),
+        },
+    )
 }
 
 pub(crate) struct Reader {
@@ -72,8 +82,14 @@ impl Reader {
 
 /// Checks the length field of a message, which counts itself.
 pub(crate) fn body_length(field: u32, bytes_max: usize) -> Result<usize, Error> {
-    let length = (field as usize).checked_sub(4).filter(|length| *length <= bytes_max);
-    length.ok_or_else(|| Error::protocol(&format!("a message has {field} bytes, expected 4 to {bytes_max}")))
+    let length = (field as usize)
+        .checked_sub(4)
+        .filter(|length| *length <= bytes_max);
+    length.ok_or_else(|| {
+        Error::protocol(&format!(
+            "a message has {field} bytes, expected 4 to {bytes_max}"
+        ))
+    })
 }
 
 pub(crate) struct Writer {
@@ -86,7 +102,10 @@ impl Writer {
         let start = self.buffer.len();
         message.encode(&mut self.buffer).map_err(|error| {
             self.buffer.truncate(start);
-            Error::new(code::LIMIT_EXCEEDED, format!("a response can't be encoded: {error}"))
+            Error::new(
+                code::LIMIT_EXCEEDED,
+                format!("a response can't be encoded: {error}"),
+            )
         })
     }
 
@@ -99,11 +118,19 @@ impl Writer {
     }
 
     pub(crate) fn warn(&mut self, message: &str) -> Result<(), Error> {
-        self.send(&NoticeResponse::new(fields("WARNING", code::WARNING, message)))
+        self.send(&NoticeResponse::new(fields(
+            "WARNING",
+            code::WARNING,
+            message,
+        )))
     }
 
     pub(crate) async fn flush_if_full(&mut self) -> Result<(), Error> {
-        if self.buffer.len() >= BUFFER_BYTES { self.flush().await } else { Ok(()) }
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.flush().await
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) async fn flush(&mut self) -> Result<(), Error> {
@@ -119,7 +146,10 @@ impl Writer {
     pub(crate) async fn close(mut self, error: Error) {
         tracing::debug!(%error, "a PostgreSQL connection ends");
         let closing = async {
-            self.error(&Error { is_fatal: true, ..error })?;
+            self.error(&Error {
+                is_fatal: true,
+                ..error
+            })?;
             self.flush().await?;
             self.stream.shutdown().await.map_err(Error::from)
         };
@@ -135,7 +165,12 @@ pub(crate) fn replace_nul_bytes(text: &str) -> String {
 
 fn fields(severity: &str, code: &str, message: &str) -> Vec<(u8, String)> {
     let message: String = message.chars().take(TEXT_CHARS_MAX).collect();
-    [(b'S', severity), (b'V', severity), (b'C', code), (b'M', &message)]
-        .map(|(tag, text)| (tag, replace_nul_bytes(text)))
-        .into()
+    [
+        (b'S', severity),
+        (b'V', severity),
+        (b'C', code),
+        (b'M', &message),
+    ]
+    .map(|(tag, text)| (tag, replace_nul_bytes(text)))
+    .into()
 }

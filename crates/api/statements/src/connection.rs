@@ -15,7 +15,10 @@ pub struct Connection {
 impl Connection {
     #[must_use]
     pub fn new(statements: Arc<Statements>, caller: Caller) -> Self {
-        Self { client: statements.client(caller), statements }
+        Self {
+            client: statements.client(caller),
+            statements,
+        }
     }
 
     #[must_use]

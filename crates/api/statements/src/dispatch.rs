@@ -12,8 +12,8 @@ use futures::future::BoxFuture;
 use millstream_access::Caller;
 use millstream_runtime::Runtime;
 use millstream_sql::{
-    Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind, drop_stream_name,
-    drops_view,
+    Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
+    drop_stream_name, drops_view,
 };
 use std::sync::Arc;
 
@@ -33,7 +33,12 @@ impl Statements {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn start(ports: Ports, limits: Limits) -> Result<Arc<Self>, Error> {
-        let Ports { runtime, topics, host, .. } = &ports;
+        let Ports {
+            runtime,
+            topics,
+            host,
+            ..
+        } = &ports;
         let queries = Arc::new(Queries::default());
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
         let writes = Arc::new(Writes::new(runtime.clone(), topics.clone(), &limits));
@@ -49,23 +54,48 @@ impl Statements {
         let engine = Arc::new(Engine::new(EngineConfig {
             topics: topics.clone(),
             schemas: ports.lookup.clone(),
-            system: Arc::new(System { ports: ports.clone(), views: views.clone(), queries: queries.clone() }),
-            runtime: Runtime { tasks: ports.query_tasks.clone(), ..runtime.clone() },
+            system: Arc::new(System {
+                ports: ports.clone(),
+                views: views.clone(),
+                queries: queries.clone(),
+            }),
+            runtime: Runtime {
+                tasks: ports.query_tasks.clone(),
+                ..runtime.clone()
+            },
             limits,
         })?);
         engine.watch_views(host.watch());
         engine.watch_failures(host.clone());
         host.register(Arc::new(StreamKind::new(engine.clone())));
         let query_metrics = QueryMetrics::new(runtime, &ports.metrics);
-        Ok(Arc::new(Self { engine, streams, views, writes, queries, query_metrics }))
+        Ok(Arc::new(Self {
+            engine,
+            streams,
+            views,
+            writes,
+            queries,
+            query_metrics,
+        }))
     }
 
     pub(crate) fn client(&self, caller: Caller) -> Client {
-        let access = Arc::new(CallerAccess { caller: caller.clone(), host: self.streams.host.clone() });
-        Client { caller, session: Session { engine: self.engine.clone(), access, views: self.views.clone() } }
+        let access = Arc::new(CallerAccess {
+            caller: caller.clone(),
+            host: self.streams.host.clone(),
+        });
+        Client {
+            caller,
+            session: Session {
+                engine: self.engine.clone(),
+                access,
+                views: self.views.clone(),
+            },
+        }
     }
 
-    /// Runs one statement. If it creates a stream and is not the last statement, it waits so that the next statement sees the stream's results.
+    /// Runs one statement. If it creates a stream and is not the last statement, it waits so that
+    /// the next statement sees the stream's results.
     pub(crate) fn run<'a>(
         &'a self,
         client: &'a Client,
@@ -74,28 +104,39 @@ impl Statements {
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
             match Command::parse(&request.sql)? {
-                Command::Query => self.rows(client, &request, &request.sql).await.map(Outcome::Rows),
+                Command::Query => self
+                    .rows(client, &request, &request.sql)
+                    .await
+                    .map(Outcome::Rows),
                 Command::Insert(insert) => self.insert(client, &request, &insert).await,
                 Command::CreateTable(table) => self.create_table(client, &request, &table).await,
                 Command::CreateView(view) => self.create_view(client, &view).await,
-                Command::DropView { name, if_exists } => self.drop_view(client, &name, if_exists).await,
+                Command::DropView { name, if_exists } => {
+                    self.drop_view(client, &name, if_exists).await
+                }
                 Command::CreateStream => {
                     let created = self.deploy(client, &request.sql).await?;
                     if !is_last || created.is_view {
-                        self.streams.wait_for_results(&created.name, created.generation).await?;
+                        self.streams
+                            .wait_for_results(&created.name, created.generation)
+                            .await?;
                     }
-                    Ok(done(&stream_tag("CREATE", created.is_view), created.message()))
+                    Ok(done(
+                        &stream_tag("CREATE", created.is_view),
+                        created.message(),
+                    ))
                 }
                 Command::DropStream => {
-                    let (tag, (name, _)) =
-                        (stream_tag("DROP", drops_view(&request.sql)?), drop_stream_name(&request.sql)?);
+                    let tag = stream_tag("DROP", drops_view(&request.sql)?);
+                    let (name, _) = drop_stream_name(&request.sql)?;
                     let message = self.streams.drop(client, &request.sql).await?;
                     client.caller.audit_change(&tag, &format!("stream:{name}"));
                     Ok(done(&tag, message))
                 }
-                Command::Cancel(id) => {
-                    self.queries.cancel(&client.caller, id).map(|()| done("CANCEL", format!("query {id} cancelled")))
-                }
+                Command::Cancel(id) => self
+                    .queries
+                    .cancel(&client.caller, id)
+                    .map(|()| done("CANCEL", format!("query {id} cancelled"))),
             }
         })
     }
@@ -105,28 +146,54 @@ impl Statements {
         let spec = client.session.create_stream_spec(sql).await?;
         let created = self.streams.create(client, sql, spec).await?;
         if !created.existed {
-            client.caller.audit_change(&stream_tag("CREATE", created.is_view), &format!("stream:{}", created.name));
+            client.caller.audit_change(
+                &stream_tag("CREATE", created.is_view),
+                &format!("stream:{}", created.name),
+            );
         }
         Ok(created)
     }
 
     /// Starts `query`, which is the statement of the request or its last part.
-    pub(crate) async fn rows(&self, client: &Client, request: &Request, query: &str) -> Result<Rows, Error> {
+    pub(crate) async fn rows(
+        &self,
+        client: &Client,
+        request: &Request,
+        query: &str,
+    ) -> Result<Rows, Error> {
         let mut measurement = self.query_metrics.start();
-        let running_query = self.queries.add(&client.caller, &request.sql, self.streams.clock.now());
-        let planned =
-            running_query.until_cancelled(client.session.query(Request { sql: query.to_owned(), ..request.clone() }));
+        let running_query =
+            self.queries
+                .add(&client.caller, &request.sql, self.streams.clock.now());
+        let planned = running_query.until_cancelled(client.session.query(Request {
+            sql: query.to_owned(),
+            ..request.clone()
+        }));
         let query = planned.await.map_err(|error| measurement.fail(error))?;
         measurement.set_stats(query.watch_stats());
         let rows = running_query.rows(query);
-        Ok(Rows { batches: measurement.track(rows.batches), ..rows })
+        Ok(Rows {
+            batches: measurement.track(rows.batches),
+            ..rows
+        })
     }
 }
 
 pub(crate) fn done(tag: &str, message: String) -> Outcome {
-    Outcome::Done { tag: tag.to_owned(), message, left_out: Vec::new() }
+    Outcome::Done {
+        tag: tag.to_owned(),
+        message,
+        left_out: Vec::new(),
+    }
 }
 
 fn stream_tag(verb: &str, is_view: bool) -> String {
-    format!("{verb} {}", if is_view { "MATERIALIZED VIEW" } else { "STREAM" })
+    format!(
+        "{verb} {}",
+        if is_view {
+            "MATERIALIZED VIEW"
+        } else {
+            "STREAM"
+        }
+    )
 }

@@ -1,7 +1,9 @@
-//! Runs SQL statements for a caller: queries, `INSERT`, `CREATE` and `DROP`, with the caller's permissions.
+//! Runs SQL statements for a caller: queries, `INSERT`, `CREATE` and `DROP`, with the caller's
+//! permissions.
 //!
-//! [`millstream_sql`] plans and runs queries. This crate makes the changes to topics, schemas, views and deployments,
-//! and fills the system tables. The HTTP API calls [`Statements`], and PostgreSQL's protocol a [`Connection`].
+//! [`millstream_sql`] plans and runs queries. This crate makes the changes to topics, schemas,
+//! views and deployments, and fills the system tables. The HTTP API calls [`Statements`], and
+//! PostgreSQL's protocol a [`Connection`].
 
 mod connection;
 mod dispatch;

@@ -9,9 +9,18 @@ use millstream_task::{Deployment, Error, Host};
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
-    pub(crate) async fn create_view(&self, caller: &Caller, mut spec: StreamSpec) -> Result<Created, Error> {
-        let existing_names = self.existing_names(caller, &stream_key(&spec.name), &spec.output).await?;
-        spec.partitions = spec.partitions.or(existing_names.stream.as_ref().and_then(|old| old.partitions));
+    pub(crate) async fn create_view(
+        &self,
+        caller: &Caller,
+        mut spec: StreamSpec,
+    ) -> Result<Created, Error> {
+        let existing_names = self
+            .existing_names(caller, &stream_key(&spec.name), &spec.output)
+            .await?;
+        spec.partitions = spec.partitions.or(existing_names
+            .stream
+            .as_ref()
+            .and_then(|old| old.partitions));
         let creation = decide_view(&spec, &existing_names, &self.specs(), self.lookup.as_ref())?;
         if creation == ViewCreation::Exists {
             return Ok(self.unchanged(&spec));
@@ -22,8 +31,14 @@ impl Streams {
             Some(old) if creation == ViewCreation::Recreate => self.drop_view(caller, old).await?,
             Some(_) => {}
         }
-        let unused = existing_names.stream.and_then(|old| old.late_topic).filter(|_| spec.late_topic.is_none());
-        let checked = self.lookup.latest(&spec.subject()).map(|latest| latest.version);
+        let unused = existing_names
+            .stream
+            .and_then(|old| old.late_topic)
+            .filter(|_| spec.late_topic.is_none());
+        let checked = self
+            .lookup
+            .latest(&spec.subject())
+            .map(|latest| latest.version);
         let created = self.deploy(spec, checked).await?;
         if let Some(topic) = unused {
             self.delete_topic(&topic).await?;
@@ -34,7 +49,11 @@ impl Streams {
     /// Deletes a stream or a view, but not its topics.
     pub(crate) async fn delete(&self, caller: &Caller, name: &str) -> Result<(), Error> {
         let _guard = self.ddl_lock.lock().await;
-        let spec = self.host.deployment(&stream_key(name)).as_ref().and_then(StreamSpec::of);
+        let spec = self
+            .host
+            .deployment(&stream_key(name))
+            .as_ref()
+            .and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
             self.check_no_readers(caller, &view)?;
         }
@@ -42,15 +61,31 @@ impl Streams {
     }
 
     fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
-        let topics: Vec<&String> = std::iter::once(&view.output).chain(&view.late_topic).collect();
+        let topics: Vec<&String> = std::iter::once(&view.output)
+            .chain(&view.late_topic)
+            .collect();
         let reader = |deployment: &Deployment| {
             let (noun, inputs) = match StreamSpec::of(deployment) {
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
-                None => (deployment.key.kind.as_str(), self.host.deployment_status(&deployment.key)?.inputs),
+                None => (
+                    deployment.key.kind.as_str(),
+                    self.host.deployment_status(&deployment.key)?.inputs,
+                ),
             };
-            inputs.iter().any(|input| topics.contains(&input)).then(|| describe_for(caller, noun, deployment))
+            inputs
+                .iter()
+                .any(|input| topics.contains(&input))
+                .then(|| describe_for(caller, noun, deployment))
         };
-        refuse_if_read(&view.name, &self.host.deployments().iter().filter_map(reader).collect::<Vec<_>>())?;
+        refuse_if_read(
+            &view.name,
+            &self
+                .host
+                .deployments()
+                .iter()
+                .filter_map(reader)
+                .collect::<Vec<_>>(),
+        )?;
         Ok(())
     }
 
@@ -64,13 +99,19 @@ impl Streams {
         Ok(())
     }
 
-    /// Recreates an unused topic that has the view's name, with the cleanup policy that the view needs.
+    /// Recreates an unused topic that has the view's name, with the cleanup policy that the view
+    /// needs.
     async fn adopt_topic(&self, spec: &mut StreamSpec) -> Result<(), Error> {
-        let Some(mut topic) = self.topics.topic(&spec.output) else { return Ok(()) };
+        let Some(mut topic) = self.topics.topic(&spec.output) else {
+            return Ok(());
+        };
         let partitions = *spec.partitions.get_or_insert(topic.partitions);
         topic.configs.extend(spec.output_topic().configs);
         self.topics.delete(&topic).await?;
-        self.topics.create(&topic.name, partitions, &topic.configs).await.map(drop)
+        self.topics
+            .create(&topic.name, partitions, &topic.configs)
+            .await
+            .map(drop)
     }
 
     async fn delete_topic(&self, name: &str) -> Result<(), Error> {
@@ -79,7 +120,10 @@ impl Streams {
         }
         for subject in [key_subject(name), value_subject(name)] {
             if self.lookup.latest(&subject).is_some() {
-                self.schemas.delete_subject(&subject, false).await.map_err(schemas_error)?;
+                self.schemas
+                    .delete_subject(&subject, false)
+                    .await
+                    .map_err(schemas_error)?;
             }
         }
         Ok(())
@@ -88,7 +132,8 @@ impl Streams {
 
 /// Returns the row of `system.materialized_views` if the deployment is a view.
 pub(crate) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
-    let (spec, status) = (StreamSpec::of(deployment)?, host.deployment_status(&deployment.key)?);
+    let spec = StreamSpec::of(deployment)?;
+    let status = host.deployment_status(&deployment.key)?;
     Some(MaterializedViewRow {
         key_columns: spec.view?.key_columns,
         name: spec.name,

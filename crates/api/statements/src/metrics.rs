@@ -27,7 +27,12 @@ impl QueryMetrics {
 
     /// Starts the measurement of a query.
     pub(crate) fn start(&self) -> Measurement {
-        Measurement { query_metrics: self.clone(), started: self.clock.elapsed(), outcome: "abandoned", stats: None }
+        Measurement {
+            query_metrics: self.clone(),
+            started: self.clock.elapsed(),
+            outcome: "abandoned",
+            stats: None,
+        }
     }
 }
 
@@ -80,8 +85,15 @@ impl Measurement {
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        let elapsed = self.query_metrics.clock.elapsed().saturating_sub(self.started);
-        self.query_metrics.metrics.histogram(&catalogue::QUERY_TIME, &[self.outcome]).observe(elapsed);
+        let elapsed = self
+            .query_metrics
+            .clock
+            .elapsed()
+            .saturating_sub(self.started);
+        self.query_metrics
+            .metrics
+            .histogram(&catalogue::QUERY_TIME, &[self.outcome])
+            .observe(elapsed);
         if let Some(stats) = &self.stats {
             let stats = stats();
             self.query_metrics.rows.add(stats.rows_returned);

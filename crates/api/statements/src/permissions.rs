@@ -14,9 +14,15 @@ pub(crate) struct Client {
 
 impl Client {
     /// Checks that the caller may deploy a stream or materialized view in the place of `stored`.
-    pub(crate) fn require_new_stream(&self, spec: &StreamSpec, stored: Option<&Deployment>) -> Result<(), Error> {
-        self.caller.require_deployment(&stream_key(&spec.name), &json!(spec))?;
-        // If an empty topic with the view's name exists, the materialized view deletes and recreates that topic.
+    pub(crate) fn require_new_stream(
+        &self,
+        spec: &StreamSpec,
+        stored: Option<&Deployment>,
+    ) -> Result<(), Error> {
+        self.caller
+            .require_deployment(&stream_key(&spec.name), &json!(spec))?;
+        // If an empty topic with the view's name exists, the materialized view deletes and
+        // recreates that topic.
         if spec.view.is_some() {
             self.caller.require(Right::Create(&spec.output))?;
         }
@@ -26,10 +32,13 @@ impl Client {
         }
     }
 
-    /// Checks that the caller may replace or drop a stream. That deletes the topics of a materialized view.
+    /// Checks that the caller may replace or drop a stream. That deletes the topics of a
+    /// materialized view.
     pub(crate) fn require_stored_stream(&self, stored: &Deployment) -> Result<(), Error> {
         self.caller.require_stored(stored)?;
-        let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else { return Ok(()) };
+        let Some(view) = StreamSpec::of(stored).filter(|spec| spec.view.is_some()) else {
+            return Ok(());
+        };
         Ok(view
             .late_topic
             .iter()
@@ -39,8 +48,12 @@ impl Client {
 
     /// Checks that a new topic would not hide a view.
     pub(crate) fn check_no_view(&self, name: &str) -> Result<(), Error> {
-        let reason = format!("a view has the name {name:?}; choose another name, or DROP VIEW first");
-        self.session.views.query(name).map_or(Ok(()), |_| Err(Error::AlreadyExists { reason }))
+        let reason =
+            format!("a view has the name {name:?}; choose another name, or DROP VIEW first");
+        self.session
+            .views
+            .query(name)
+            .map_or(Ok(()), |_| Err(Error::AlreadyExists { reason }))
     }
 }
 
@@ -59,12 +72,21 @@ impl Access for CallerAccess {
         Ok(self.caller.require(on_topic(right, topic))?)
     }
 
-    fn visible(&self, table: SystemTable, mut row: Map<String, Value>) -> Option<Map<String, Value>> {
+    fn visible(
+        &self,
+        table: SystemTable,
+        mut row: Map<String, Value>,
+    ) -> Option<Map<String, Value>> {
         let text = |column: &str| row.get(column).and_then(Value::as_str).unwrap_or_default();
-        let (name, topic, caller) = (text("name"), text("topic"), &self.caller);
+        let name = text("name");
+        let topic = text("topic");
+        let caller = &self.caller;
         let sees = |kind| {
             self.host
-                .deployment(&DeploymentKey { kind, name: name.to_owned() })
+                .deployment(&DeploymentKey {
+                    kind,
+                    name: name.to_owned(),
+                })
                 .is_some_and(|stored| caller.may_see(&stored))
         };
         let is_visible = match table {
@@ -73,7 +95,9 @@ impl Access for CallerAccess {
                 caller.may(Right::Describe(topic))
             }
             SystemTable::Nodes => caller.may(Right::DescribeCluster),
-            SystemTable::Groups => caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic)),
+            SystemTable::Groups => {
+                caller.may(Right::DescribeGroup(name)) && caller.may(Right::Describe(topic))
+            }
             SystemTable::Functions => sees(DeploymentKind::Function),
             SystemTable::Connectors => sees(DeploymentKind::Connector),
             SystemTable::Streams | SystemTable::MaterializedViews => sees(DeploymentKind::Stream),

@@ -15,8 +15,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Size limit for the results of all statements of a request except the last. They are buffered until the last
-/// statement has started.
+/// Size limit for the results of all statements of a request except the last. They are buffered
+/// until the last statement has started.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;
 
 const fn engine_format(format: Format) -> millstream_sql::Format {
@@ -33,11 +33,19 @@ fn encode(outcome: Outcome, format: Format, counts: &mut Vec<LeftOutCount>) -> B
     match outcome {
         Outcome::Rows(mut rows) => {
             counts.push(std::mem::replace(&mut rows.left_out, Box::new(Vec::new)));
-            millstream_sql::encode(rows, engine_format(format)).err_into().boxed()
+            millstream_sql::encode(rows, engine_format(format))
+                .err_into()
+                .boxed()
         }
-        Outcome::Done { message, left_out, .. } => {
+        Outcome::Done {
+            message, left_out, ..
+        } => {
             counts.push(Box::new(move || left_out.clone()));
-            let text = if format == Format::Table { Bytes::from(message + "\n") } else { Bytes::new() };
+            let text = if format == Format::Table {
+                Bytes::from(message + "\n")
+            } else {
+                Bytes::new()
+            };
             futures::stream::iter([Ok(text)]).boxed()
         }
     }
@@ -52,11 +60,15 @@ fn total(counts: &[LeftOutCount]) -> Vec<SkippedRecords> {
     for one in counts.iter().flat_map(|count| count()) {
         *topics.entry(one.topic).or_default() += one.records;
     }
-    topics.into_iter().map(|(topic, records)| SkippedRecords { topic, records }).collect()
+    topics
+        .into_iter()
+        .map(|(topic, records)| SkippedRecords { topic, records })
+        .collect()
 }
 
 impl Statements {
-    /// Runs statements one after another and encodes their rows. `values` are those of `$1`, `$2` and so on.
+    /// Runs statements one after another and encodes their rows. `values` are those of `$1`, `$2`
+    /// and so on.
     pub async fn query(
         &self,
         caller: &Caller,
@@ -79,16 +91,33 @@ impl Statements {
             return Err(TaskError::new(ErrorKind::Invalid, message));
         }
         let client = self.client(caller.clone());
-        let parameters: Vec<_> = values.into_iter().map(|value| Parameter { value, sql_type: None }).collect();
-        let request = |sql: String| Request { sql, parameters: parameters.clone(), frontend: None };
+        let parameters: Vec<_> = values
+            .into_iter()
+            .map(|value| Parameter {
+                value,
+                sql_type: None,
+            })
+            .collect();
+        let request = |sql: String| Request {
+            sql,
+            parameters: parameters.clone(),
+            frontend: None,
+        };
         let content_type = engine_format(format).media_type();
         // Each statement starts only after the previous one has returned its last row.
-        let (last, first) =
-            statements.split_last().map(|(last, first)| (last.to_string(), first.to_vec())).unwrap_or_default();
-        let (mut bodies, mut counts) = (Vec::new(), Vec::new());
+        let (last, first) = statements
+            .split_last()
+            .map(|(last, first)| (last.to_string(), first.to_vec()))
+            .unwrap_or_default();
+        let mut bodies = Vec::new();
+        let mut counts = Vec::new();
         let mut bytes = 0;
         for statement in first {
-            let mut rows = encode(self.run(&client, request(statement), false).await?, format, &mut counts);
+            let mut rows = encode(
+                self.run(&client, request(statement), false).await?,
+                format,
+                &mut counts,
+            );
             while let Some(chunk) = rows.try_next().await? {
                 bytes += chunk.len();
                 if bytes > BUFFERED_BYTES_MAX {
@@ -101,18 +130,33 @@ impl Statements {
                 bodies.push(chunk);
             }
         }
-        let rows = encode(self.run(&client, request(last), true).await?, format, &mut counts);
-        let body = futures::stream::iter(bodies.into_iter().map(Ok)).chain(rows).boxed();
-        Ok(QueryResult { content_type, body, skipped: Box::new(move || total(&counts)) })
+        let rows = encode(
+            self.run(&client, request(last), true).await?,
+            format,
+            &mut counts,
+        );
+        let body = futures::stream::iter(bodies.into_iter().map(Ok))
+            .chain(rows)
+            .boxed();
+        Ok(QueryResult {
+            content_type,
+            body,
+            skipped: Box::new(move || total(&counts)),
+        })
     }
 
     /// Runs one `CREATE STREAM` statement. Returns the name and generation of the stream.
-    pub async fn create_stream(&self, caller: &Caller, sql: &str) -> Result<(String, u32), TaskError> {
+    pub async fn create_stream(
+        &self,
+        caller: &Caller,
+        sql: &str,
+    ) -> Result<(String, u32), TaskError> {
         let created = self.deploy(&self.client(caller.clone()), sql).await?;
         Ok((created.name, created.generation))
     }
 
-    /// Deletes a stream, or a materialized view that no deployment reads. It does not check the right to do so.
+    /// Deletes a stream, or a materialized view that no deployment reads. It does not check the
+    /// right to do so.
     pub async fn delete_stream(&self, caller: &Caller, name: &str) -> Result<(), TaskError> {
         self.streams.delete(caller, name).await
     }
@@ -120,7 +164,8 @@ impl Statements {
     /// Returns the rows of a query and then their changes, as JSON lines.
     pub async fn follow(&self, caller: &Caller, query: &str) -> Result<Body, TaskError> {
         let follower = self.client(caller.clone()).session.follow(query).await?;
-        let (caller, topic) = (caller.clone(), follower.topic().to_owned());
+        let caller = caller.clone();
+        let topic = follower.topic().to_owned();
         // The response is endless, so it must stop when the caller loses the permission.
         let checked = follower.lines().map(move |lines| {
             caller.require_valid_credentials()?;
@@ -131,7 +176,12 @@ impl Statements {
     }
 
     /// Compiles a condition over the columns of a topic's table, such as `amount > 100`.
-    pub async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+    pub async fn condition(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        text: &str,
+    ) -> Result<Arc<dyn Condition>, TaskError> {
         caller.require(Right::Read(topic))?;
         let condition = self.engine.condition(topic, text).await?;
         Ok(Arc::new(CompiledCondition(condition)))
@@ -145,6 +195,9 @@ struct CompiledCondition(millstream_sql::Condition);
 impl Condition for CompiledCondition {
     async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, TaskError> {
         let matches = self.0.matches(partition, records).await?;
-        Ok(Matches { rows: matches.rows, quarantined: matches.unfit })
+        Ok(Matches {
+            rows: matches.rows,
+            quarantined: matches.unfit,
+        })
     }
 }

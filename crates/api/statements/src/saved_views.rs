@@ -1,4 +1,5 @@
-//! `CREATE VIEW` and `DROP VIEW`. The metadata log stores the views, and ACLs cover their names like those of topics.
+//! `CREATE VIEW` and `DROP VIEW`. The metadata log stores the views, and ACLs cover their names
+//! like those of topics.
 
 use crate::Statements;
 use crate::dispatch::done;
@@ -21,18 +22,34 @@ impl QuorumViews {
     pub(crate) fn rows(&self) -> impl Iterator<Item = ViewRow> {
         self.names().into_iter().filter_map(|name| {
             let query = self.query(&name)?;
-            Some(ViewRow { sql: format!("CREATE VIEW \"{name}\" AS {query}"), name, query })
+            Some(ViewRow {
+                sql: format!("CREATE VIEW \"{name}\" AS {query}"),
+                name,
+                query,
+            })
         })
     }
 
     async fn put(&self, CreateView { name, query, .. }: &CreateView) -> Result<(), Error> {
-        let generation = self.0.image().deployment(SAVED_VIEW, name).map_or(1, |stored| stored.generation + 1);
+        let generation = self
+            .0
+            .image()
+            .deployment(SAVED_VIEW, name)
+            .map_or(1, |stored| stored.generation + 1);
         if query.len() > QUERY_BYTES_MAX {
-            return Err(Error::TooComplex { what: "a size in bytes of", value: query.len(), limit: QUERY_BYTES_MAX });
+            return Err(Error::TooComplex {
+                what: "a size in bytes of",
+                value: query.len(),
+                limit: QUERY_BYTES_MAX,
+            });
         }
         if generation == 1 && self.names().len() >= VIEWS_MAX {
-            let message = format!("the cluster has {VIEWS_MAX} views, which is the limit; drop one first");
-            return Err(Error::Service { kind: ErrorKind::Exhausted, message });
+            let message =
+                format!("the cluster has {VIEWS_MAX} views, which is the limit; drop one first");
+            return Err(Error::Service {
+                kind: ErrorKind::Exhausted,
+                message,
+            });
         }
         let record = DeploymentRecord {
             kind: SAVED_VIEW.to_owned(),
@@ -40,23 +57,37 @@ impl QuorumViews {
             generation,
             value: json!({"query": query}),
         };
-        self.0.ask(Put(record)).await.map_err(|error| quorum_error(&error))
+        self.0
+            .ask(Put(record))
+            .await
+            .map_err(|error| quorum_error(&error))
     }
 }
 
 impl SavedViews for QuorumViews {
     fn names(&self) -> Vec<String> {
         let image = self.0.image();
-        image.deployments().iter().filter(|(key, _)| key.kind == SAVED_VIEW).map(|(key, _)| key.name.clone()).collect()
+        image
+            .deployments()
+            .iter()
+            .filter(|(key, _)| key.kind == SAVED_VIEW)
+            .map(|(key, _)| key.name.clone())
+            .collect()
     }
 
     fn query(&self, name: &str) -> Option<String> {
-        self.0.image().deployment(SAVED_VIEW, name)?.value["query"].as_str().map(str::to_owned)
+        self.0.image().deployment(SAVED_VIEW, name)?.value["query"]
+            .as_str()
+            .map(str::to_owned)
     }
 }
 
 impl Statements {
-    pub(crate) async fn create_view(&self, client: &Client, view: &CreateView) -> Result<Outcome, Error> {
+    pub(crate) async fn create_view(
+        &self,
+        client: &Client,
+        view: &CreateView,
+    ) -> Result<Outcome, Error> {
         const TAG: &str = "CREATE VIEW";
         let name = &view.name;
         crate::tables::check_new_name(client, name)?;
@@ -82,25 +113,44 @@ impl Statements {
         Ok(done(TAG, format!("view {name} created")))
     }
 
-    pub(crate) async fn drop_view(&self, client: &Client, name: &str, if_exists: bool) -> Result<Outcome, Error> {
+    pub(crate) async fn drop_view(
+        &self,
+        client: &Client,
+        name: &str,
+        if_exists: bool,
+    ) -> Result<Outcome, Error> {
         const TAG: &str = "DROP VIEW";
         client.caller.require(Right::Delete(name))?;
         let _guard = self.streams.ddl_lock.lock().await;
         if self.views.query(name).is_some() {
-            let delete = Delete { kind: SAVED_VIEW.to_owned(), name: name.to_owned() };
-            self.views.0.ask(delete).await.map_err(|error| quorum_error(&error))?;
+            let delete = Delete {
+                kind: SAVED_VIEW.to_owned(),
+                name: name.to_owned(),
+            };
+            self.views
+                .0
+                .ask(delete)
+                .await
+                .map_err(|error| quorum_error(&error))?;
             client.caller.audit_change(TAG, &format!("view:{name}"));
         } else if self.streams.topics.topic(name).is_some() {
-            let reason =
-                format!("{name:?} is not a plain view; use DROP MATERIALIZED VIEW, or millstream topic delete");
+            let reason = format!(
+                "{name:?} is not a plain view; use DROP MATERIALIZED VIEW, or millstream topic delete"
+            );
             return Err(Error::Invalid { reason });
         } else if !if_exists {
-            return Err(Error::UnknownTable { table: name.to_owned(), hint: "SHOW VIEWS lists the views".to_owned() });
+            return Err(Error::UnknownTable {
+                table: name.to_owned(),
+                hint: "SHOW VIEWS lists the views".to_owned(),
+            });
         }
         Ok(done(TAG, format!("view {name} dropped")))
     }
 }
 
 fn quorum_error(error: &millstream_quorum::Error) -> Error {
-    Error::Service { kind: error.kind(), message: error.to_string() }
+    Error::Service {
+        kind: error.kind(),
+        message: error.to_string(),
+    }
 }

@@ -1,4 +1,5 @@
-//! Creation and deletion of streams. The schemas of the output are registered before the stream is deployed.
+//! Creation and deletion of streams. The schemas of the output are registered before the stream is
+//! deployed.
 
 use crate::permissions::Client;
 use millstream_access::{Caller, Right};
@@ -8,10 +9,12 @@ use millstream_operations::{Schemas, SchemasError};
 use millstream_runtime::Clock;
 use millstream_schema::SchemaLookup;
 use millstream_sql::{
-    Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream, drop_stream_name, drops_view,
+    Creation, ExistingNames, ExistingTopic, OwnedSchema, StreamSpec, decide_stream,
+    drop_stream_name, drops_view,
 };
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics, check_not_internal,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, Host, State, Topics,
+    check_not_internal,
 };
 use millstream_types::ErrorKind;
 use serde_json::json;
@@ -46,14 +49,28 @@ pub(crate) struct Created {
 impl Created {
     /// Returns the answer to the statement.
     pub(crate) fn message(&self) -> String {
-        let noun = if self.is_view { "materialized view" } else { "stream" };
-        let done = if self.existed { "already exists" } else { "created" };
-        format!("{noun} {} {done}, generation {}", self.name, self.generation)
+        let noun = if self.is_view {
+            "materialized view"
+        } else {
+            "stream"
+        };
+        let done = if self.existed {
+            "already exists"
+        } else {
+            "created"
+        };
+        format!(
+            "{noun} {} {done}, generation {}",
+            self.name, self.generation
+        )
     }
 }
 
 pub(crate) fn stream_key(name: &str) -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Stream, name: name.to_owned() }
+    DeploymentKey {
+        kind: DeploymentKind::Stream,
+        name: name.to_owned(),
+    }
 }
 
 /// Names a deployment in a message, unless the caller may not see it.
@@ -74,19 +91,34 @@ pub(crate) fn schemas_error(error: SchemasError) -> TaskError {
 
 impl Streams {
     /// Runs one `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
-    pub(crate) async fn create(&self, client: &Client, sql: &str, spec: StreamSpec) -> Result<Created, TaskError> {
+    pub(crate) async fn create(
+        &self,
+        client: &Client,
+        sql: &str,
+        spec: StreamSpec,
+    ) -> Result<Created, TaskError> {
         let _guard = self.ddl_lock.lock().await;
-        client.require_new_stream(&spec, self.host.deployment(&stream_key(&spec.name)).as_ref())?;
+        client.require_new_stream(
+            &spec,
+            self.host.deployment(&stream_key(&spec.name)).as_ref(),
+        )?;
         if spec.view.is_some() {
-            // The view deletes an empty topic with its name, and creates it again with other options.
+            // The view deletes an empty topic with its name, and creates it again with other
+            // options.
             if self.topics.topic(&spec.output).is_some() {
                 client.caller.require(Right::Delete(&spec.output))?;
             }
             return self.create_view(&client.caller, spec).await;
         }
-        let checked = self.lookup.latest(&spec.subject()).map(|latest| latest.version);
-        let existing_names = self.existing_names(&client.caller, &stream_key(&spec.name), &spec.output).await?;
-        let Creation::Deploy { spec, .. } = decide_stream(sql, spec.clone(), &existing_names, self.lookup.as_ref())?
+        let checked = self
+            .lookup
+            .latest(&spec.subject())
+            .map(|latest| latest.version);
+        let existing_names = self
+            .existing_names(&client.caller, &stream_key(&spec.name), &spec.output)
+            .await?;
+        let Creation::Deploy { spec, .. } =
+            decide_stream(sql, spec.clone(), &existing_names, self.lookup.as_ref())?
         else {
             return Ok(self.unchanged(&spec));
         };
@@ -97,18 +129,29 @@ impl Streams {
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
     pub(crate) async fn drop(&self, client: &Client, sql: &str) -> Result<String, TaskError> {
         let (name, if_exists) = drop_stream_name(sql)?;
-        let noun = if drops_view(sql)? { "materialized view" } else { "stream" };
+        let noun = if drops_view(sql)? {
+            "materialized view"
+        } else {
+            "stream"
+        };
         let _guard = self.ddl_lock.lock().await;
         let stored = self.host.deployment(&stream_key(&name));
-        stored.iter().try_for_each(|stored| client.require_stored_stream(stored))?;
+        stored
+            .iter()
+            .try_for_each(|stored| client.require_stored_stream(stored))?;
         match stored.as_ref().and_then(StreamSpec::of) {
             None if if_exists => {}
             None => {
-                let message = format!("{noun} {name:?} does not exist: `millstream stream list` shows all");
+                let message =
+                    format!("{noun} {name:?} does not exist: `millstream stream list` shows all");
                 return Err(TaskError::new(ErrorKind::NotFound, message));
             }
             Some(spec) if spec.noun() != noun => {
-                let message = format!("{name:?} is a {}: write DROP {}", spec.noun(), spec.noun().to_uppercase());
+                let message = format!(
+                    "{name:?} is a {}: write DROP {}",
+                    spec.noun(),
+                    spec.noun().to_uppercase()
+                );
                 return Err(TaskError::new(ErrorKind::Invalid, message));
             }
             Some(spec) if spec.view.is_some() => self.drop_view(&client.caller, &spec).await?,
@@ -119,61 +162,140 @@ impl Streams {
 
     /// Returns the stored streams and views.
     pub(crate) fn specs(&self) -> Vec<StreamSpec> {
-        self.host.deployments().iter().filter_map(StreamSpec::of).collect()
+        self.host
+            .deployments()
+            .iter()
+            .filter_map(StreamSpec::of)
+            .collect()
     }
 
     pub(crate) fn unchanged(&self, spec: &StreamSpec) -> Created {
-        let generation = self.host.deployment(&stream_key(&spec.name)).map_or(0, |stored| stored.generation);
-        Created { name: spec.name.clone(), generation, existed: true, is_view: spec.view.is_some() }
+        let generation = self
+            .host
+            .deployment(&stream_key(&spec.name))
+            .map_or(0, |stored| stored.generation);
+        Created {
+            name: spec.name.clone(),
+            generation,
+            existed: true,
+            is_view: spec.view.is_some(),
+        }
     }
 
     /// Validates a spec that replaces `old`, before anything is changed.
-    pub(crate) async fn check(&self, spec: &StreamSpec, old: Option<&StreamSpec>) -> Result<(), TaskError> {
+    pub(crate) async fn check(
+        &self,
+        spec: &StreamSpec,
+        old: Option<&StreamSpec>,
+    ) -> Result<(), TaskError> {
         check_not_internal(&spec.output)?;
-        if spec.view.is_none() && self.specs().iter().any(|other| other.view.is_some() && other.output == spec.output) {
-            let message = format!("only the materialized view {:?} writes to its topic; choose another", spec.output);
+        if spec.view.is_none()
+            && self
+                .specs()
+                .iter()
+                .any(|other| other.view.is_some() && other.output == spec.output)
+        {
+            let message = format!(
+                "only the materialized view {:?} writes to its topic; choose another",
+                spec.output
+            );
             return Err(TaskError::new(ErrorKind::Conflict, message));
         }
-        let new_late = spec.late_topic.as_ref().filter(|_| old.is_none_or(|old| old.late_topic.is_none()));
+        let new_late = spec
+            .late_topic
+            .as_ref()
+            .filter(|_| old.is_none_or(|old| old.late_topic.is_none()));
         if let Some(topic) = new_late.filter(|topic| self.topics.topic(topic).is_some()) {
-            let message =
-                format!("the topic {topic:?} for late rows already exists; delete it, or choose another name");
+            let message = format!(
+                "the topic {topic:?} for late rows already exists; delete it, or choose another name"
+            );
             return Err(TaskError::new(ErrorKind::Conflict, message));
         }
-        self.host.validate(&stream_key(&spec.name), json!(spec)).await
+        self.host
+            .validate(&stream_key(&spec.name), json!(spec))
+            .await
     }
 
-    /// Registers the schemas and deploys. `checked` is the version of the output's schema that the spec is based on.
-    pub(crate) async fn deploy(&self, mut spec: StreamSpec, checked: Option<i32>) -> Result<Created, TaskError> {
-        for OwnedSchema { subject, schema_type, text } in spec.owned_schemas() {
+    /// Registers the schemas and deploys. `checked` is the version of the output's schema that the
+    /// spec is based on.
+    pub(crate) async fn deploy(
+        &self,
+        mut spec: StreamSpec,
+        checked: Option<i32>,
+    ) -> Result<Created, TaskError> {
+        for OwnedSchema {
+            subject,
+            schema_type,
+            text,
+        } in spec.owned_schemas()
+        {
             let is_avro = schema_type == millstream_schema::SchemaType::Avro;
-            let schema_type = if is_avro { SchemaType::Avro } else { SchemaType::Json };
-            let schema = Content { schema_type, text, references: Vec::new() };
+            let schema_type = if is_avro {
+                SchemaType::Avro
+            } else {
+                SchemaType::Json
+            };
+            let schema = Content {
+                schema_type,
+                text,
+                references: Vec::new(),
+            };
             let checked_against = (subject == spec.subject()).then_some(checked);
-            let register = Register { subject: subject.clone(), schema, checked_against };
-            let registered = self.schemas.register(register).await.map_err(schemas_error)?;
+            let register = Register {
+                subject: subject.clone(),
+                schema,
+                checked_against,
+            };
+            let registered = self
+                .schemas
+                .register(register)
+                .await
+                .map_err(schemas_error)?;
             if let Some(view) = &mut spec.view {
                 view.schema_ids.insert(subject, registered.id);
             }
         }
-        let generation = self.host.deploy(stream_key(&spec.name), json!(spec)).await?.generation;
-        Ok(Created { name: spec.name, generation, existed: false, is_view: spec.view.is_some() })
+        let generation = self
+            .host
+            .deploy(stream_key(&spec.name), json!(spec))
+            .await?
+            .generation;
+        Ok(Created {
+            name: spec.name,
+            generation,
+            existed: false,
+            is_view: spec.view.is_some(),
+        })
     }
 
-    /// Waits until a new stream has processed the records that already exist, so that its topic exists and has their
-    /// results.
+    /// Waits until a new stream has processed the records that already exist, so that its topic
+    /// exists and has their results.
     ///
     /// # Errors
     /// The stream failed, or it needs too long.
-    pub(crate) async fn wait_for_results(&self, name: &str, generation: u32) -> Result<(), TaskError> {
+    pub(crate) async fn wait_for_results(
+        &self,
+        name: &str,
+        generation: u32,
+    ) -> Result<(), TaskError> {
         let key = stream_key(name);
-        let noun = self.host.deployment(&key).as_ref().and_then(StreamSpec::of).map_or("stream", |spec| spec.noun());
+        let noun = self
+            .host
+            .deployment(&key)
+            .as_ref()
+            .and_then(StreamSpec::of)
+            .map_or("stream", |spec| spec.noun());
         let deadline = self.clock.elapsed() + self.results_timeout;
         while self.clock.elapsed() < deadline {
-            let status = self.host.deployment_status(&key).filter(|status| status.generation == generation);
+            let status = self
+                .host
+                .deployment_status(&key)
+                .filter(|status| status.generation == generation);
             match status {
                 Some(status) if status.state == State::Failed => {
-                    let error = status.error.map_or_else(String::new, |error| format!(": {}", error.message));
+                    let error = status
+                        .error
+                        .map_or_else(String::new, |error| format!(": {}", error.message));
                     let message = format!("the {noun} {name:?} exists, but has failed{error}");
                     return Err(TaskError::new(ErrorKind::Invalid, message));
                 }
@@ -194,16 +316,37 @@ impl Streams {
         key: &DeploymentKey,
         output: &str,
     ) -> Result<ExistingNames, TaskError> {
-        let stream = self.host.deployment(key).map(|stored| StreamSpec::from_value(&stored.spec)).transpose()?;
-        let Some(view) = self.topics.topic(output) else { return Ok(ExistingNames { stream, topic: None }) };
+        let stream = self
+            .host
+            .deployment(key)
+            .map(|stored| StreamSpec::from_value(&stored.spec))
+            .transpose()?;
+        let Some(view) = self.topics.topic(output) else {
+            return Ok(ExistingNames {
+                stream,
+                topic: None,
+            });
+        };
         let mut has_records = false;
         for partition in view.topic_partitions() {
             has_records |= self.topics.bounds(partition).await?.high_watermark.0 > 0;
         }
-        let others = self.host.status().into_iter().filter(|other| other.key != *key);
+        let others = self
+            .host
+            .status()
+            .into_iter()
+            .filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));
         let writers = writers.filter_map(|other| self.host.deployment(&other.key));
-        let writers = writers.map(|other| describe_for(caller, other.key.kind.as_str(), &other)).collect();
-        Ok(ExistingNames { stream, topic: Some(ExistingTopic { has_records, writers }) })
+        let writers = writers
+            .map(|other| describe_for(caller, other.key.kind.as_str(), &other))
+            .collect();
+        Ok(ExistingNames {
+            stream,
+            topic: Some(ExistingTopic {
+                has_records,
+                writers,
+            }),
+        })
     }
 }

@@ -6,7 +6,9 @@ use crate::saved_views::QuorumViews;
 use async_trait::async_trait;
 use millstream_operations::BrokerRow;
 use millstream_schema::value_subject;
-use millstream_sql::system_rows::{ConnectorRow, FunctionRow, GroupRow, NodeRow, RuleRow, StreamRow, TopicRow};
+use millstream_sql::system_rows::{
+    ConnectorRow, FunctionRow, GroupRow, NodeRow, RuleRow, StreamRow, TopicRow,
+};
 use millstream_sql::{SystemTable, SystemTables};
 use millstream_task::{Counts, DeploymentKind, DeploymentStatus, Error};
 use serde_json::{Map, Value, json};
@@ -28,15 +30,29 @@ impl SystemTables for System {
             SystemTable::Topics => Ok(self.topics()),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
             SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas())),
-            SystemTable::Nodes => Ok(self.ports.cluster.brokers().into_iter().map(node_row).collect()),
+            SystemTable::Nodes => Ok(self
+                .ports
+                .cluster
+                .brokers()
+                .into_iter()
+                .map(node_row)
+                .collect()),
             SystemTable::Segments => Ok(to_rows(self.ports.log_tables.segments().await?)),
             SystemTable::Groups => self.groups().await,
             SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
             SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector)),
             SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream)),
             SystemTable::MaterializedViews => {
-                let row = |one| crate::materialized_views::system_row(&self.ports.host, &one).map(Row::from);
-                Ok(self.ports.host.deployments().into_iter().filter_map(row).collect())
+                let row = |one| {
+                    crate::materialized_views::system_row(&self.ports.host, &one).map(Row::from)
+                };
+                Ok(self
+                    .ports
+                    .host
+                    .deployments()
+                    .into_iter()
+                    .filter_map(row)
+                    .collect())
             }
             SystemTable::Views => Ok(to_rows(self.views.rows())),
             SystemTable::Queries => Ok(to_rows(self.queries.rows())),
@@ -49,13 +65,19 @@ impl System {
     fn topics(&self) -> Vec<Row> {
         let image = self.ports.quorum.image();
         let one = |topic: millstream_operations::TopicRow| {
-            let configs = image.topic_named(&topic.name).map(|known| json!(known.overrides).to_string());
+            let configs = image
+                .topic_named(&topic.name)
+                .map(|known| json!(known.overrides).to_string());
             Row::from(TopicRow {
                 name: topic.name.clone(),
                 id: topic.id,
                 partitions: topic.partitions,
                 internal: topic.internal,
-                schema_id: self.ports.lookup.latest(&value_subject(&topic.name)).map(|schema| schema.id),
+                schema_id: self
+                    .ports
+                    .lookup
+                    .latest(&value_subject(&topic.name))
+                    .map(|schema| schema.id),
                 records: topic.records,
                 bytes: topic.bytes,
                 configs,
@@ -85,7 +107,12 @@ impl System {
     }
 
     fn deployments(&self, kind: DeploymentKind) -> Vec<Row> {
-        let statuses = self.ports.host.status().into_iter().filter(|status| status.key.kind == kind);
+        let statuses = self
+            .ports
+            .host
+            .status()
+            .into_iter()
+            .filter(|status| status.key.kind == kind);
         statuses.map(|status| self.deployment(status)).collect()
     }
 
@@ -95,11 +122,30 @@ impl System {
             .ports
             .host
             .deployment(&status.key)
-            .map_or(Value::Null, |stored| self.ports.host.masked_spec(stored.key.kind, &stored.spec));
-        let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
-        let DeploymentStatus { generation, state, inputs, outputs, .. } = status;
-        let Counts { records_in, records_out, records_failed: failures, .. } = status.counts;
-        let (name, tasks, lag) = (status.key.name, status.tasks.len(), status.lag.map(|lag| lag.amount));
+            .map_or(Value::Null, |stored| {
+                self.ports.host.masked_spec(stored.key.kind, &stored.spec)
+            });
+        let text = |pointer| {
+            spec.pointer(pointer)
+                .and_then(Value::as_str)
+                .map(str::to_owned)
+        };
+        let DeploymentStatus {
+            generation,
+            state,
+            inputs,
+            outputs,
+            ..
+        } = status;
+        let Counts {
+            records_in,
+            records_out,
+            records_failed: failures,
+            ..
+        } = status.counts;
+        let name = status.key.name;
+        let tasks = status.tasks.len();
+        let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
         match status.key.kind {
             DeploymentKind::Function => FunctionRow {
@@ -135,7 +181,9 @@ impl System {
             }
             DeploymentKind::Connector => {
                 let r#type = text("/type");
-                let direction = r#type.as_ref().and_then(|name| self.ports.connector_types.direction(name));
+                let direction = r#type
+                    .as_ref()
+                    .and_then(|name| self.ports.connector_types.direction(name));
                 let direction = direction.map(|direction| direction.as_str().to_owned());
                 ConnectorRow {
                     name,
@@ -152,9 +200,25 @@ impl System {
                 .into()
             }
             DeploymentKind::Rule => {
-                let (bus, pattern) = (text("/input/bus"), spec.get("pattern").map(Value::to_string));
-                let targets = spec.get("target").map(Value::to_string).into_iter().collect();
-                RuleRow { name, bus, state, pattern, targets, matched: records_out, failures, lag, last_error }.into()
+                let bus = text("/input/bus");
+                let pattern = spec.get("pattern").map(Value::to_string);
+                let targets = spec
+                    .get("target")
+                    .map(Value::to_string)
+                    .into_iter()
+                    .collect();
+                RuleRow {
+                    name,
+                    bus,
+                    state,
+                    pattern,
+                    targets,
+                    matched: records_out,
+                    failures,
+                    lag,
+                    last_error,
+                }
+                .into()
             }
         }
     }
@@ -166,7 +230,29 @@ fn to_rows<T: Into<Row>>(rows: impl IntoIterator<Item = T>) -> Vec<Row> {
 
 fn node_row(broker: BrokerRow) -> Row {
     let BrokerRow {
-        node, address, home, controller, voter, fenced, partitions, replicas, out_of_sync, at_risk, ..
+        node,
+        address,
+        home,
+        controller,
+        voter,
+        fenced,
+        partitions,
+        replicas,
+        out_of_sync,
+        at_risk,
+        ..
     } = broker;
-    NodeRow { node, address, home, controller, voter, fenced, partitions, replicas, out_of_sync, at_risk }.into()
+    NodeRow {
+        node,
+        address,
+        home,
+        controller,
+        voter,
+        fenced,
+        partitions,
+        replicas,
+        out_of_sync,
+        at_risk,
+    }
+    .into()
 }

@@ -14,16 +14,28 @@ use millstream_task::{TopicView, check_not_internal};
 const CREATE_TABLE: &str = "CREATE TABLE";
 
 impl Statements {
-    pub(crate) async fn insert(&self, client: &Client, request: &Request, insert: &Insert) -> Result<Outcome, Error> {
+    pub(crate) async fn insert(
+        &self,
+        client: &Client,
+        request: &Request,
+        insert: &Insert,
+    ) -> Result<Outcome, Error> {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable_topic(&insert.topic)?;
         let query = client.session.insert_query(insert)?;
         let mut rows = self.rows(client, request, &query).await?;
         let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?;
-        let records = self.writes.collect(&mut rows, writer, topic.partitions, &topic.configs).await?;
+        let records = self
+            .writes
+            .collect(&mut rows, writer, topic.partitions, &topic.configs)
+            .await?;
         let count = self.writes.commit(&topic, records).await?;
         let message = format!("{}: {count} records appended", topic.name);
-        Ok(Outcome::Done { tag: format!("INSERT 0 {count}"), message, left_out: (rows.left_out)() })
+        Ok(Outcome::Done {
+            tag: format!("INSERT 0 {count}"),
+            message,
+            left_out: (rows.left_out)(),
+        })
     }
 
     /// Creates the topic only after the query has succeeded.
@@ -40,27 +52,49 @@ impl Statements {
             client.caller.require(Right::Admin)?;
         }
         if self.streams.topics.topic(name).is_some() {
-            let reason = format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
+            let reason =
+                format!("topic {name:?} already exists; choose another name, or use INSERT INTO");
             return table
                 .if_not_exists
                 .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
                 .ok_or(Error::AlreadyExists { reason });
         }
         let mut rows = self.rows(client, request, &table.query).await?;
-        let (schema, schemas) = (table_schema(name, &rows.schema)?, MemorySchemas::new());
+        let schema = table_schema(name, &rows.schema)?;
+        let schemas = MemorySchemas::new();
         if let Some(text) = &schema {
             let registered = schemas.register(&value_subject(name), SchemaType::Json, text, &[]);
-            registered.map_err(|error| Error::Schema { topic: name.clone(), reason: error.to_string() })?;
+            registered.map_err(|error| Error::Schema {
+                topic: name.clone(),
+                reason: error.to_string(),
+            })?;
         }
-        let insert = Insert { topic: name.clone(), columns: Vec::new(), query: table.query.clone() };
+        let insert = Insert {
+            topic: name.clone(),
+            columns: Vec::new(),
+            query: table.query.clone(),
+        };
         let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?;
-        let records = self.writes.collect(&mut rows, writer, table.partitions, &table.configs).await?;
+        let records = self
+            .writes
+            .collect(&mut rows, writer, table.partitions, &table.configs)
+            .await?;
         let topic = self.create_topic(client, table, schema).await?;
-        let count = self.writes.commit(&topic, records).await.map_err(|error| Error::Service {
-            kind: error.kind(),
-            message: format!("the topic {name:?} was created, but writing its rows failed: {error}"),
-        })?;
-        let tag = if count == 0 { CREATE_TABLE.to_owned() } else { format!("SELECT {count}") };
+        let count = self
+            .writes
+            .commit(&topic, records)
+            .await
+            .map_err(|error| Error::Service {
+                kind: error.kind(),
+                message: format!(
+                    "the topic {name:?} was created, but writing its rows failed: {error}"
+                ),
+            })?;
+        let tag = if count == 0 {
+            CREATE_TABLE.to_owned()
+        } else {
+            format!("SELECT {count}")
+        };
         Ok(Outcome::Done {
             tag,
             message: format!("topic {name} created with {count} records"),
@@ -76,36 +110,75 @@ impl Statements {
     ) -> Result<TopicView, Error> {
         let _guard = self.streams.ddl_lock.lock().await;
         client.check_no_view(&table.name)?;
-        let (subject, schemas) = (value_subject(&table.name), &self.streams.schemas);
-        let registered = self.streams.lookup.latest(&subject).map(|latest| latest.text.to_string());
+        let subject = value_subject(&table.name);
+        let schemas = &self.streams.schemas;
+        let registered = self
+            .streams
+            .lookup
+            .latest(&subject)
+            .map(|latest| latest.text.to_string());
         if registered.is_some() && registered != schema {
-            let reason = format!("the subject {subject:?} has another schema; delete it, or choose another name");
+            let reason = format!(
+                "the subject {subject:?} has another schema; delete it, or choose another name"
+            );
             return Err(Error::AlreadyExists { reason });
         }
-        let topic = self.streams.topics.create(&table.name, table.partitions, &table.configs).await?;
-        client.caller.audit_change(CREATE_TABLE, &format!("topic:{}", table.name));
+        let topic = self
+            .streams
+            .topics
+            .create(&table.name, table.partitions, &table.configs)
+            .await?;
+        client
+            .caller
+            .audit_change(CREATE_TABLE, &format!("topic:{}", table.name));
         if let Some(text) = schema.filter(|_| registered.is_none()) {
-            let schema = Schema { schema_type: StoredType::Json, text, references: Vec::new() };
-            schemas.register(Register { subject, schema, checked_against: Some(None) }).await.map_err(schemas_error)?;
+            let schema = Schema {
+                schema_type: StoredType::Json,
+                text,
+                references: Vec::new(),
+            };
+            schemas
+                .register(Register {
+                    subject,
+                    schema,
+                    checked_against: Some(None),
+                })
+                .await
+                .map_err(schemas_error)?;
         }
         Ok(topic)
     }
 
     fn writable_topic(&self, name: &str) -> Result<TopicView, Error> {
         check_not_internal(name)?;
-        if self.streams.specs().iter().any(|spec| spec.view.is_some() && spec.output == name) {
+        if self
+            .streams
+            .specs()
+            .iter()
+            .any(|spec| spec.view.is_some() && spec.output == name)
+        {
             return Err(Error::Invalid {
-                reason: format!("{name:?} is a materialized view; insert into the topics that it reads"),
+                reason: format!(
+                    "{name:?} is a materialized view; insert into the topics that it reads"
+                ),
             });
         }
         let hint = "INSERT needs a topic, and CREATE TABLE creates one".to_owned();
-        self.streams.topics.topic(name).ok_or_else(|| Error::UnknownTable { table: name.to_owned(), hint })
+        self.streams
+            .topics
+            .topic(name)
+            .ok_or_else(|| Error::UnknownTable {
+                table: name.to_owned(),
+                hint,
+            })
     }
 }
 
 /// Checks that the caller may give this name to a topic or view.
 pub(crate) fn check_new_name(client: &Client, name: &str) -> Result<(), Error> {
-    millstream_metadata::topics::check_name(name).map_err(|error| Error::Invalid { reason: error.to_string() })?;
+    millstream_metadata::topics::check_name(name).map_err(|error| Error::Invalid {
+        reason: error.to_string(),
+    })?;
     check_not_internal(name)?;
     Ok(client.caller.require(Right::Create(name))?)
 }

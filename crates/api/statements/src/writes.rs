@@ -1,5 +1,5 @@
-//! Writes the rows of a statement to a topic, all or none. They are collected first, so that a slow query does not keep
-//! a transaction open, which would hold back the topic's readers.
+//! Writes the rows of a statement to a topic, all or none. They are collected first, so that a slow
+//! query does not keep a transaction open, which would hold back the topic's readers.
 
 use futures::TryStreamExt;
 use millstream_record::Columns;
@@ -67,31 +67,56 @@ impl Writes {
         partitions: i32,
         configs: &BTreeMap<String, String>,
     ) -> Result<Records, Error> {
-        let topic_max = configs.get("max.message.bytes").and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX);
+        let topic_max = configs
+            .get("max.message.bytes")
+            .and_then(|bytes| bytes.parse().ok())
+            .unwrap_or(usize::MAX);
         let keyless = partition_of(&self.runtime.random.next_u64().to_be_bytes(), partitions);
-        let placement = Placement { partitions, keyless, batch_bytes_max: BATCH_BYTES_MAX.min(topic_max / 2) };
-        let (writer, now, mut records) = (Arc::new(writer), self.runtime.clock.now(), Records::default());
+        let placement = Placement {
+            partitions,
+            keyless,
+            batch_bytes_max: BATCH_BYTES_MAX.min(topic_max / 2),
+        };
+        let writer = Arc::new(writer);
+        let now = self.runtime.clock.now();
+        let mut records = Records::default();
         while let Some(batch) = rows.batches.try_next().await? {
             let writer = writer.clone();
-            let added = self
-                .runtime
-                .compute
-                .run(async move { writer.records(&batch, now).map(|new| (records.add(&new, placement), records)) });
+            let added = self.runtime.compute.run(async move {
+                writer
+                    .records(&batch, now)
+                    .map(|new| (records.add(&new, placement), records))
+            });
             let bytes;
-            (bytes, records) = added.await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
+            (bytes, records) = added.await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })??;
             records.memory.push(self.reserve(bytes)?);
         }
         Ok(records)
     }
 
     /// Writes the records and returns their number. The write continues if the caller goes away.
-    pub(crate) async fn commit(self: &Arc<Self>, topic: &TopicView, records: Records) -> Result<usize, Error> {
-        let (writes, topic, (sender, written)) = (self.clone(), topic.clone(), oneshot::channel());
-        self.runtime.tasks.spawn_until_stopped("write the rows of a statement", async move {
-            // The caller may have gone.
-            let _ = sender.send(writes.write(&topic, &records).await.map(|()| records.count));
-        });
-        let stopped = |_| TaskError::new(ErrorKind::Unavailable, "the node stops; check whether the rows were written");
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        topic: &TopicView,
+        records: Records,
+    ) -> Result<usize, Error> {
+        let writes = self.clone();
+        let topic = topic.clone();
+        let (sender, written) = oneshot::channel();
+        self.runtime
+            .tasks
+            .spawn_until_stopped("write the rows of a statement", async move {
+                // The caller may have gone.
+                let _ = sender.send(writes.write(&topic, &records).await.map(|()| records.count));
+            });
+        let stopped = |_| {
+            TaskError::new(
+                ErrorKind::Unavailable,
+                "the node stops; check whether the rows were written",
+            )
+        };
         Ok(written.await.map_err(stopped)??)
     }
 
@@ -117,7 +142,10 @@ impl Writes {
     }
 
     async fn transact(&self, batches: &[(TopicPartition, &Columns)]) -> Result<(), TaskError> {
-        let producer = self.topics.producer(TRANSACTIONAL_ID, TRANSACTION_TIME_MAX).await?;
+        let producer = self
+            .topics
+            .producer(TRANSACTIONAL_ID, TRANSACTION_TIME_MAX)
+            .await?;
         for (partition, batch) in batches {
             producer.append(*partition, batch).await?;
         }
@@ -125,10 +153,13 @@ impl Writes {
     }
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {
-        let permit = u32::try_from(bytes).ok().and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok());
+        let permit = u32::try_from(bytes)
+            .ok()
+            .and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok());
         permit.ok_or_else(|| Error::MemoryLimit {
             limit: self.memory_bytes_max,
-            reason: "rows to write are kept until their query ends, unlike those of CREATE STREAM".to_owned(),
+            reason: "rows to write are kept until their query ends, unlike those of CREATE STREAM"
+                .to_owned(),
         })
     }
 }
@@ -138,16 +169,26 @@ impl Records {
     fn add(&mut self, new: &Columns, placement: Placement) -> usize {
         let mut total = 0;
         for index in 0..new.len() {
-            let (key, value) = (new.keys.get(index), new.values.get(index));
-            let size = |name: usize, value: Option<&[u8]>| OVERHEAD_BYTES + name + value.map_or(0, <[u8]>::len);
-            let headers: usize = new.headers.get(index).map(|(name, value)| size(name.len(), value)).sum();
+            let key = new.keys.get(index);
+            let value = new.values.get(index);
+            let size = |name: usize, value: Option<&[u8]>| {
+                OVERHEAD_BYTES + name + value.map_or(0, <[u8]>::len)
+            };
+            let headers: usize = new
+                .headers
+                .get(index)
+                .map(|(name, value)| size(name.len(), value))
+                .sum();
             let bytes = size(key.map_or(0, <[u8]>::len), value) + headers;
             let batches = self
                 .batches
-                .entry(key.map_or(placement.keyless, |key| partition_of(key, placement.partitions)))
+                .entry(key.map_or(placement.keyless, |key| {
+                    partition_of(key, placement.partitions)
+                }))
                 .or_default();
-            let (mut batch, used) =
-                batches.pop_if(|(_, used)| *used + bytes <= placement.batch_bytes_max).unwrap_or_default();
+            let (mut batch, used) = batches
+                .pop_if(|(_, used)| *used + bytes <= placement.batch_bytes_max)
+                .unwrap_or_default();
             batch.push(new.timestamps[index], key, value, new.headers.get(index));
             batches.push((batch, used + bytes));
             total += bytes;

@@ -1,4 +1,5 @@
-//! The top level of the command line: the list of commands, and the options of all commands that call a running node.
+//! The top level of the command line: the list of commands, and the options of all commands that
+//! call a running node.
 
 use crate::commands;
 use crate::output::Format;
@@ -24,7 +25,8 @@ pub struct Args {
     pub command: Command,
 }
 
-// The help text of a command is the doc comment of its struct. A doc comment on a variant would replace it.
+// The help text of a command is the doc comment of its struct. A doc comment on a variant would
+// replace it.
 #[derive(Subcommand)]
 pub enum Command {
     Serve(commands::serve::Serve),
@@ -78,7 +80,10 @@ pub mod tests {
         let mut pending = vec![&root];
         let mut all = Vec::new();
         while let Some(command) = pending.pop() {
-            let subcommands: Vec<_> = command.get_subcommands().filter(|one| one.get_name() != "help").collect();
+            let subcommands: Vec<_> = command
+                .get_subcommands()
+                .filter(|one| one.get_name() != "help")
+                .collect();
             pending.extend(subcommands.into_iter().rev());
             all.push(command.clone());
         }
@@ -90,17 +95,26 @@ pub mod tests {
         let commands = all_commands();
         assert!(commands.len() > 60);
         for mut command in commands {
-            for help in [command.render_help().to_string(), command.render_long_help().to_string()] {
+            for help in [
+                command.render_help().to_string(),
+                command.render_long_help().to_string(),
+            ] {
                 let (_, options) = help.split_once("\nOptions:\n").unwrap();
                 // The first line without indentation is the next heading.
-                let own: Vec<&str> =
-                    options.lines().take_while(|line| line.is_empty() || line.starts_with(' ')).collect();
-                for option in command.get_arguments().filter(|argument| !argument.is_positional()) {
+                let own: Vec<&str> = options
+                    .lines()
+                    .take_while(|line| line.is_empty() || line.starts_with(' '))
+                    .collect();
+                for option in command
+                    .get_arguments()
+                    .filter(|argument| !argument.is_positional())
+                {
                     let name = format!("--{}", option.get_long().unwrap());
                     // Lines of descriptions are indented further.
-                    let is_listed_first = own
-                        .iter()
-                        .any(|line| line.get(6..).is_some_and(|rest| rest.split(' ').next() == Some(name.as_str())));
+                    let is_listed_first = own.iter().any(|line| {
+                        line.get(6..)
+                            .is_some_and(|rest| rest.split(' ').next() == Some(name.as_str()))
+                    });
                     let is_shared = option.is_global_set() || name == "--output";
                     assert_eq!(is_listed_first, !is_shared, "{name} in:\n{help}");
                     assert!(options.contains(&name), "{name} in:\n{help}");
@@ -115,7 +129,12 @@ pub mod tests {
             let name = command.get_bin_name();
             assert!(command.get_about().is_some(), "{name:?}");
             for argument in command.get_arguments() {
-                assert!(argument.get_help().is_some_and(|help| !help.to_string().is_empty()), "{name:?} {argument}");
+                assert!(
+                    argument
+                        .get_help()
+                        .is_some_and(|help| !help.to_string().is_empty()),
+                    "{name:?} {argument}"
+                );
             }
         }
     }
@@ -123,11 +142,26 @@ pub mod tests {
     #[test]
     fn examples_are_valid_command_lines() {
         for command in all_commands() {
-            let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            for line in examples.replace("\\\n", "").lines().filter(|line| line.starts_with("  ")) {
+            let examples = command
+                .get_after_help()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            for line in examples
+                .replace("\\\n", "")
+                .lines()
+                .filter(|line| line.starts_with("  "))
+            {
                 for call in line.split("millstream ").skip(1) {
-                    let words = ["millstream".to_owned()].into_iter().chain(shell_words(call));
-                    assert_eq!(Args::try_parse_from(words).err().map(|error| error.to_string()), None, "{line}");
+                    let words = ["millstream".to_owned()]
+                        .into_iter()
+                        .chain(shell_words(call));
+                    assert_eq!(
+                        Args::try_parse_from(words)
+                            .err()
+                            .map(|error| error.to_string()),
+                        None,
+                        "{line}"
+                    );
                 }
             }
         }
@@ -138,8 +172,16 @@ pub mod tests {
         let mut words = Vec::new();
         for (index, part) in call.split('\'').enumerate() {
             let is_quoted = index % 2 == 1;
-            words.extend(if is_quoted { vec![part] } else { part.split_whitespace().collect() });
+            words.extend(if is_quoted {
+                vec![part]
+            } else {
+                part.split_whitespace().collect()
+            });
         }
-        words.into_iter().take_while(|word| !["|", "<", ">", "#"].contains(word)).map(str::to_owned).collect()
+        words
+            .into_iter()
+            .take_while(|word| !["|", "<", ">", "#"].contains(word))
+            .map(str::to_owned)
+            .collect()
     }
 }

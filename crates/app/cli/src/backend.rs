@@ -1,4 +1,5 @@
-//! The operations of `topic` and `group`, over a node's HTTP API or Kafka's protocol. Both use the API's JSON.
+//! The operations of `topic` and `group`, over a node's HTTP API or Kafka's protocol. Both use the
+//! API's JSON.
 
 use crate::error::Error;
 use crate::http::{self, rows, segment};
@@ -24,8 +25,15 @@ pub enum Backend {
 
 /// Appends records to one topic.
 pub enum Appender<'a> {
-    Node { client: &'a http::Client, path: String },
-    Kafka { topic: String, log: Arc<Log>, records: Records },
+    Node {
+        client: &'a http::Client,
+        path: String,
+    },
+    Kafka {
+        topic: String,
+        log: Arc<Log>,
+        records: Records,
+    },
 }
 
 impl Backend {
@@ -80,7 +88,11 @@ impl Backend {
 
     pub async fn reset_group(&self, name: &str, reset: &Value) -> Result<Value, Error> {
         match self {
-            Self::Node(client) => client.call(Method::POST, &(group_path(name) + "/reset"), reset).await,
+            Self::Node(client) => {
+                client
+                    .call(Method::POST, &(group_path(name) + "/reset"), reset)
+                    .await
+            }
             Self::Kafka(client) => Ok(client.reset_group(name, &convert_via_json(reset)?).await?),
         }
     }
@@ -134,27 +146,46 @@ impl Backend {
         match self {
             Self::Node(client) => {
                 self.topic(name).await?;
-                Ok(Appender::Node { client, path: topic_path(name) + "/records" })
+                Ok(Appender::Node {
+                    client,
+                    path: topic_path(name) + "/records",
+                })
             }
             Self::Kafka(client) => {
                 let log = open(client, name).await?;
                 log.check_producer(name).await?;
-                Ok(Appender::Kafka { topic: name.to_owned(), records: records(log.clone()), log })
+                Ok(Appender::Kafka {
+                    topic: name.to_owned(),
+                    records: records(log.clone()),
+                    log,
+                })
             }
         }
     }
 }
 
 impl Appender<'_> {
-    /// Appends the records of a request. `Error::Node` refuses only this request; other errors end the command.
+    /// Appends the records of a request. `Error::Node` refuses only this request; other errors end
+    /// the command.
     pub async fn append<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T, Error> {
         match self {
             Self::Node { client, path } => {
-                let response = client.send(client.request(Method::POST, path).json(request)).await?;
-                response.json().await.map_err(|error| Error::Local(error.to_string()))
+                let response = client
+                    .send(client.request(Method::POST, path).json(request))
+                    .await?;
+                response
+                    .json()
+                    .await
+                    .map_err(|error| Error::Local(error.to_string()))
             }
-            Self::Kafka { topic, log, records } => {
-                log.check_producer(topic).await.map_err(|error| Error::Local(error.message))?;
+            Self::Kafka {
+                topic,
+                log,
+                records,
+            } => {
+                log.check_producer(topic)
+                    .await
+                    .map_err(|error| Error::Local(error.message))?;
                 convert_via_json(&records.append(topic, &convert_via_json(request)?).await?)
             }
         }
@@ -169,18 +200,25 @@ fn group_path(name: &str) -> String {
     format!("/v1/groups/{}", segment(name))
 }
 
-/// Converts a body to the type that its receiver would parse. It goes through text, which keeps raw JSON unchanged.
+/// Converts a body to the type that its receiver would parse. It goes through text, which keeps raw
+/// JSON unchanged.
 fn convert_via_json<T: DeserializeOwned>(body: &impl Serialize) -> Result<T, Error> {
     let converted = serde_json::to_vec(body).and_then(|text| serde_json::from_slice(&text));
     converted.map_err(|error| Error::Local(error.to_string()))
 }
 
 async fn open(client: &Client, name: &str) -> Result<Arc<Log>, millstream_client::Error> {
-    Log::open(client, BTreeSet::from([name.to_owned()])).await.map(Arc::new)
+    Log::open(client, BTreeSet::from([name.to_owned()]))
+        .await
+        .map(Arc::new)
 }
 
 fn records(log: Arc<Log>) -> Records {
-    Records { runtime: Runtime::real(), topics: log, lookup: Arc::new(NoRegistry(Once::new())) }
+    Records {
+        runtime: Runtime::real(),
+        topics: log,
+        lookup: Arc::new(NoRegistry(Once::new())),
+    }
 }
 
 /// A registry without schemas. It tells the user once when a record refers to one.

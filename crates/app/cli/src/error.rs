@@ -32,14 +32,20 @@ impl Error {
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
-            Self::Node(_) | Self::Unavailable(_) | Self::Unreachable { .. } | Self::Local(_) => ExitCode::from(1),
+            Self::Node(_) | Self::Unavailable(_) | Self::Unreachable { .. } | Self::Local(_) => {
+                ExitCode::from(1)
+            }
             Self::PipeClosed => ExitCode::SUCCESS,
         }
     }
 
     /// An error of a node or broker, for a caller that repeats its request if `kind` allows it.
     pub const fn of_kind(kind: ErrorKind, message: String) -> Self {
-        if kind.is_retriable() { Self::Unavailable(message) } else { Self::Node(message) }
+        if kind.is_retriable() {
+            Self::Unavailable(message)
+        } else {
+            Self::Node(message)
+        }
     }
 
     /// An error of the operation `what` (such as "read") on the file `path`.

@@ -12,10 +12,16 @@ use std::sync::Once;
 use std::time::Duration;
 
 /// The characters that a path segment has to escape.
-const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 /// Statuses of a node that may answer the same request later.
-const RETRIABLE_STATUSES: [StatusCode; 2] = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-/// Time without a response after which the client checks that the node runs, and timeout of that check.
+const RETRIABLE_STATUSES: [StatusCode; 2] =
+    [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+/// Time without a response after which the client checks that the node runs, and timeout of that
+/// check.
 const HEALTH_CHECK_AFTER: Duration = Duration::from_secs(4);
 
 pub struct Client {
@@ -27,44 +33,71 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for `address` (`host:port` or a URL) with the credentials for it, without connecting.
+    /// Creates a client for `address` (`host:port` or a URL) with the credentials for it, without
+    /// connecting.
     #[must_use]
     pub fn new(address: &str) -> Self {
-        Profile::for_address(address).and_then(Self::with_profile).unwrap_or_else(|error| Self {
-            profile: Profile::default(),
-            inner: reqwest::Client::new(),
-            problem: Some(error.to_string()),
-            unresponsive_warning: Once::new(),
-        })
+        Profile::for_address(address)
+            .and_then(Self::with_profile)
+            .unwrap_or_else(|error| Self {
+                profile: Profile::default(),
+                inner: reqwest::Client::new(),
+                problem: Some(error.to_string()),
+                unresponsive_warning: Once::new(),
+            })
     }
 
     /// Creates a client with exactly these credentials.
     pub fn with_profile(profile: Profile) -> Result<Self, Error> {
         let uses_system_roots = profile.url.starts_with("https:") && profile.ca_file.is_none();
-        let mut builder = reqwest::Client::builder().no_proxy().tls_built_in_root_certs(uses_system_roots);
+        let mut builder = reqwest::Client::builder()
+            .no_proxy()
+            .tls_built_in_root_certs(uses_system_roots);
         if let Some(path) = &profile.ca_file {
-            let parse = |pem: &[u8]| Certificate::from_pem_bundle(pem).ok().filter(|found| !found.is_empty());
-            builder = pem(path, "certificates", parse)?.into_iter().fold(builder, ClientBuilder::add_root_certificate);
+            let parse = |pem: &[u8]| {
+                Certificate::from_pem_bundle(pem)
+                    .ok()
+                    .filter(|found| !found.is_empty())
+            };
+            builder = pem(path, "certificates", parse)?
+                .into_iter()
+                .fold(builder, ClientBuilder::add_root_certificate);
         }
         if let Some(path) = &profile.certificate {
-            builder =
-                builder.identity(pem(path, "a certificate and its private key", |pem| Identity::from_pem(pem).ok())?);
+            builder = builder.identity(pem(path, "a certificate and its private key", |pem| {
+                Identity::from_pem(pem).ok()
+            })?);
         }
-        let inner =
-            builder.build().map_err(|error| Error::Local(format!("can't set up TLS: {}", with_causes(&error))))?;
-        Ok(Self { profile, inner, problem: None, unresponsive_warning: Once::new() })
+        let inner = builder
+            .build()
+            .map_err(|error| Error::Local(format!("can't set up TLS: {}", with_causes(&error))))?;
+        Ok(Self {
+            profile,
+            inner,
+            problem: None,
+            unresponsive_warning: Once::new(),
+        })
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let request = self.inner.request(method, format!("{}{path}", self.profile.url));
+        let request = self
+            .inner
+            .request(method, format!("{}{path}", self.profile.url));
         match &self.profile {
-            Profile { token: Some(token), .. } => request.bearer_auth(token),
-            Profile { user: Some(user), password: Some(password), .. } => request.basic_auth(user, Some(password)),
+            Profile {
+                token: Some(token), ..
+            } => request.bearer_auth(token),
+            Profile {
+                user: Some(user),
+                password: Some(password),
+                ..
+            } => request.basic_auth(user, Some(password)),
             _ => request,
         }
     }
 
-    /// Sends a request. A response without a success status becomes an error with the node's message.
+    /// Sends a request. A response without a success status becomes an error with the node's
+    /// message.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
         check_status(self.exchange(request).await?).await
     }
@@ -80,16 +113,24 @@ impl Client {
         }
     }
 
-    /// Tells the user once if the node hangs. The work goes on, because a node that is only slow may still finish it.
+    /// Tells the user once if the node hangs. The work goes on, because a node that is only slow
+    /// may still finish it.
     pub async fn warn_if_unresponsive(&self) -> Infallible {
         loop {
             tokio::time::sleep(HEALTH_CHECK_AFTER).await;
-            let probe =
-                self.inner.get(format!("{}/healthz", self.profile.url)).timeout(HEALTH_CHECK_AFTER).send().await;
+            let probe = self
+                .inner
+                .get(format!("{}/healthz", self.profile.url))
+                .timeout(HEALTH_CHECK_AFTER)
+                .send()
+                .await;
             if probe.is_err_and(|error| error.is_timeout()) {
-                let (address, advice) = (self.address(), "wait, or name another node with --http");
+                let address = self.address();
+                let advice = "wait, or name another node with --http";
                 self.unresponsive_warning.call_once(|| {
-                    eprintln!("note: {address} does not answer, so it may be paused or cut off; {advice}")
+                    eprintln!(
+                        "note: {address} does not answer, so it may be paused or cut off; {advice}"
+                    )
                 });
             }
         }
@@ -99,7 +140,8 @@ impl Client {
         self.profile.url.trim_start_matches("http://")
     }
 
-    /// As [`Self::send`], but a node that does not listen or can't answer now gives [`Error::Unavailable`].
+    /// As [`Self::send`], but a node that does not listen or can't answer now gives
+    /// [`Error::Unavailable`].
     pub async fn send_retriable(&self, request: RequestBuilder) -> Result<Response, Error> {
         let unavailable = |error: Error| Error::Unavailable(error.to_string());
         match self.exchange(request).await {
@@ -148,8 +190,12 @@ impl Client {
 
 fn pem<T>(path: &Path, expected: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, Error> {
     let content = std::fs::read(path).map_err(|error| Error::file("read", path, &error))?;
-    parse(&content)
-        .ok_or_else(|| Error::Usage(format!("can't use {}: expected {expected} in PEM format", path.display())))
+    parse(&content).ok_or_else(|| {
+        Error::Usage(format!(
+            "can't use {}: expected {expected} in PEM format",
+            path.display()
+        ))
+    })
 }
 
 /// Escapes a name for use as one segment of a path.
@@ -174,23 +220,32 @@ async fn check_status(response: Response) -> Result<Response, Error> {
         return Ok(response);
     }
     let body = response.text().await.unwrap_or_default();
-    Err(Error::Node(
-        error_message(&body).unwrap_or_else(|| format!("the node responded with {status}: {}", body.trim())),
-    ))
+    Err(Error::Node(error_message(&body).unwrap_or_else(|| {
+        format!("the node responded with {status}: {}", body.trim())
+    })))
 }
 
 async fn json(response: Response) -> Result<Value, Error> {
-    let body = response.bytes().await.map_err(|error| Error::Node(format!("the response was cut off: {error}")))?;
+    let body = response
+        .bytes()
+        .await
+        .map_err(|error| Error::Node(format!("the response was cut off: {error}")))?;
     if body.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&body)
-        .map_err(|error| Error::Node(format!("the response is not JSON ({error}); is this a Millstream node?")))
+    serde_json::from_slice(&body).map_err(|error| {
+        Error::Node(format!(
+            "the response is not JSON ({error}); is this a Millstream node?"
+        ))
+    })
 }
 
-/// Returns the message of `{"error": {"message": ...}}`, or of the schema registry's `{"message": ...}`.
+/// Returns the message of `{"error": {"message": ...}}`, or of the schema registry's
+/// `{"message": ...}`.
 fn error_message(body: &str) -> Option<String> {
     let value: Value = serde_json::from_str(body).ok()?;
-    let message = value.pointer("/error/message").or_else(|| value.get("message"))?;
+    let message = value
+        .pointer("/error/message")
+        .or_else(|| value.get("message"))?;
     message.as_str().map(str::to_owned)
 }

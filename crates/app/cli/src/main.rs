@@ -20,7 +20,8 @@ use error::Error;
 use millstream_runtime::use_short_time_slice;
 use std::process::ExitCode;
 
-/// Stack size of an I/O thread. These threads plan no queries, but they can drop compiled ones, which is recursive.
+/// Stack size of an I/O thread. These threads plan no queries, but they can drop compiled ones,
+/// which is recursive.
 const STACK_BYTES: usize = 16 << 20;
 
 fn main() -> ExitCode {
@@ -49,7 +50,8 @@ fn run(args: Args) -> Result<(), Error> {
         .on_thread_start(use_short_time_slice)
         .build()
         .map_err(Error::from)?;
-    // A blocked read of standard input cannot be cancelled, so the runtime must not wait for it after an error.
+    // A blocked read of standard input cannot be cancelled, so the runtime must not wait for it
+    // after an error.
     let reads_input = matches!(args.command, Command::Topic(_));
     let outcome = runtime.block_on(dispatch(args.command));
     if reads_input {

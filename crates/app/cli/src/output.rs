@@ -28,7 +28,8 @@ impl Format {
     }
 }
 
-/// Prints `rows`. Tables and CSV have only `columns`, each a field's name or a `/`-separated path to a field.
+/// Prints `rows`. Tables and CSV have only `columns`, each a field's name or a `/`-separated path
+/// to a field.
 pub fn print(format: Format, columns: &[&str], rows: &[Value]) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match format {
@@ -70,23 +71,46 @@ fn csv(columns: &[&str], rows: &[Value]) -> Result<Vec<u8>, Error> {
     let failed = |error: csv::Error| Error::Local(error.to_string());
     writer.write_record(columns).map_err(failed)?;
     for row in rows {
-        writer.write_record(columns.iter().map(|column| cell(row, column))).map_err(failed)?;
+        writer
+            .write_record(columns.iter().map(|column| cell(row, column)))
+            .map_err(failed)?;
     }
-    writer.into_inner().map_err(|error| Error::Local(error.to_string()))
+    writer
+        .into_inner()
+        .map_err(|error| Error::Local(error.to_string()))
 }
 
 fn table(columns: &[&str], rows: &[Value]) -> String {
     let heading = |column: &&str| column.rsplit('/').next().unwrap_or(column).to_uppercase();
     let mut lines: Vec<Vec<String>> = vec![columns.iter().map(heading).collect()];
-    lines.extend(rows.iter().map(|row| columns.iter().map(|column| cell(row, column)).collect::<Vec<_>>()));
-    let widths: Vec<usize> =
-        (0..columns.len()).map(|at| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0)).collect();
-    let numeric: Vec<bool> = columns.iter().map(|column| rows.iter().all(|row| is_number(row, column))).collect();
+    lines.extend(rows.iter().map(|row| {
+        columns
+            .iter()
+            .map(|column| cell(row, column))
+            .collect::<Vec<_>>()
+    }));
+    let widths: Vec<usize> = (0..columns.len())
+        .map(|at| {
+            lines
+                .iter()
+                .map(|line| line[at].chars().count())
+                .max()
+                .unwrap_or(0)
+        })
+        .collect();
+    let numeric: Vec<bool> = columns
+        .iter()
+        .map(|column| rows.iter().all(|row| is_number(row, column)))
+        .collect();
     let mut text = String::new();
     for line in &lines {
         let cells = line.iter().enumerate().map(|(at, cell)| {
             let padding = " ".repeat(widths[at] - cell.chars().count());
-            if numeric[at] { format!("{padding}{cell}") } else { format!("{cell}{padding}") }
+            if numeric[at] {
+                format!("{padding}{cell}")
+            } else {
+                format!("{cell}{padding}")
+            }
         });
         text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         text.push('\n');
@@ -95,7 +119,8 @@ fn table(columns: &[&str], rows: &[Value]) -> String {
 }
 
 fn is_number(row: &Value, column: &str) -> bool {
-    row.pointer(&format!("/{column}")).is_none_or(|value| value.is_number() || value.is_null())
+    row.pointer(&format!("/{column}"))
+        .is_none_or(|value| value.is_number() || value.is_null())
 }
 
 #[cfg(test)]
@@ -105,7 +130,10 @@ mod tests {
 
     #[test]
     fn a_table_is_aligned_with_numbers_to_the_right() {
-        let rows = [json!({"name": "flights", "partitions": 12}), json!({"name": "a", "partitions": 3})];
+        let rows = [
+            json!({"name": "flights", "partitions": 12}),
+            json!({"name": "a", "partitions": 3}),
+        ];
         assert_eq!(
             table(&["name", "partitions"], &rows),
             "NAME     PARTITIONS\nflights          12\na                 3\n"
@@ -115,6 +143,9 @@ mod tests {
     #[test]
     fn csv_quotes_what_needs_it() {
         let rows = [json!({"name": "a,b", "nested": {"state": "running"}})];
-        assert_eq!(csv(&["name", "nested/state"], &rows).unwrap(), b"name,nested/state\n\"a,b\",running\n");
+        assert_eq!(
+            csv(&["name", "nested/state"], &rows).unwrap(),
+            b"name,nested/state\n\"a,b\",running\n"
+        );
     }
 }

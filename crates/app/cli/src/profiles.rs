@@ -33,67 +33,111 @@ pub struct Profile {
 
 impl Profiles {
     pub fn load() -> Result<Self, Error> {
-        let Some(path) = path().filter(|path| path.exists()) else { return Ok(Self::default()) };
-        let text = std::fs::read_to_string(&path).map_err(|error| Error::file("read", &path, &error))?;
+        let Some(path) = path().filter(|path| path.exists()) else {
+            return Ok(Self::default());
+        };
+        let text =
+            std::fs::read_to_string(&path).map_err(|error| Error::file("read", &path, &error))?;
         // The parser's message quotes the line, which can contain a token.
-        toml::from_str(&text)
-            .map_err(|_| Error::Local(format!("{} is damaged; delete it and log in again", path.display())))
+        toml::from_str(&text).map_err(|_| {
+            Error::Local(format!(
+                "{} is damaged; delete it and log in again",
+                path.display()
+            ))
+        })
     }
 
     pub fn save(&self) -> Result<(), Error> {
-        let path =
-            path().ok_or_else(|| Error::Local("HOME is not set; name a file in MILLSTREAM_PROFILES".to_owned()))?;
+        let path = path().ok_or_else(|| {
+            Error::Local("HOME is not set; name a file in MILLSTREAM_PROFILES".to_owned())
+        })?;
         let write = || {
             let folder = path.parent().unwrap_or(Path::new("."));
             std::fs::create_dir_all(folder)?;
             // A temporary file has mode 0600.
             let mut file = tempfile::NamedTempFile::new_in(folder)?;
-            file.write_all(toml::to_string(self).map_err(std::io::Error::other)?.as_bytes())?;
+            file.write_all(
+                toml::to_string(self)
+                    .map_err(std::io::Error::other)?
+                    .as_bytes(),
+            )?;
             file.persist(&path).map(drop).map_err(|failed| failed.error)
         };
         write().map_err(|error| Error::file("write", &path, &error))
     }
 
     pub fn get(&self, name: &str) -> Result<&Profile, Error> {
-        let missing = || Error::Usage(format!("profile {name:?} does not exist; `millstream profile list` shows all"));
+        let missing = || {
+            Error::Usage(format!(
+                "profile {name:?} does not exist; `millstream profile list` shows all"
+            ))
+        };
         self.profiles.get(name).ok_or_else(missing)
     }
 
     fn selected(&self) -> Result<Option<&Profile>, Error> {
-        variable("MILLSTREAM_PROFILE").or_else(|| self.current.clone()).map(|name| self.get(&name)).transpose()
+        variable("MILLSTREAM_PROFILE")
+            .or_else(|| self.current.clone())
+            .map(|name| self.get(&name))
+            .transpose()
     }
 }
 
 impl Profile {
-    /// Returns the credentials for `address`. Variables override the profile, which applies only to its own address.
+    /// Returns the credentials for `address`. Variables override the profile, which applies only to
+    /// its own address.
     pub fn for_address(address: &str) -> Result<Self, Error> {
         // Errors name the address, so it must not contain a password.
         if address.contains('@') {
-            let message =
-                "the node's address contains credentials: set MILLSTREAM_USER and MILLSTREAM_PASSWORD instead";
+            let message = "the node's address contains credentials: set MILLSTREAM_USER and MILLSTREAM_PASSWORD instead";
             return Err(Error::Usage(message.to_owned()));
         }
-        let (stored, url) = (Profiles::load()?, url(address));
-        let found = stored.selected()?.into_iter().chain(stored.profiles.values()).find(|one| one.url == url);
-        let mut profile = found.cloned().unwrap_or(Self { url, ..Self::default() });
+        let stored = Profiles::load()?;
+        let url = url(address);
+        let found = stored
+            .selected()?
+            .into_iter()
+            .chain(stored.profiles.values())
+            .find(|one| one.url == url);
+        let mut profile = found.cloned().unwrap_or(Self {
+            url,
+            ..Self::default()
+        });
         if let Some(user) = variable("MILLSTREAM_USER") {
-            profile = Self { user: Some(user), password: variable("MILLSTREAM_PASSWORD"), token: None, ..profile };
+            profile = Self {
+                user: Some(user),
+                password: variable("MILLSTREAM_PASSWORD"),
+                token: None,
+                ..profile
+            };
         }
         profile.token = variable("MILLSTREAM_TOKEN").or(profile.token);
-        profile.ca_file = variable("MILLSTREAM_CA_FILE").map(PathBuf::from).or(profile.ca_file);
+        profile.ca_file = variable("MILLSTREAM_CA_FILE")
+            .map(PathBuf::from)
+            .or(profile.ca_file);
         Ok(profile)
     }
 }
 
-/// Returns the address of the profile in use, or that of a local node. [`Profile::for_address`] reports an invalid profile.
+/// Returns the address of the profile in use, or that of a local node. [`Profile::for_address`]
+/// reports an invalid profile.
 pub fn default_address() -> String {
     let stored = Profiles::load().unwrap_or_default();
-    stored.selected().ok().flatten().map_or(DEFAULT_ADDRESS, |profile| &profile.url).to_owned()
+    stored
+        .selected()
+        .ok()
+        .flatten()
+        .map_or(DEFAULT_ADDRESS, |profile| &profile.url)
+        .to_owned()
 }
 
 /// Converts `HOST:PORT` or a URL to a URL without a trailing slash.
 pub fn url(address: &str) -> String {
-    let scheme = if address.contains("://") { "" } else { "http://" };
+    let scheme = if address.contains("://") {
+        ""
+    } else {
+        "http://"
+    };
     format!("{scheme}{}", address.trim_end_matches('/'))
 }
 
@@ -103,7 +147,8 @@ pub fn variable(name: &str) -> Option<String> {
 }
 
 fn path() -> Option<PathBuf> {
-    let folder = || variable("XDG_CONFIG_HOME").or_else(|| Some(format!("{}/.config", variable("HOME")?)));
+    let folder =
+        || variable("XDG_CONFIG_HOME").or_else(|| Some(format!("{}/.config", variable("HOME")?)));
     variable("MILLSTREAM_PROFILES")
         .or_else(|| Some(format!("{}/millstream/profiles.toml", folder()?)))
         .map(PathBuf::from)

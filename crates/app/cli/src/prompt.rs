@@ -1,4 +1,5 @@
-//! Reads secrets from standard input, because other users of the machine can see the arguments of a process.
+//! Reads secrets from standard input, because other users of the machine can see the arguments of a
+//! process.
 
 use crate::error::Error;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -6,7 +7,8 @@ use std::io;
 
 /// Reads one line. A terminal shows the prompt and hides the input.
 pub fn secret(what: &str) -> Result<String, Error> {
-    let (input, mut line) = (io::stdin(), String::new());
+    let input = io::stdin();
+    let mut line = String::new();
     let terminal = tcgetattr(&input).ok();
     if let Some(mut silent) = terminal.clone() {
         silent.local_modes.remove(LocalModes::ECHO);
@@ -20,7 +22,9 @@ pub fn secret(what: &str) -> Result<String, Error> {
     }
     read?;
     match line.trim_end_matches(['\r', '\n']) {
-        "" => Err(Error::Usage(format!("the {what} is empty: type it, or pipe it to standard input"))),
+        "" => Err(Error::Usage(format!(
+            "the {what} is empty: type it, or pipe it to standard input"
+        ))),
         secret => Ok(secret.to_owned()),
     }
 }

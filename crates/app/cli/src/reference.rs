@@ -40,11 +40,16 @@ fn system_tables_page_is_current() {
 }
 
 fn check(file: &str, page: &Page) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference").join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../../docs/reference")
+        .join(file);
     let text = page.render();
     if std::env::var_os("MILLSTREAM_BLESS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
     let is_current = std::fs::read_to_string(&path).is_ok_and(|stored| stored == text);
-    assert!(is_current, "docs/reference/{file} is outdated: run `{REGENERATE}`, and commit the result");
+    assert!(
+        is_current,
+        "docs/reference/{file} is outdated: run `{REGENERATE}`, and commit the result"
+    );
 }

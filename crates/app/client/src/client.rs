@@ -1,4 +1,5 @@
-//! Routes requests to brokers, leaders, coordinators and the controller, and repeats them after retriable errors.
+//! Routes requests to brokers, leaders, coordinators and the controller, and repeats them after
+//! retriable errors.
 
 use crate::connection::Connection;
 use crate::dialer::{Dialer, Security};
@@ -15,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time after which a retriable error is final. It covers the election of new leaders after a broker has died.
+/// Time after which a retriable error is final. It covers the election of new leaders after a
+/// broker has died.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -49,7 +51,10 @@ pub struct Backoff {
 
 impl Backoff {
     pub fn new(limit: Duration) -> Self {
-        Self { pause: BACKOFF_MIN, deadline: Instant::now() + limit }
+        Self {
+            pause: BACKOFF_MIN,
+            deadline: Instant::now() + limit,
+        }
     }
 
     /// Pauses, and returns whether there is time for another attempt.
@@ -64,20 +69,32 @@ impl Backoff {
 }
 
 impl Client {
-    /// Connects to the first of `addresses` (`host:port`) that answers, and learns the other brokers from it.
+    /// Connects to the first of `addresses` (`host:port`) that answers, and learns the other
+    /// brokers from it.
     ///
     /// # Errors
     /// A file is unusable, the login is refused, or no address answers. Each address is tried once.
     pub async fn connect(addresses: Vec<String>, security: Security) -> Result<Self, Error> {
-        let state = State { candidates: addresses, ..State::default() };
-        let client = Self { dialer: Arc::new(Dialer::new(security)?), state: Arc::new(Mutex::new(state)) };
-        let Err(error) = client.metadata(Some(&[])).await else { return Ok(client) };
+        let state = State {
+            candidates: addresses,
+            ..State::default()
+        };
+        let client = Self {
+            dialer: Arc::new(Dialer::new(security)?),
+            state: Arc::new(Mutex::new(state)),
+        };
+        let Err(error) = client.metadata(Some(&[])).await else {
+            return Ok(client);
+        };
         let advice = match error.kind {
-            // A listener with SASL tells its versions, and closes the connection at the next request.
+            // A listener with SASL tells its versions, and closes the connection at the next
+            // request.
             ErrorKind::Timeout if !client.dialer.has_login() => {
                 "; if the listener needs a login, add --user NAME and set MILLSTREAM_PASSWORD"
             }
-            _ if error.message.starts_with("no broker answers") => "; check --brokers and MILLSTREAM_BROKERS",
+            _ if error.message.starts_with("no broker answers") => {
+                "; check --brokers and MILLSTREAM_BROKERS"
+            }
             _ => "",
         };
         Err(Error::new(error.kind, format!("{}{advice}", error.message)))
@@ -95,7 +112,11 @@ impl Client {
                 outcome => return outcome,
             };
             if !backoff.wait().await {
-                let message = format!("{}; gave up after {} seconds", error.message, RETRY_TIMEOUT.as_secs());
+                let message = format!(
+                    "{}; gave up after {} seconds",
+                    error.message,
+                    RETRY_TIMEOUT.as_secs()
+                );
                 return Err(Error::new(error.kind, message));
             }
             self.forget_routes();
@@ -108,7 +129,11 @@ impl Client {
         state.coordinators.clear();
     }
 
-    async fn send<R: Request + Sync>(&self, address: &str, request: &R) -> Result<R::Response, Error> {
+    async fn send<R: Request + Sync>(
+        &self,
+        address: &str,
+        request: &R,
+    ) -> Result<R::Response, Error> {
         let idle = self.state.lock().idle.get_mut(address).and_then(Vec::pop);
         let mut connection = match idle {
             Some(connection) => connection,
@@ -117,36 +142,62 @@ impl Client {
         let response = connection.call(request).await;
         let mut state = self.state.lock();
         if response.is_ok() {
-            state.idle.entry(address.to_owned()).or_default().push(connection);
+            state
+                .idle
+                .entry(address.to_owned())
+                .or_default()
+                .push(connection);
         } else {
             // A paused broker would delay the search for its successor by another timeout.
-            state.candidates.sort_by_key(|candidate| candidate == address);
+            state
+                .candidates
+                .sort_by_key(|candidate| candidate == address);
         }
         response
     }
 
     /// Sends a request to the broker with this node id.
-    pub(crate) async fn call<R: Request + Sync>(&self, broker: i32, request: &R) -> Result<R::Response, Error> {
+    pub(crate) async fn call<R: Request + Sync>(
+        &self,
+        broker: i32,
+        request: &R,
+    ) -> Result<R::Response, Error> {
         let address = self.state.lock().brokers.get(&broker).cloned();
-        let address =
-            address.ok_or_else(|| Error::new(ErrorKind::Unavailable, format!("broker {broker} is offline")))?;
-        self.send(&address, request).await.map_err(|error| match error.kind {
-            ErrorKind::Unavailable => {
-                let message = format!("{}; broker {broker} has this address in advertised.listeners", error.message);
-                Error::new(error.kind, message)
-            }
-            _ => error,
-        })
+        let address = address.ok_or_else(|| {
+            Error::new(
+                ErrorKind::Unavailable,
+                format!("broker {broker} is offline"),
+            )
+        })?;
+        self.send(&address, request)
+            .await
+            .map_err(|error| match error.kind {
+                ErrorKind::Unavailable => {
+                    let message = format!(
+                        "{}; broker {broker} has this address in advertised.listeners",
+                        error.message
+                    );
+                    Error::new(error.kind, message)
+                }
+                _ => error,
+            })
     }
 
     /// Sends a request to the first broker that answers.
-    pub(crate) async fn call_any<R: Request + Sync>(&self, request: &R) -> Result<R::Response, Error> {
+    pub(crate) async fn call_any<R: Request + Sync>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, Error> {
         let candidates = self.state.lock().candidates.clone();
-        let (mut kind, mut reasons) = (ErrorKind::Unavailable, Vec::new());
+        let mut kind = ErrorKind::Unavailable;
+        let mut reasons = Vec::new();
         for address in candidates {
             match self.send(&address, request).await {
                 Ok(response) => {
-                    self.state.lock().candidates.sort_by_key(|candidate| *candidate != address);
+                    self.state
+                        .lock()
+                        .candidates
+                        .sort_by_key(|candidate| *candidate != address);
                     return Ok(response);
                 }
                 Err(error) if error.kind.is_retriable() => {
@@ -159,35 +210,53 @@ impl Client {
         Err(Error::new(kind, reasons.join("; ")))
     }
 
-    pub(crate) async fn call_controller<R: Request + Sync>(&self, request: &R) -> Result<R::Response, Error> {
+    pub(crate) async fn call_controller<R: Request + Sync>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, Error> {
         let controller = self.metadata(Some(&[])).await?.controller_id.0;
         self.call(controller, request).await
     }
 
     /// Reads the metadata of these topics, or of all topics, and keeps the routes in it.
-    pub(crate) async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, Error> {
+    pub(crate) async fn metadata(
+        &self,
+        topics: Option<&[String]>,
+    ) -> Result<MetadataResponse, Error> {
         let topics = topics.map(|names| {
             names
                 .iter()
                 .map(|name| MetadataRequestTopic::default().with_name(Some(wire_string(name))))
                 .collect::<Vec<_>>()
         });
-        let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false);
+        let request = MetadataRequest::default()
+            .with_topics(topics)
+            .with_allow_auto_topic_creation(false);
         let response = self.call_any(&request).await?;
         let mut state = self.state.lock();
         for broker in &response.brokers {
             state.add_broker(broker.node_id.0, &broker.host, broker.port);
         }
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
-            let leaders = topic.partitions.iter().map(|one| (one.partition_index, one.leader_id.0));
-            state.leaders.insert(name_of(topic).to_owned(), leaders.collect());
+            let leaders = topic
+                .partitions
+                .iter()
+                .map(|one| (one.partition_index, one.leader_id.0));
+            state
+                .leaders
+                .insert(name_of(topic).to_owned(), leaders.collect());
         }
         Ok(response)
     }
 
     /// Reads the metadata of one topic.
     pub(crate) async fn topic_metadata(&self, name: &str) -> Result<MetadataResponseTopic, Error> {
-        let topic = self.metadata(Some(&[name.to_owned()])).await?.topics.pop().ok_or_else(|| codes::no_topic(name))?;
+        let topic = self
+            .metadata(Some(&[name.to_owned()]))
+            .await?
+            .topics
+            .pop()
+            .ok_or_else(|| codes::no_topic(name))?;
         check_topic(&topic)?;
         Ok(topic)
     }
@@ -201,21 +270,35 @@ impl Client {
     }
 
     pub(crate) fn known_leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
-        let leader = self.state.lock().leaders.get(topic).and_then(|leaders| leaders.get(&partition).copied());
+        let leader = self
+            .state
+            .lock()
+            .leaders
+            .get(topic)
+            .and_then(|leaders| leaders.get(&partition).copied());
         leader.filter(|leader| *leader >= 0).ok_or_else(|| {
-            Error::new(ErrorKind::Unavailable, format!("partition {partition} of topic {topic:?} has no leader"))
+            Error::new(
+                ErrorKind::Unavailable,
+                format!("partition {partition} of topic {topic:?} has no leader"),
+            )
         })
     }
 
     /// Reads the leaders of the topics that have no routes. Returns the errors of topics by name.
-    pub(crate) async fn find_leaders(&self, mut topics: BTreeSet<String>) -> Result<BTreeMap<String, Error>, Error> {
+    pub(crate) async fn find_leaders(
+        &self,
+        mut topics: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, Error>, Error> {
         topics.retain(|topic| !self.state.lock().leaders.contains_key(topic));
         if topics.is_empty() {
             return Ok(BTreeMap::new());
         }
         let names: Vec<String> = topics.into_iter().collect();
         let topics = self.metadata(Some(names.as_slice())).await?.topics;
-        Ok(topics.iter().filter_map(|topic| Some((name_of(topic).to_owned(), check_topic(topic).err()?))).collect())
+        Ok(topics
+            .iter()
+            .filter_map(|topic| Some((name_of(topic).to_owned(), check_topic(topic).err()?)))
+            .collect())
     }
 
     /// Returns the node id of a group's coordinator.
@@ -224,8 +307,14 @@ impl Client {
         if let Some(broker) = known {
             return Ok(broker);
         }
-        let found = self.call_any(&FindCoordinatorRequest::default().with_key(wire_string(group))).await?;
-        codes::check(found.error_code, found.error_message.as_ref(), &format!("use group {group:?}"))?;
+        let found = self
+            .call_any(&FindCoordinatorRequest::default().with_key(wire_string(group)))
+            .await?;
+        codes::check(
+            found.error_code,
+            found.error_message.as_ref(),
+            &format!("use group {group:?}"),
+        )?;
         let mut state = self.state.lock();
         state.add_broker(found.node_id.0, &found.host, found.port);
         state.coordinators.insert(group.to_owned(), found.node_id.0);
@@ -236,7 +325,11 @@ impl Client {
 impl State {
     fn add_broker(&mut self, id: i32, host: &str, port: i32) {
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-        let address = if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let address = if is_bare_ipv6 {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        };
         if !self.candidates.contains(&address) {
             self.candidates.push(address.clone());
         }
@@ -250,7 +343,13 @@ pub fn name_of(topic: &MetadataResponseTopic) -> &str {
 
 fn check_topic(topic: &MetadataResponseTopic) -> Result<(), Error> {
     match Code::try_from_code(topic.error_code) {
-        Some(Code::UnknownTopicOrPartition | Code::InvalidTopicException) => Err(codes::no_topic(name_of(topic))),
-        _ => codes::check(topic.error_code, None, &format!("use topic {:?}", name_of(topic))),
+        Some(Code::UnknownTopicOrPartition | Code::InvalidTopicException) => {
+            Err(codes::no_topic(name_of(topic)))
+        }
+        _ => codes::check(
+            topic.error_code,
+            None,
+            &format!("use topic {:?}", name_of(topic)),
+        ),
     }
 }

@@ -33,20 +33,40 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Asks for the broker's versions. Errors name the probable cause if the server is no Kafka listener of this kind.
+    /// Asks for the broker's versions. Errors name the probable cause if the server is no Kafka
+    /// listener of this kind.
     pub async fn open(address: &str, stream: Box<dyn Stream>, is_tls: bool) -> Result<Self, Error> {
-        let mut connection = Self { address: address.to_owned(), stream, versions: BTreeMap::new(), correlation_id: 0 };
+        let mut connection = Self {
+            address: address.to_owned(),
+            stream,
+            versions: BTreeMap::new(),
+            correlation_id: 0,
+        };
         let request = connection.encode(&ApiVersionsRequest::default(), 0)?;
-        let frame = connection.exchange(&request, FIRST_RESPONSE_BYTES_MAX).await;
+        let frame = connection
+            .exchange(&request, FIRST_RESPONSE_BYTES_MAX)
+            .await;
         let frame = frame.map_err(|error| api_versions_failed(address, &error, is_tls))?;
-        // The decoder trusts counts. Version 0 has 10 bytes up to the count, and 6 bytes for each API.
-        let count = frame.get(6..10).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
+        // The decoder trusts counts. Version 0 has 10 bytes up to the count, and 6 bytes for each
+        // API.
+        let count = frame
+            .get(6..10)
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(u32::from_be_bytes);
         let response = count
             .filter(|count| 10 + 6 * u64::from(*count) == frame.len() as u64)
             .and_then(|_| decode_response::<ApiVersionsRequest>(frame, 0).ok());
-        let (_, response) = response.ok_or_else(|| api_versions_failed(address, &wrong_protocol(&[]), is_tls))?;
-        crate::codes::check(response.error_code, None, &format!("read the versions of {address}"))?;
-        let versions = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        let (_, response) =
+            response.ok_or_else(|| api_versions_failed(address, &wrong_protocol(&[]), is_tls))?;
+        crate::codes::check(
+            response.error_code,
+            None,
+            &format!("read the versions of {address}"),
+        )?;
+        let versions = response
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = versions.collect();
         Ok(connection)
     }
@@ -59,25 +79,43 @@ impl Connection {
         (version >= broker_min.max(used_min).max(R::VERSIONS.min)).then_some(version)
     }
 
-    /// Sends a request and returns its response. After an error or a cancellation the connection is unusable.
+    /// Sends a request and returns its response. After an error or a cancellation the connection is
+    /// unusable.
     pub async fn call<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response, Error> {
-        let version = self.version::<R>().ok_or_else(|| unsupported::<R>(&self.address))?;
+        let version = self
+            .version::<R>()
+            .ok_or_else(|| unsupported::<R>(&self.address))?;
         let request = self.encode(request, version)?;
         let frame = self.exchange(&request, RESPONSE_BYTES_MAX).await;
         let address = &self.address;
         // The kind `Timeout` says that the broker may have executed the request.
         let frame = frame.map_err(|error| {
-            Error::new(ErrorKind::Timeout, format!("the broker at {address} did not answer ({})", reason(&error)))
+            Error::new(
+                ErrorKind::Timeout,
+                format!(
+                    "the broker at {address} did not answer ({})",
+                    reason(&error)
+                ),
+            )
         })?;
         let decoded = decode_response::<R>(frame, version).map(|(_, response)| response);
-        decoded
-            .map_err(|error| Error::new(ErrorKind::Corrupt, format!("the response of {address} is malformed: {error}")))
+        decoded.map_err(|error| {
+            Error::new(
+                ErrorKind::Corrupt,
+                format!("the response of {address} is malformed: {error}"),
+            )
+        })
     }
 
     fn encode<R: Request>(&mut self, request: &R, version: i16) -> Result<Bytes, Error> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        encode_request(request, version, self.correlation_id, Some(&StrBytes::from_static_str(CLIENT_ID)))
-            .map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))
+        encode_request(
+            request,
+            version,
+            self.correlation_id,
+            Some(&StrBytes::from_static_str(CLIENT_ID)),
+        )
+        .map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))
     }
 
     async fn exchange(&mut self, request: &[u8], bytes_max: usize) -> io::Result<Bytes> {
@@ -97,11 +135,14 @@ impl Connection {
             }
             Ok(Bytes::from(frame))
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-/// Returns the versions whose fields this client fills. It names topics by name and one group per request.
+/// Returns the versions whose fields this client fills. It names topics by name and one group per
+/// request.
 fn used_versions(key: i16) -> (i16, i16) {
     match ApiKey::try_from(key) {
         Ok(ApiKey::Produce | ApiKey::Fetch) => (0, 12),
@@ -118,7 +159,8 @@ fn used_versions(key: i16) -> (i16, i16) {
 }
 
 fn unsupported<R: Request>(address: &str) -> Error {
-    let api = ApiKey::try_from(R::KEY).map_or_else(|_| R::KEY.to_string(), |api| format!("{api:?}"));
+    let api =
+        ApiKey::try_from(R::KEY).map_or_else(|_| R::KEY.to_string(), |api| format!("{api:?}"));
     let message = format!(
         "{address} serves no known version of the request {api}: expected a broker of Kafka 2.4 or later, not a controller"
     );
@@ -128,8 +170,12 @@ fn unsupported<R: Request>(address: &str) -> Error {
 /// Error for a response in another protocol, which starts with these bytes.
 fn wrong_protocol(start: &[u8]) -> io::Error {
     let reason = match start {
-        b"HTTP" => "it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node",
-        [0x15 | 0x16, 3, ..] => "it speaks TLS; add --tls, or --ca-file FILE for a private authority",
+        b"HTTP" => {
+            "it speaks HTTP; name the port of a Kafka listener, or use --http for a Millstream node"
+        }
+        [0x15 | 0x16, 3, ..] => {
+            "it speaks TLS; add --tls, or --ca-file FILE for a private authority"
+        }
         _ => "its answer is not in Kafka's protocol, or is too large; check the port",
     };
     io::Error::new(io::ErrorKind::Unsupported, reason)
@@ -137,9 +183,9 @@ fn wrong_protocol(start: &[u8]) -> io::Error {
 
 pub fn reason(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-            "it closed the connection".to_owned()
-        }
+        io::ErrorKind::UnexpectedEof
+        | io::ErrorKind::ConnectionReset
+        | io::ErrorKind::BrokenPipe => "it closed the connection".to_owned(),
         _ => error.to_string(),
     }
 }
@@ -148,10 +194,15 @@ fn api_versions_failed(address: &str, error: &io::Error, is_tls: bool) -> Error 
     let advice = match error.kind() {
         io::ErrorKind::Unsupported => "",
         // TLS 1.3 reports a refused client certificate at the first read.
-        _ if is_tls => "; check the port, and name a client certificate with --certificate if the listener needs one",
+        _ if is_tls => {
+            "; check the port, and name a client certificate with --certificate if the listener needs one"
+        }
         _ => "; check that this is the port of a Kafka listener, and add --tls if it uses TLS",
     };
-    Error::new(ErrorKind::Unavailable, format!("can't use {address} as a broker: {}{advice}", reason(error)))
+    Error::new(
+        ErrorKind::Unavailable,
+        format!("can't use {address} as a broker: {}{advice}", reason(error)),
+    )
 }
 
 #[cfg(test)]
@@ -172,7 +223,10 @@ mod tests {
             (&b"HTTP/1.1 400 Bad Request\r\n"[..], "it speaks HTTP"),
             (&[0x15, 3, 3, 0, 2, 2, 50], "it speaks TLS"),
             (b"SSH-2.0\r\n", "not in Kafka's protocol"),
-            (&[0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0x7f, 0xff, 0xff, 0xff], "not in Kafka's protocol"),
+            (
+                &[0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0x7f, 0xff, 0xff, 0xff],
+                "not in Kafka's protocol",
+            ),
             (&[], "it closed the connection"),
         ] {
             let error = open(response).await.err().unwrap();
@@ -183,7 +237,9 @@ mod tests {
     #[tokio::test]
     async fn the_highest_common_version_is_used() {
         let apis = [[0, 0, 0, 0, 0, 8], [0, 1, 0, 4, 0, 99], [0, 3, 0, 0, 0, 3]].concat();
-        let connection = open(&[&[0, 0, 0, 28, 0, 0, 0, 1, 0, 0, 0, 0, 0, 3], &apis[..]].concat()).await.unwrap();
+        let connection = open(&[&[0, 0, 0, 28, 0, 0, 0, 1, 0, 0, 0, 0, 0, 3], &apis[..]].concat())
+            .await
+            .unwrap();
         assert_eq!(connection.version::<ProduceRequest>(), Some(8));
         assert_eq!(connection.version::<FetchRequest>(), Some(12));
         assert_eq!(connection.version::<MetadataRequest>(), None);

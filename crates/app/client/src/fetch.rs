@@ -23,7 +23,8 @@ impl Client {
         from: Offset,
         bytes_max: usize,
     ) -> Result<Vec<Bytes>, Error> {
-        let (topic, index) = (partition.0.as_str(), partition.1);
+        let topic = partition.0.as_str();
+        let index = partition.1;
         let fetch_partition = FetchPartition::default()
             .with_partition(index)
             .with_fetch_offset(from.0)
@@ -33,43 +34,69 @@ impl Client {
             .with_min_bytes(1)
             .with_isolation_level(READ_COMMITTED)
             .with_topics(vec![
-                FetchTopic::default().with_topic(wire_string(topic)).with_partitions(vec![fetch_partition]),
+                FetchTopic::default()
+                    .with_topic(wire_string(topic))
+                    .with_partitions(vec![fetch_partition]),
             ]);
         let action = format!("read offset {from} of partition {index} of topic {topic:?}");
         loop {
-            let response = self.call(self.leader(topic, index).await?, &request).await?;
+            let response = self
+                .call(self.leader(topic, index).await?, &request)
+                .await?;
             codes::check(response.error_code, None, &action)?;
-            let found = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+            let found = response
+                .responses
+                .into_iter()
+                .next()
+                .and_then(|topic| topic.partitions.into_iter().next());
             let found = found.unwrap_or_default();
             codes::check(found.error_code, None, &action)?;
             let aborted = found.aborted_transactions.unwrap_or_default();
-            let aborted = aborted.into_iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
+            let aborted = aborted
+                .into_iter()
+                .map(|one| (one.first_offset, one.producer_id.0))
+                .collect();
             let batches = committed_batches(found.records.unwrap_or_default(), aborted, &action)?;
             if !batches.is_empty() {
                 return Ok(batches);
             }
-            // An empty response must not end the partition: a quota, a new leader or slow storage can cause it.
+            // An empty response must not end the partition: a quota, a new leader or slow storage
+            // can cause it.
             match u64::try_from(response.throttle_time_ms) {
-                Ok(throttle_ms @ 1..) => tokio::time::sleep(Duration::from_millis(throttle_ms)).await,
+                Ok(throttle_ms @ 1..) => {
+                    tokio::time::sleep(Duration::from_millis(throttle_ms)).await
+                }
                 _ => return Err(codes::missing_result(&action)),
             }
         }
     }
 }
 
-/// Returns the batches up to the first damaged one, those of aborted transactions without their records. `aborted` has
-/// the first offset and the producer id of each such transaction.
-fn committed_batches(records: Bytes, mut aborted: BTreeSet<(i64, i64)>, action: &str) -> Result<Vec<Bytes>, Error> {
-    let batches = split(records).map_err(|error| Error::new(ErrorKind::Corrupt, format!("can't {action}: {error}")))?;
-    let (mut kept, mut aborting) = (Vec::new(), BTreeSet::new());
+/// Returns the batches up to the first damaged one, those of aborted transactions without their
+/// records. `aborted` has the first offset and the producer id of each such transaction.
+fn committed_batches(
+    records: Bytes,
+    mut aborted: BTreeSet<(i64, i64)>,
+    action: &str,
+) -> Result<Vec<Bytes>, Error> {
+    let batches = split(records)
+        .map_err(|error| Error::new(ErrorKind::Corrupt, format!("can't {action}: {error}")))?;
+    let mut kept = Vec::new();
+    let mut aborting = BTreeSet::new();
     for batch in batches {
         if let Err(error) = batch.check_crc() {
             if !kept.is_empty() {
                 break;
             }
-            return Err(Error::damaged(batch.base_offset()..batch.next_offset(), format!("can't {action}: {error}")));
+            return Err(Error::damaged(
+                batch.base_offset()..batch.next_offset(),
+                format!("can't {action}: {error}"),
+            ));
         }
-        while aborted.first().is_some_and(|(first, _)| *first <= batch.last_offset().0) {
+        while aborted
+            .first()
+            .is_some_and(|(first, _)| *first <= batch.last_offset().0)
+        {
             aborting.extend(aborted.pop_first().map(|(_, producer)| producer));
         }
         // A producer has one transaction at a time, so its next marker ends the aborted one.
@@ -77,7 +104,14 @@ fn committed_batches(records: Bytes, mut aborted: BTreeSet<(i64, i64)>, action: 
             aborting.remove(&batch.producer_id().0);
         }
         let is_aborted = batch.is_transactional() && aborting.contains(&batch.producer_id().0);
-        kept.push(if is_aborted { batch.without_records() } else { batch }.into_bytes());
+        kept.push(
+            if is_aborted {
+                batch.without_records()
+            } else {
+                batch
+            }
+            .into_bytes(),
+        );
     }
     Ok(kept)
 }
@@ -88,21 +122,43 @@ mod tests {
     use millstream_record::{BatchBuilder, Codec};
     use millstream_types::{LeaderEpoch, ProducerEpoch, ProducerId, TimestampMs};
 
-    /// Builds one transactional batch for each producer id. A negative id stands for the producer's marker.
+    /// Builds one transactional batch for each producer id. A negative id stands for the producer's
+    /// marker.
     fn log(producers: &[i64]) -> Vec<u8> {
         let batch = |(offset, producer): (i64, &i64)| {
-            let builder = BatchBuilder::new(Codec::None).producer(ProducerId(producer.abs()), ProducerEpoch(0), 0);
-            let mut builder = if *producer < 0 { builder.control() } else { builder }.transactional();
+            let builder = BatchBuilder::new(Codec::None).producer(
+                ProducerId(producer.abs()),
+                ProducerEpoch(0),
+                0,
+            );
+            let mut builder = if *producer < 0 {
+                builder.control()
+            } else {
+                builder
+            }
+            .transactional();
             builder.push(TimestampMs(1), None, Some(b"x"), []);
-            builder.build(Offset(offset), LeaderEpoch(0)).unwrap().into_bytes().to_vec()
+            builder
+                .build(Offset(offset), LeaderEpoch(0))
+                .unwrap()
+                .into_bytes()
+                .to_vec()
         };
         (0..).zip(producers).flat_map(batch).collect()
     }
 
     #[test]
     fn only_aborted_transactions_lose_their_records() {
-        let kept = committed_batches(log(&[1, -1, 1, 2, 1, -1, 1]).into(), BTreeSet::from([(2, 1)]), "read").unwrap();
-        let counts: Vec<i32> = kept.into_iter().map(|bytes| split(bytes).unwrap()[0].record_count()).collect();
+        let kept = committed_batches(
+            log(&[1, -1, 1, 2, 1, -1, 1]).into(),
+            BTreeSet::from([(2, 1)]),
+            "read",
+        )
+        .unwrap();
+        let counts: Vec<i32> = kept
+            .into_iter()
+            .map(|bytes| split(bytes).unwrap()[0].record_count())
+            .collect();
         assert_eq!(counts, [1, 1, 0, 1, 0, 1, 1]);
     }
 
@@ -111,8 +167,14 @@ mod tests {
         let mut bytes = log(&[1, 1]);
         *bytes.last_mut().unwrap() ^= 1;
         let bytes = Bytes::from(bytes);
-        assert_eq!(committed_batches(bytes.clone(), BTreeSet::new(), "read").unwrap().len(), 1);
-        let error = committed_batches(bytes.slice(bytes.len() / 2..), BTreeSet::new(), "read").unwrap_err();
+        assert_eq!(
+            committed_batches(bytes.clone(), BTreeSet::new(), "read")
+                .unwrap()
+                .len(),
+            1
+        );
+        let error =
+            committed_batches(bytes.slice(bytes.len() / 2..), BTreeSet::new(), "read").unwrap_err();
         assert_eq!(error.damaged, Some(Offset(1)..Offset(2)));
     }
 }

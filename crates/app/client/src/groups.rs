@@ -7,13 +7,18 @@ use crate::{Error, codes, wire_string};
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
-    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
+    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest,
+    DescribeGroupsRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ShareGroupDescribeRequest,
 };
 use kafka_protocol::protocol::Decodable;
-use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, check_group_empty};
+use millstream_operations::{
+    GroupDetail, GroupMember, GroupOffset, GroupRow, Reset, check_group_empty,
+};
 use millstream_protocol::shape::check_blob;
 use millstream_runtime::Runtime;
 use millstream_task::Topics;
@@ -44,19 +49,29 @@ impl Client {
     /// A broker does not answer.
     pub async fn groups(&self) -> Result<Vec<Value>, Error> {
         let listed = self.retry(|| self.listed_groups()).await?;
-        let calls: Vec<_> = listed.iter().map(|(name, one)| self.group_without_lag(name, Some(one))).collect();
-        let outcomes: Vec<_> = futures::stream::iter(calls).buffered(CONCURRENCY).collect().await;
+        let calls: Vec<_> = listed
+            .iter()
+            .map(|(name, one)| self.group_without_lag(name, Some(one)))
+            .collect();
+        let outcomes: Vec<_> = futures::stream::iter(calls)
+            .buffered(CONCURRENCY)
+            .collect()
+            .await;
         let mut groups = Vec::new();
         for outcome in outcomes {
             match outcome {
                 Ok(group) => groups.push(group),
                 // The group was deleted after it was listed, or the user may only see its name.
-                Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Unauthorized) => {}
+                Err(error)
+                    if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Unauthorized) => {}
                 Err(error) => return Err(error),
             }
         }
         self.add_lag(&mut groups).await;
-        Ok(groups.iter().map(|group| null_unknown_fields(group, json!(group.row))).collect())
+        Ok(groups
+            .iter()
+            .map(|group| null_unknown_fields(group, json!(group.row)))
+            .collect())
     }
 
     /// Describes a group, as `GET /v1/groups/{name}` does.
@@ -75,12 +90,22 @@ impl Client {
     /// The request is invalid, the group has members, or the cluster refuses or does not answer.
     pub async fn reset_group(&self, name: &str, reset: &Reset) -> Result<Value, Error> {
         let described = self.group_without_lag(name, None).await;
-        let read = described.iter().flat_map(|group| &group.offsets).map(|one| one.topic.clone()).collect();
+        let read = described
+            .iter()
+            .flat_map(|group| &group.offsets)
+            .map(|one| one.topic.clone())
+            .collect();
         let read = Log::open(self, read).await?;
         let selected = reset.select_partitions(described, |topic| read.topic(topic).is_some())?;
-        let topics = selected.iter().filter_map(|one| one.split(':').next()).map(str::to_owned).collect();
+        let topics = selected
+            .iter()
+            .filter_map(|one| one.split(':').next())
+            .map(str::to_owned)
+            .collect();
         let log = Log::open(self, topics).await?;
-        let outcome = reset.apply(&log, name, &selected, Runtime::real().clock.now()).await?;
+        let outcome = reset
+            .apply(&log, name, &selected, Runtime::real().clock.now())
+            .await?;
         Ok(json!(outcome))
     }
 
@@ -94,24 +119,33 @@ impl Client {
         let delete = || async {
             let mut response = self.call(self.coordinator(name).await?, &request).await?;
             codes::check(
-                response.results.pop().ok_or_else(|| codes::missing_result(&action))?.error_code,
+                response
+                    .results
+                    .pop()
+                    .ok_or_else(|| codes::missing_result(&action))?
+                    .error_code,
                 None,
                 &action,
             )
         };
         match self.retry(delete).await {
             Err(error) if error.kind == ErrorKind::NotFound => Err(codes::no_group(name)),
-            Err(error) if error.kind == ErrorKind::Conflict => {
-                check_group_empty(&self.group_without_lag(name, None).await?, "it can't be deleted").and(Err(error))
-            }
+            Err(error) if error.kind == ErrorKind::Conflict => check_group_empty(
+                &self.group_without_lag(name, None).await?,
+                "it can't be deleted",
+            )
+            .and(Err(error)),
             outcome => outcome,
         }
     }
 
     pub(crate) async fn committed(&self, group: &str) -> Result<BTreeMap<Partition, i64>, Error> {
-        let request = OffsetFetchRequest::default().with_group_id(wire_string(group)).with_topics(None);
+        let request = OffsetFetchRequest::default()
+            .with_group_id(wire_string(group))
+            .with_topics(None);
         let response = self.call(self.coordinator(group).await?, &request).await?;
-        let (mut found, action) = (BTreeMap::new(), format!("read the offsets of group {group:?}"));
+        let mut found = BTreeMap::new();
+        let action = format!("read the offsets of group {group:?}");
         if !exists(response.error_code, &action)? {
             return Ok(found);
         }
@@ -119,7 +153,10 @@ impl Client {
             for one in &topic.partitions {
                 codes::check(one.error_code, None, &action)?;
                 if one.committed_offset >= 0 {
-                    found.insert((topic.name.as_str().to_owned(), one.partition_index), one.committed_offset);
+                    found.insert(
+                        (topic.name.as_str().to_owned(), one.partition_index),
+                        one.committed_offset,
+                    );
                 }
             }
         }
@@ -127,22 +164,39 @@ impl Client {
     }
 
     /// Commits offsets without being a member, which a coordinator accepts only for an empty group.
-    pub(crate) async fn commit(&self, group: &str, offsets: &BTreeMap<Partition, i64>) -> Result<(), Error> {
+    pub(crate) async fn commit(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<Partition, i64>,
+    ) -> Result<(), Error> {
         let mut by_topic = BTreeMap::<&str, Vec<OffsetCommitRequestPartition>>::new();
         for ((topic, index), offset) in offsets {
-            let one =
-                OffsetCommitRequestPartition::default().with_partition_index(*index).with_committed_offset(*offset);
+            let one = OffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(*offset);
             by_topic.entry(topic.as_str()).or_default().push(one);
         }
         let mut request = OffsetCommitRequest::default().with_group_id(wire_string(group));
         for (name, partitions) in by_topic {
-            request
-                .topics
-                .push(OffsetCommitRequestTopic::default().with_name(wire_string(name)).with_partitions(partitions));
+            request.topics.push(
+                OffsetCommitRequestTopic::default()
+                    .with_name(wire_string(name))
+                    .with_partitions(partitions),
+            );
         }
-        for topic in self.call(self.coordinator(group).await?, &request).await?.topics {
-            let action = format!("move the offsets of group {group:?} in topic {:?}", topic.name.as_str());
-            topic.partitions.iter().try_for_each(|one| codes::check(one.error_code, None, &action))?;
+        for topic in self
+            .call(self.coordinator(group).await?, &request)
+            .await?
+            .topics
+        {
+            let action = format!(
+                "move the offsets of group {group:?} in topic {:?}",
+                topic.name.as_str()
+            );
+            topic
+                .partitions
+                .iter()
+                .try_for_each(|one| codes::check(one.error_code, None, &action))?;
         }
         Ok(())
     }
@@ -151,34 +205,76 @@ impl Client {
         let mut groups = BTreeMap::new();
         for broker in self.metadata(Some(&[])).await?.brokers {
             let listed = self.groups_of_broker(broker.node_id.0).await?;
-            groups.extend(listed.into_iter().map(|one| (one.group_id.as_str().to_owned(), one)));
+            groups.extend(
+                listed
+                    .into_iter()
+                    .map(|one| (one.group_id.as_str().to_owned(), one)),
+            );
         }
         Ok(groups)
     }
 
     async fn groups_of_broker(&self, broker: i32) -> Result<Vec<ListedGroup>, Error> {
         let response = self.call(broker, &ListGroupsRequest::default()).await?;
-        codes::check(response.error_code, None, &format!("list the groups of broker {broker}"))?;
+        codes::check(
+            response.error_code,
+            None,
+            &format!("list the groups of broker {broker}"),
+        )?;
         Ok(response.groups)
     }
 
-    async fn group_without_lag(&self, name: &str, listed: Option<&ListedGroup>) -> Result<GroupDetail, Error> {
-        let GroupDescription { state, protocol_type, group_type, members, mut owners } =
-            self.retry(|| self.describe(name, listed)).await?;
+    async fn group_without_lag(
+        &self,
+        name: &str,
+        listed: Option<&ListedGroup>,
+    ) -> Result<GroupDetail, Error> {
+        let GroupDescription {
+            state,
+            protocol_type,
+            group_type,
+            members,
+            mut owners,
+        } = self.retry(|| self.describe(name, listed)).await?;
         let committed = self.retry(|| self.committed(name)).await?;
         let offsets = committed.into_iter().map(|(partition, offset)| {
             let member = owners.remove(&partition);
-            GroupOffset { topic: partition.0, partition: partition.1, offset, high_watermark: None, lag: None, member }
+            GroupOffset {
+                topic: partition.0,
+                partition: partition.1,
+                offset,
+                high_watermark: None,
+                lag: None,
+                member,
+            }
         });
-        let (group, topics) = (name.to_owned(), BTreeMap::new());
-        let row = GroupRow { group, state, protocol_type, group_type, members: members.len(), lag: 0, topics };
-        Ok(GroupDetail { row, member_details: members, offsets: offsets.collect() })
+        let group = name.to_owned();
+        let topics = BTreeMap::new();
+        let row = GroupRow {
+            group,
+            state,
+            protocol_type,
+            group_type,
+            members: members.len(),
+            lag: 0,
+            topics,
+        };
+        Ok(GroupDetail {
+            row,
+            member_details: members,
+            offsets: offsets.collect(),
+        })
     }
 
     async fn add_lag(&self, groups: &mut [GroupDetail]) {
-        let read: BTreeSet<Partition> =
-            groups.iter().flat_map(|group| &group.offsets).map(|one| (one.topic.clone(), one.partition)).collect();
-        let ends = self.offsets(&Vec::from_iter(read), Position::HighWatermark).await;
+        let read: BTreeSet<Partition> = groups
+            .iter()
+            .flat_map(|group| &group.offsets)
+            .map(|one| (one.topic.clone(), one.partition))
+            .collect();
+        let ends = self
+            .offsets(&Vec::from_iter(read), Position::HighWatermark)
+            .await;
         for group in groups {
             for one in &mut group.offsets {
                 one.high_watermark = offset_of(&ends, &(one.topic.clone(), one.partition)).ok();
@@ -189,15 +285,25 @@ impl Client {
         }
     }
 
-    /// Describes a group of any type. Each type has its own request, and only the list of groups names the type.
-    async fn describe(&self, name: &str, listed: Option<&ListedGroup>) -> Result<GroupDescription, Error> {
-        let (broker, action) = (self.coordinator(name).await?, format!("describe group {name:?}"));
+    /// Describes a group of any type. Each type has its own request, and only the list of groups
+    /// names the type.
+    async fn describe(
+        &self,
+        name: &str,
+        listed: Option<&ListedGroup>,
+    ) -> Result<GroupDescription, Error> {
+        let broker = self.coordinator(name).await?;
+        let action = format!("describe group {name:?}");
         if let Some(group) = self.describe_classic(broker, name, &action).await? {
             return Ok(group);
         }
         let listed = match listed {
             Some(listed) => Some(listed.clone()),
-            None => self.groups_of_broker(broker).await?.into_iter().find(|one| one.group_id.as_str() == name),
+            None => self
+                .groups_of_broker(broker)
+                .await?
+                .into_iter()
+                .find(|one| one.group_id.as_str() == name),
         };
         let listed = listed.ok_or_else(|| codes::no_group(name))?;
         let mut group = GroupDescription {
@@ -207,25 +313,36 @@ impl Client {
             ..GroupDescription::default()
         };
         if group.group_type == "consumer" {
-            let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
+            let request =
+                ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
             for found in self.call(broker, &request).await?.groups {
                 codes::check(found.error_code, found.error_message.as_ref(), &action)?;
                 for one in found.members {
                     let assigned = one.assignment.topic_partitions.into_iter();
-                    let assigned = assigned.map(|topic| (topic.topic_name.as_str().to_owned(), topic.partitions));
+                    let assigned = assigned
+                        .map(|topic| (topic.topic_name.as_str().to_owned(), topic.partitions));
                     group.add_member(
-                        [one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()],
+                        [
+                            one.member_id.as_str(),
+                            one.client_id.as_str(),
+                            one.client_host.as_str(),
+                        ],
                         assigned.collect(),
                     );
                 }
             }
         } else if group.group_type == "share" {
-            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
+            let request =
+                ShareGroupDescribeRequest::default().with_group_ids(vec![wire_string(name)]);
             for found in self.call(broker, &request).await?.groups {
                 codes::check(found.error_code, found.error_message.as_ref(), &action)?;
                 for one in found.members {
                     group.add_member(
-                        [one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()],
+                        [
+                            one.member_id.as_str(),
+                            one.client_id.as_str(),
+                            one.client_host.as_str(),
+                        ],
                         Vec::new(),
                     );
                 }
@@ -234,10 +351,22 @@ impl Client {
         Ok(group)
     }
 
-    async fn describe_classic(&self, broker: i32, name: &str, action: &str) -> Result<Option<GroupDescription>, Error> {
-        let mut response =
-            self.call(broker, &DescribeGroupsRequest::default().with_groups(vec![wire_string(name)])).await?;
-        let found = response.groups.pop().ok_or_else(|| codes::missing_result(action))?;
+    async fn describe_classic(
+        &self,
+        broker: i32,
+        name: &str,
+        action: &str,
+    ) -> Result<Option<GroupDescription>, Error> {
+        let mut response = self
+            .call(
+                broker,
+                &DescribeGroupsRequest::default().with_groups(vec![wire_string(name)]),
+            )
+            .await?;
+        let found = response
+            .groups
+            .pop()
+            .ok_or_else(|| codes::missing_result(action))?;
         if !exists(found.error_code, action)? || found.group_state.as_str() == "Dead" {
             return Ok(None);
         }
@@ -249,7 +378,14 @@ impl Client {
         };
         for one in found.members {
             let assigned = decode_assignment(one.member_assignment).unwrap_or_default();
-            group.add_member([one.member_id.as_str(), one.client_id.as_str(), one.client_host.as_str()], assigned);
+            group.add_member(
+                [
+                    one.member_id.as_str(),
+                    one.client_id.as_str(),
+                    one.client_host.as_str(),
+                ],
+                assigned,
+            );
         }
         Ok(Some(group))
     }
@@ -259,9 +395,17 @@ impl GroupDescription {
     fn add_member(&mut self, texts: [&str; 3], assigned: Vec<(String, Vec<i32>)>) {
         let [member_id, client_id, client_host] = texts.map(str::to_owned);
         for (topic, indexes) in assigned {
-            self.owners.extend(indexes.into_iter().map(|index| ((topic.clone(), index), member_id.clone())));
+            self.owners.extend(
+                indexes
+                    .into_iter()
+                    .map(|index| ((topic.clone(), index), member_id.clone())),
+            );
         }
-        self.members.push(GroupMember { member_id, client_id, client_host });
+        self.members.push(GroupMember {
+            member_id,
+            client_id,
+            client_host,
+        });
     }
 }
 
@@ -273,13 +417,21 @@ fn exists(code: i16, action: &str) -> Result<bool, Error> {
     }
 }
 
-/// Decodes an assignment of the consumer protocol. Any client can write these bytes, so they are checked first.
+/// Decodes an assignment of the consumer protocol. Any client can write these bytes, so they are
+/// checked first.
 fn decode_assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)>> {
     // All versions start with the fields of version 0.
     bytes.try_get_i16().ok()?;
     check_blob("ConsumerProtocolAssignment", 0, &bytes).ok()?;
-    let assigned = ConsumerProtocolAssignment::decode(&mut bytes, 0).ok()?.assigned_partitions;
-    Some(assigned.into_iter().map(|one| (one.topic.as_str().to_owned(), one.partitions)).collect())
+    let assigned = ConsumerProtocolAssignment::decode(&mut bytes, 0)
+        .ok()?
+        .assigned_partitions;
+    Some(
+        assigned
+            .into_iter()
+            .map(|one| (one.topic.as_str().to_owned(), one.partitions))
+            .collect(),
+    )
 }
 
 /// Replaces the fields of a group's JSON that are incomplete by null.

@@ -1,7 +1,9 @@
-//! The Kafka client behind `--brokers`: topics, records and groups of any cluster from Kafka 2.4 on.
+//! The Kafka client behind `--brokers`: topics, records and groups of any cluster from Kafka 2.4
+//! on.
 //!
-//! [`Client`] answers with the JSON of the node's HTTP API, with null for figures that the cluster withholds. [`Log`]
-//! implements the port `Topics`, so that the code of `admin` selects and appends records and resets offsets for both.
+//! [`Client`] answers with the JSON of the node's HTTP API, with null for figures that the cluster
+//! withholds. [`Log`] implements the port `Topics`, so that the code of `admin` selects and appends
+//! records and resets offsets for both.
 //!
 //! ```text
 //! topics, groups, log  ->  client (routing, retries)  ->  dialer (TLS, SASL)  ->  connection (frames, versions)

@@ -8,7 +8,8 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest wait for partitions whose offsets are only shown. One offline partition must not hide the others for long.
+/// Longest wait for partitions whose offsets are only shown. One offline partition must not hide
+/// the others for long.
 const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Name of a topic, and number of a partition.
@@ -44,10 +45,14 @@ impl Position {
 impl Client {
     /// Reads offsets for a table. Partitions that still fail after a short time keep their error.
     pub(crate) async fn offsets(&self, partitions: &[Partition], position: Position) -> Offsets {
-        let (mut found, mut backoff) = (self.offsets_once(partitions, position).await, Backoff::new(DISPLAY_TIMEOUT));
+        let mut found = self.offsets_once(partitions, position).await;
+        let mut backoff = Backoff::new(DISPLAY_TIMEOUT);
         loop {
-            let failed =
-                found.iter().filter(|(_, offset)| offset.as_ref().is_err_and(|error| error.kind.is_retriable()));
+            let failed = found.iter().filter(|(_, offset)| {
+                offset
+                    .as_ref()
+                    .is_err_and(|error| error.kind.is_retriable())
+            });
             let failed: Vec<Partition> = failed.map(|(partition, _)| partition.clone()).collect();
             if failed.is_empty() || !backoff.wait().await {
                 return found;
@@ -57,37 +62,66 @@ impl Client {
         }
     }
 
-    pub(crate) async fn offsets_once(&self, partitions: &[Partition], position: Position) -> Offsets {
+    pub(crate) async fn offsets_once(
+        &self,
+        partitions: &[Partition],
+        position: Position,
+    ) -> Offsets {
         let topics = partitions.iter().map(|(topic, _)| topic.clone()).collect();
         let refused = self.find_leaders(topics).await;
-        let (mut found, mut by_leader) = (Offsets::new(), BTreeMap::<i32, ByTopic>::new());
+        let mut found = Offsets::new();
+        let mut by_leader = BTreeMap::<i32, ByTopic>::new();
         for (topic, index) in partitions {
-            let error = refused.as_ref().map_or_else(Some, |refused| refused.get(topic));
-            match error.map_or_else(|| self.known_leader(topic, *index), |error| Err(error.clone())) {
-                Ok(leader) => by_leader.entry(leader).or_default().entry(topic.clone()).or_default().push(*index),
+            let error = refused
+                .as_ref()
+                .map_or_else(Some, |refused| refused.get(topic));
+            match error.map_or_else(
+                || self.known_leader(topic, *index),
+                |error| Err(error.clone()),
+            ) {
+                Ok(leader) => by_leader
+                    .entry(leader)
+                    .or_default()
+                    .entry(topic.clone())
+                    .or_default()
+                    .push(*index),
                 Err(error) => found.extend([((topic.clone(), *index), Err(error))]),
             }
         }
-        let calls: Vec<_> =
-            by_leader.into_iter().map(|(leader, topics)| self.offsets_from_leader(leader, topics, position)).collect();
+        let calls: Vec<_> = by_leader
+            .into_iter()
+            .map(|(leader, topics)| self.offsets_from_leader(leader, topics, position))
+            .collect();
         found.extend(join_all(calls).await.into_iter().flatten());
         found
     }
 
-    async fn offsets_from_leader(&self, leader: i32, topics: ByTopic, position: Position) -> Offsets {
+    async fn offsets_from_leader(
+        &self,
+        leader: i32,
+        topics: ByTopic,
+        position: Position,
+    ) -> Offsets {
         let response = self.call(leader, &request(&topics, position)).await;
         let mut found = Offsets::new();
         for topic in response.iter().flat_map(|response| &response.topics) {
             let action = format!("read the offsets of topic {:?}", topic.name.as_str());
             for one in &topic.partitions {
                 let offset = codes::check(one.error_code, None, &action).map(|()| one.offset);
-                found.insert((topic.name.as_str().to_owned(), one.partition_index), offset);
+                found.insert(
+                    (topic.name.as_str().to_owned(), one.partition_index),
+                    offset,
+                );
             }
         }
-        let error = response.err().unwrap_or_else(|| codes::missing_result("read offsets"));
+        let error = response
+            .err()
+            .unwrap_or_else(|| codes::missing_result("read offsets"));
         for (topic, indexes) in topics {
             for index in indexes {
-                found.entry((topic.clone(), index)).or_insert_with(|| Err(error.clone()));
+                found
+                    .entry((topic.clone(), index))
+                    .or_insert_with(|| Err(error.clone()));
             }
         }
         found
@@ -96,13 +130,19 @@ impl Client {
 
 /// Returns the offset of one partition of a result.
 pub fn offset_of(offsets: &Offsets, partition: &Partition) -> Result<i64, Error> {
-    offsets.get(partition).cloned().unwrap_or_else(|| Err(codes::missing_result("read offsets")))
+    offsets
+        .get(partition)
+        .cloned()
+        .unwrap_or_else(|| Err(codes::missing_result("read offsets")))
 }
 
 fn request(topics: &ByTopic, position: Position) -> ListOffsetsRequest {
     let (timestamp, isolation_level) = position.fields();
-    let partition =
-        |index: &i32| ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(timestamp);
+    let partition = |index: &i32| {
+        ListOffsetsPartition::default()
+            .with_partition_index(*index)
+            .with_timestamp(timestamp)
+    };
     let topics = topics.iter().map(|(name, indexes)| {
         ListOffsetsTopic::default()
             .with_name(wire_string(name))

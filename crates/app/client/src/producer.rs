@@ -1,4 +1,5 @@
-//! Idempotent producer with one batch in flight. A repeated batch has the same sequence, so the broker stores it once.
+//! Idempotent producer with one batch in flight. A repeated batch has the same sequence, so the
+//! broker stores it once.
 
 use crate::client::Client;
 use crate::connection::BROKER_TIMEOUT_MS;
@@ -24,23 +25,38 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Appends one batch and returns its offset, which is negative if the broker no longer knows it.
-    pub async fn append(&mut self, client: &Client, to: &Partition, records: &Columns) -> Result<Offset, Error> {
+    /// Appends one batch and returns its offset, which is negative if the broker no longer knows
+    /// it.
+    pub async fn append(
+        &mut self,
+        client: &Client,
+        to: &Partition,
+        records: &Columns,
+    ) -> Result<Offset, Error> {
         if let Some(failure) = &self.failure {
-            return Err(Error::new(failure.kind, "not sent, because an earlier batch failed"));
+            return Err(Error::new(
+                failure.kind,
+                "not sent, because an earlier batch failed",
+            ));
         }
         let in_doubt = AtomicBool::new(false);
         let mut outcome = self.send(client, to, records, &in_doubt).await;
-        // A broker forgets a producer that was idle for long. A new id is safe only if no copy of the batch is stored.
-        if outcome.as_ref().is_err_and(|error| error.kind == ErrorKind::Fenced) && !in_doubt.load(Ordering::Relaxed) {
+        // A broker forgets a producer that was idle for long. A new id is safe only if no copy of
+        // the batch is stored.
+        if outcome
+            .as_ref()
+            .is_err_and(|error| error.kind == ErrorKind::Fenced)
+            && !in_doubt.load(Ordering::Relaxed)
+        {
             *self = Self::default();
             outcome = self.send(client, to, records, &in_doubt).await;
         }
         let error = match outcome {
             Ok(offset) => return Ok(offset),
-            Err(error) if in_doubt.load(Ordering::Relaxed) => {
-                Error::new(ErrorKind::Timeout, format!("{}; the outcome is unknown", error.message))
-            }
+            Err(error) if in_doubt.load(Ordering::Relaxed) => Error::new(
+                ErrorKind::Timeout,
+                format!("{}; the outcome is unknown", error.message),
+            ),
             Err(error) => error,
         };
         if error.kind != ErrorKind::Invalid {
@@ -49,7 +65,8 @@ impl Producer {
         Err(error)
     }
 
-    /// Sends the batch until the answer is final. Sets `in_doubt` if a failed attempt may have stored it.
+    /// Sends the batch until the answer is final. Sets `in_doubt` if a failed attempt may have
+    /// stored it.
     async fn send(
         &mut self,
         client: &Client,
@@ -60,7 +77,9 @@ impl Producer {
         let action = format!("write to topic {:?}", to.0);
         let (id, epoch) = match self.identity {
             Some(identity) => identity,
-            None => *self.identity.insert(client.retry(|| init_producer_id(client, &action)).await?),
+            None => *self
+                .identity
+                .insert(client.retry(|| init_producer_id(client, &action)).await?),
         };
         let sequence = self.sequences.entry(to.clone()).or_default();
         let mut builder = BatchBuilder::new(Codec::None).producer(id, epoch, *sequence);
@@ -68,26 +87,40 @@ impl Producer {
         let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE);
         let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
         let count = batch.record_count();
-        let data = PartitionProduceData::default().with_index(to.1).with_records(Some(batch.into_bytes()));
+        let data = PartitionProduceData::default()
+            .with_index(to.1)
+            .with_records(Some(batch.into_bytes()));
         let request = ProduceRequest::default()
             .with_transactional_id(None)
             .with_acks(ACKS_ALL)
             .with_timeout_ms(BROKER_TIMEOUT_MS)
             .with_topic_data(vec![
-                TopicProduceData::default().with_name(wire_string(&to.0)).with_partition_data(vec![data]),
+                TopicProduceData::default()
+                    .with_name(wire_string(&to.0))
+                    .with_partition_data(vec![data]),
             ]);
-        let offset = client.retry(|| produce(client, to, &request, in_doubt, &action)).await?;
+        let offset = client
+            .retry(|| produce(client, to, &request, in_doubt, &action))
+            .await?;
         // Sequences wrap to zero.
         *sequence = sequence.wrapping_add(count) & i32::MAX;
         Ok(offset)
     }
 }
 
-async fn init_producer_id(client: &Client, action: &str) -> Result<(ProducerId, ProducerEpoch), Error> {
-    let request = InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX);
+async fn init_producer_id(
+    client: &Client,
+    action: &str,
+) -> Result<(ProducerId, ProducerEpoch), Error> {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(None)
+        .with_transaction_timeout_ms(i32::MAX);
     let response = client.call_any(&request).await?;
     codes::check(response.error_code, None, action)?;
-    Ok((ProducerId(response.producer_id.0), ProducerEpoch(response.producer_epoch)))
+    Ok((
+        ProducerId(response.producer_id.0),
+        ProducerEpoch(response.producer_epoch),
+    ))
 }
 
 async fn produce(
@@ -99,9 +132,15 @@ async fn produce(
 ) -> Result<Offset, Error> {
     let leader = client.leader(&to.0, to.1).await?;
     let response = client.call(leader, request).await.inspect_err(|error| {
-        in_doubt.fetch_or(matches!(error.kind, ErrorKind::Timeout | ErrorKind::Corrupt), Ordering::Relaxed);
+        in_doubt.fetch_or(
+            matches!(error.kind, ErrorKind::Timeout | ErrorKind::Corrupt),
+            Ordering::Relaxed,
+        );
     })?;
-    let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    let result = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partition_responses.first());
     let Some(result) = result else {
         in_doubt.store(true, Ordering::Relaxed);
         return Err(codes::missing_result(action));
@@ -118,7 +157,14 @@ async fn produce(
         ) => in_doubt.store(true, Ordering::Relaxed),
         _ => {}
     }
-    let record_error = result.record_errors.first().and_then(|error| error.batch_index_error_message.as_ref());
-    codes::check(result.error_code, record_error.or(result.error_message.as_ref()), action)?;
+    let record_error = result
+        .record_errors
+        .first()
+        .and_then(|error| error.batch_index_error_message.as_ref());
+    codes::check(
+        result.error_code,
+        record_error.or(result.error_message.as_ref()),
+        action,
+    )?;
     Ok(Offset(result.base_offset))
 }

@@ -29,15 +29,22 @@ impl Tls {
             Some(path) => certificates(path)?,
             None => rustls_native_certs::load_native_certs().certs,
         });
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::new(ErrorKind::Internal, format!("can't set up TLS: {error}")))?
-            .with_root_certificates(roots);
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+                .with_safe_default_protocol_versions()
+                .map_err(|error| {
+                    Error::new(ErrorKind::Internal, format!("can't set up TLS: {error}"))
+                })?
+                .with_root_certificates(roots);
         let config = match &files.certificate {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let key = PrivateKeyDer::from_pem_slice(&read(path)?)
-                    .map_err(|_| unusable(path, "expected a certificate and its private key in PEM format"))?;
+                let key = PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| {
+                    unusable(
+                        path,
+                        "expected a certificate and its private key in PEM format",
+                    )
+                })?;
                 let config = builder.with_client_auth_cert(certificates(path)?, key);
                 config.map_err(|error| unusable(path, &error.to_string()))?
             }
@@ -46,34 +53,63 @@ impl Tls {
     }
 
     /// Runs the handshake. The broker's certificate must have the host of `address`.
-    pub async fn connect(&self, address: &str, socket: TcpStream) -> Result<Box<dyn Stream>, Error> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| Error::new(ErrorKind::Invalid, format!("{host:?} is not a valid host name for TLS")))?;
-        let stream = self.0.connect(name, socket).await.map_err(|error| handshake_failed(address, &error))?;
+    pub async fn connect(
+        &self,
+        address: &str,
+        socket: TcpStream,
+    ) -> Result<Box<dyn Stream>, Error> {
+        let host = address
+            .rsplit_once(':')
+            .map_or(address, |(host, _)| host)
+            .trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+            Error::new(
+                ErrorKind::Invalid,
+                format!("{host:?} is not a valid host name for TLS"),
+            )
+        })?;
+        let stream = self
+            .0
+            .connect(name, socket)
+            .await
+            .map_err(|error| handshake_failed(address, &error))?;
         Ok(Box::new(stream))
     }
 }
 
 fn handshake_failed(address: &str, error: &io::Error) -> Error {
-    let (kind, advice) = match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidCertificate(_)) => {
-            (ErrorKind::Unauthorized, "use a host name of its certificate, and name its authority with --ca-file")
-        }
-        Some(rustls::Error::AlertReceived(_)) => {
-            (ErrorKind::Unauthorized, "name a client certificate with --certificate if the listener needs one")
-        }
+    let (kind, advice) = match error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<rustls::Error>())
+    {
+        Some(rustls::Error::InvalidCertificate(_)) => (
+            ErrorKind::Unauthorized,
+            "use a host name of its certificate, and name its authority with --ca-file",
+        ),
+        Some(rustls::Error::AlertReceived(_)) => (
+            ErrorKind::Unauthorized,
+            "name a client certificate with --certificate if the listener needs one",
+        ),
         _ => (
             ErrorKind::Unavailable,
             "if the listener does not use TLS, remove --tls, --ca-file, --certificate and MILLSTREAM_CA_FILE",
         ),
     };
-    Error::new(kind, format!("the TLS handshake with {address} failed ({}); {advice}", reason(error)))
+    Error::new(
+        kind,
+        format!(
+            "the TLS handshake with {address} failed ({}); {advice}",
+            reason(error)
+        ),
+    )
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| unusable(path, "expected certificates in PEM format"))
+    found
+        .ok()
+        .filter(|found| !found.is_empty())
+        .ok_or_else(|| unusable(path, "expected certificates in PEM format"))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
@@ -81,5 +117,8 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 fn unusable(path: &Path, reason: &str) -> Error {
-    Error::new(ErrorKind::Invalid, format!("can't use {}: {reason}", path.display()))
+    Error::new(
+        ErrorKind::Invalid,
+        format!("can't use {}: {reason}", path.display()),
+    )
 }

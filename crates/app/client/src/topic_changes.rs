@@ -7,9 +7,12 @@ use crate::{Error, codes, wire_string};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest,
 };
 use millstream_operations::{AlterTopic, NewTopic};
 use millstream_task::check_not_internal;
@@ -18,7 +21,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest wait until a broker has applied a change. A timeout is no error, because the change is committed.
+/// Longest wait until a broker has applied a change. A timeout is no error, because the change is
+/// committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Selects the broker's default for the number of partitions or replicas.
 const DEFAULT: i16 = -1;
@@ -32,19 +36,28 @@ impl Client {
         check_not_internal(&topic.name)?;
         let configs = topic.configs.iter();
         let configs = configs.map(|(name, value)| {
-            CreatableTopicConfig::default().with_name(wire_string(name)).with_value(Some(wire_string(value)))
+            CreatableTopicConfig::default()
+                .with_name(wire_string(name))
+                .with_value(Some(wire_string(value)))
         });
         let new = CreatableTopic::default()
             .with_name(wire_string(&topic.name))
             .with_num_partitions(topic.partitions.unwrap_or(i32::from(DEFAULT)))
             .with_replication_factor(DEFAULT)
             .with_configs(configs.collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![new])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
         let action = format!("create topic {:?}", topic.name);
         let create = || async {
-            let result =
-                self.call_controller(&request).await?.topics.pop().ok_or_else(|| codes::missing_result(&action))?;
-            codes::check(result.error_code, result.error_message.as_ref(), &action).map(|()| result.num_partitions)
+            let result = self
+                .call_controller(&request)
+                .await?
+                .topics
+                .pop()
+                .ok_or_else(|| codes::missing_result(&action))?;
+            codes::check(result.error_code, result.error_message.as_ref(), &action)
+                .map(|()| result.num_partitions)
         };
         let created = self.retry(create).await?;
         let partitions = topic.partitions.or((created > 0).then_some(created));
@@ -59,8 +72,9 @@ impl Client {
     /// The change is empty, or the cluster refuses it or does not answer.
     pub async fn alter_topic(&self, name: &str, change: &AlterTopic) -> Result<Value, Error> {
         if change.configs.is_empty() && change.partitions.is_none() {
-            let message =
-                format!("the request changes nothing in topic {name:?}: expected options or a number of partitions");
+            let message = format!(
+                "the request changes nothing in topic {name:?}: expected options or a number of partitions"
+            );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         if change.partitions.is_some() {
@@ -68,12 +82,15 @@ impl Client {
         }
         self.retry(|| self.topic_metadata(name)).await?;
         if !change.configs.is_empty() {
-            self.retry(|| self.set_options(name, &change.configs)).await?;
+            self.retry(|| self.set_options(name, &change.configs))
+                .await?;
         }
         if let Some(count) = change.partitions {
             self.retry(|| self.add_partitions(name, count)).await?;
         }
-        let json = self.describe_when_applied(name, |topic| reflects(topic, change)).await;
+        let json = self
+            .describe_when_applied(name, |topic| reflects(topic, change))
+            .await;
         Ok(json.unwrap_or_else(|| json!({"name": name})))
     }
 
@@ -83,12 +100,17 @@ impl Client {
     /// The topic does not exist or is internal, or the cluster refuses or does not answer.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         check_not_internal(name)?;
-        let request =
-            DeleteTopicsRequest::default().with_topic_names(vec![wire_string(name)]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![wire_string(name)])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
         let action = format!("delete topic {name:?}");
         let delete = || async {
-            let result =
-                self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::missing_result(&action))?;
+            let result = self
+                .call_controller(&request)
+                .await?
+                .responses
+                .pop()
+                .ok_or_else(|| codes::missing_result(&action))?;
             if result.error_code == Code::UnknownTopicOrPartition.code() {
                 return Err(codes::no_topic(name));
             }
@@ -100,22 +122,32 @@ impl Client {
         Ok(())
     }
 
-    async fn set_options(&self, topic: &str, changes: &BTreeMap<String, Option<String>>) -> Result<(), Error> {
+    async fn set_options(
+        &self,
+        topic: &str,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), Error> {
         const SET: i8 = 0;
         const DELETE: i8 = 1;
         let action = format!("alter topic {topic:?}");
-        // Kafka accepts the removal of an option that does not exist, which would hide a typing error.
+        // Kafka accepts the removal of an option that does not exist, which would hide a typing
+        // error.
         let known = self.options(&[topic.to_owned()], None).await?.remove(topic);
         let mut configs = Vec::new();
         for (name, value) in changes {
-            if value.is_none() && known.as_ref().is_some_and(|known| !known.effective.contains_key(name)) {
+            if value.is_none()
+                && known
+                    .as_ref()
+                    .is_some_and(|known| !known.effective.contains_key(name))
+            {
                 return Err(Error::new(
                     ErrorKind::Invalid,
                     format!("can't {action}: Unknown topic config name: {name}"),
                 ));
             }
-            let config =
-                AlterableConfig::default().with_name(wire_string(name)).with_value(value.as_deref().map(wire_string));
+            let config = AlterableConfig::default()
+                .with_name(wire_string(name))
+                .with_value(value.as_deref().map(wire_string));
             configs.push(config.with_config_operation(if value.is_some() { SET } else { DELETE }));
         }
         let resource = AlterConfigsResource::default()
@@ -123,27 +155,45 @@ impl Client {
             .with_resource_name(wire_string(topic))
             .with_configs(configs);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let result =
-            self.call_controller(&request).await?.responses.pop().ok_or_else(|| codes::missing_result(&action))?;
+        let result = self
+            .call_controller(&request)
+            .await?
+            .responses
+            .pop()
+            .ok_or_else(|| codes::missing_result(&action))?;
         codes::check(result.error_code, result.error_message.as_ref(), &action)
     }
 
     async fn add_partitions(&self, name: &str, count: i32) -> Result<(), Error> {
-        let topic =
-            CreatePartitionsTopic::default().with_name(wire_string(name)).with_count(count).with_assignments(None);
-        let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        let topic = CreatePartitionsTopic::default()
+            .with_name(wire_string(name))
+            .with_count(count)
+            .with_assignments(None);
+        let request = CreatePartitionsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
         let action = format!("add partitions to topic {name:?}");
-        let result =
-            self.call_controller(&request).await?.results.pop().ok_or_else(|| codes::missing_result(&action))?;
+        let result = self
+            .call_controller(&request)
+            .await?
+            .results
+            .pop()
+            .ok_or_else(|| codes::missing_result(&action))?;
         codes::check(result.error_code, result.error_message.as_ref(), &action)
     }
 
     /// Describes a topic when it exists and has the change, or as it is at the time limit.
-    async fn describe_when_applied(&self, name: &str, has_change: impl Fn(&Value) -> bool) -> Option<Value> {
+    async fn describe_when_applied(
+        &self,
+        name: &str,
+        has_change: impl Fn(&Value) -> bool,
+    ) -> Option<Value> {
         let mut backoff = Backoff::new(APPLY_TIMEOUT);
         loop {
             let topic = self.topic(name).await;
-            let is_final = topic.as_ref().map_or_else(|error| error.kind != ErrorKind::NotFound, &has_change);
+            let is_final = topic
+                .as_ref()
+                .map_or_else(|error| error.kind != ErrorKind::NotFound, &has_change);
             if is_final || !backoff.wait().await {
                 return topic.ok();
             }
@@ -153,6 +203,12 @@ impl Client {
 
 /// Returns whether the description of a topic has the change.
 fn reflects(topic: &Value, change: &AlterTopic) -> bool {
-    let has_options = change.configs.iter().all(|(name, value)| topic["configs"][name].as_str() == value.as_deref());
-    has_options && change.partitions.is_none_or(|count| topic["partitions"] == count)
+    let has_options = change
+        .configs
+        .iter()
+        .all(|(name, value)| topic["configs"][name].as_str() == value.as_deref());
+    has_options
+        && change
+            .partitions
+            .is_none_or(|count| topic["partitions"] == count)
 }

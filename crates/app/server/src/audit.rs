@@ -1,4 +1,5 @@
-//! The audit log: each node queues its events and sends them to the leader of the audit topic, at least once.
+//! The audit log: each node queues its events and sends them to the leader of the audit topic, at
+//! least once.
 
 mod queue;
 mod topic;
@@ -32,8 +33,16 @@ impl Audit {
     pub fn start(runtime: &Runtime, topic: Arc<AuditTopic>) -> Arc<Self> {
         let queue = Mutex::new(Queue::new(topic.topics.quorum.node_id().0));
         let unwritten = tokio::sync::Mutex::default();
-        let audit = Arc::new(Self { runtime: runtime.clone(), topic, queue, queued: Notify::new(), unwritten });
-        runtime.tasks.spawn_until_stopped("audit log", audit.clone().run());
+        let audit = Arc::new(Self {
+            runtime: runtime.clone(),
+            topic,
+            queue,
+            queued: Notify::new(),
+            unwritten,
+        });
+        runtime
+            .tasks
+            .spawn_until_stopped("audit log", audit.clone().run());
         audit
     }
 
@@ -52,7 +61,11 @@ impl Audit {
                 failures += 1;
                 // A single failure is normal while the topic gets a leader.
                 if failures > 1 && failures.is_power_of_two() {
-                    tracing::warn!(reason, failures, "could not write the audit log; the events wait in memory");
+                    tracing::warn!(
+                        reason,
+                        failures,
+                        "could not write the audit log; the events wait in memory"
+                    );
                 }
                 self.runtime.clock.sleep(RETRY_INTERVAL).await;
             }

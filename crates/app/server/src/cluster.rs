@@ -1,4 +1,5 @@
-//! Connections to the other nodes of the cluster: the cluster listener, joining, and the ports that other nodes serve.
+//! Connections to the other nodes of the cluster: the cluster listener, joining, and the ports that
+//! other nodes serve.
 
 mod credentials;
 mod forming;

@@ -13,15 +13,24 @@ pub enum Error {
     #[error(
         "can't listen for HTTP at {address}: {source}; stop the process that uses the address, or choose another one with --http HOST:PORT"
     )]
-    Http { address: SocketAddr, source: std::io::Error },
+    Http {
+        address: SocketAddr,
+        source: std::io::Error,
+    },
     #[error(
         "can't listen for the other nodes at {address}: {source}; stop what listens there, or choose another address with --set cluster.listener=HOST:PORT"
     )]
-    Cluster { address: SocketAddr, source: std::io::Error },
+    Cluster {
+        address: SocketAddr,
+        source: std::io::Error,
+    },
     #[error(
         "can't listen for PostgreSQL's clients at {address}: {source}; stop the process that uses the address, or choose another one with --postgres HOST:PORT"
     )]
-    Postgres { address: SocketAddr, source: std::io::Error },
+    Postgres {
+        address: SocketAddr,
+        source: std::io::Error,
+    },
     /// The metadata quorum cannot start, or the data folder belongs to another node.
     #[error(transparent)]
     Quorum(#[from] millstream_quorum::Error),

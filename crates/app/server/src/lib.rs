@@ -1,5 +1,5 @@
-//! The composition root: reads the settings, starts the services and connects each to the ports of the others. It makes
-//! no decisions.
+//! The composition root: reads the settings, starts the services and connects each to the ports of
+//! the others. It makes no decisions.
 
 mod adapters;
 mod audit;
@@ -17,4 +17,6 @@ pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
 pub use millstream_sql::SystemTable;
 pub use node::{Bound, Node};
-pub use settings::{KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem};
+pub use settings::{
+    KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem,
+};

@@ -1,4 +1,5 @@
-//! Start and stop of a node. The parts start in the order of their dependencies and stop in reverse.
+//! Start and stop of a node. The parts start in the order of their dependencies and stop in
+//! reverse.
 
 mod address_quota;
 pub(crate) mod advertised;
@@ -21,7 +22,9 @@ use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
 use millstream_connect::Environment;
 use millstream_metadata::CLUSTER_LISTENER;
-use millstream_net::{Budget, ConnectionQuota, ExternalConnections, Listener, ListenerConfig, Serving, Tls};
+use millstream_net::{
+    Budget, ConnectionQuota, ExternalConnections, Listener, ListenerConfig, Serving, Tls,
+};
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
 use std::net::SocketAddr;
@@ -56,11 +59,12 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node and returns when it serves clients. A failed start leaves nothing running. Secrets in the settings
-    /// of connectors are resolved from `environment`.
+    /// Starts a node and returns when it serves clients. A failed start leaves nothing running.
+    /// Secrets in the settings of connectors are resolved from `environment`.
     ///
     /// # Errors
-    /// A port is in use, the data folder cannot be used or belongs to another node, or a part does not start.
+    /// A port is in use, the data folder cannot be used or belongs to another node, or a part does
+    /// not start.
     pub async fn start(settings: Settings, environment: Environment) -> Result<Self, Error> {
         let runtime = Runtime::real();
         let started = Self::start_on(runtime.clone(), settings, environment).await;
@@ -70,7 +74,11 @@ impl Node {
         started
     }
 
-    async fn start_on(runtime: Runtime, mut settings: Settings, environment: Environment) -> Result<Self, Error> {
+    async fn start_on(
+        runtime: Runtime,
+        mut settings: Settings,
+        environment: Environment,
+    ) -> Result<Self, Error> {
         // Ports are bound first, so that a port in use is reported before any file changes.
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let quota = ConnectionQuota::new(settings.connection_limits(files)?);
@@ -115,15 +123,29 @@ impl Node {
         };
         let create = Box::new(move |runtime: &Runtime| workers::create(runtime, &parts));
         let home = HomeNode::start(&core.quorum, &runtime, create, &routers)?;
-        links.services.serve_http(Box::new(http.for_nodes(&routers)));
+        links
+            .services
+            .serve_http(Box::new(http.for_nodes(&routers)));
         #[cfg(feature = "sql")]
         let postgres = sessions.serve(postgres, &links);
         #[cfg(not(feature = "sql"))]
         let postgres = None;
         core.unfence().await?;
         millstream_telemetry::loggers::node_started();
-        let bound = Bound { kafka: addresses, http: http_address, cluster: links.bound, postgres };
-        Ok(Self { runtime, core, home, serving, http, bound })
+        let bound = Bound {
+            kafka: addresses,
+            http: http_address,
+            cluster: links.bound,
+            postgres,
+        };
+        Ok(Self {
+            runtime,
+            core,
+            home,
+            serving,
+            http,
+            bound,
+        })
     }
 
     #[must_use]
@@ -136,8 +158,8 @@ impl Node {
         self.core.quorum.until_excluded().await.into()
     }
 
-    /// Stops connections, tasks, logs and metadata, in this order. Afterwards all acknowledged records are on disk, and
-    /// the next start needs no recovery.
+    /// Stops connections, tasks, logs and metadata, in this order. Afterwards all acknowledged
+    /// records are on disk, and the next start needs no recovery.
     ///
     /// # Errors
     /// The first error. The next start then runs the necessary recovery.
@@ -145,12 +167,18 @@ impl Node {
         self.core.controlled_shutdown().await;
         // The connections to the other nodes end before the quorum stops.
         self.core.quorum.transfer_leadership().await;
-        // Responses with the rows of a query would otherwise use up the time that connections have to finish.
+        // Responses with the rows of a query would otherwise use up the time that connections have
+        // to finish.
         self.home.cancel_queries();
-        let kafka = self.serving.iter().map(|serving| serving.stop_and_wait(CONNECTIONS_STOP_TIMEOUT));
+        let kafka = self
+            .serving
+            .iter()
+            .map(|serving| serving.stop_and_wait(CONNECTIONS_STOP_TIMEOUT));
         futures::future::join(futures::future::join_all(kafka), self.http.stop_and_wait()).await;
         if !self.home.stop().await {
-            tracing::warn!("some tasks did not finish their batch in time; they repeat it at the next start");
+            tracing::warn!(
+                "some tasks did not finish their batch in time; they repeat it at the next start"
+            );
         }
         self.core.flush_audit().await;
         self.runtime.tasks.stop();
@@ -161,7 +189,10 @@ impl Node {
 }
 
 fn addresses(listeners: &[Listener]) -> Vec<(String, SocketAddr)> {
-    listeners.iter().map(|listener| (listener.name().to_owned(), listener.address())).collect()
+    listeners
+        .iter()
+        .map(|listener| (listener.name().to_owned(), listener.address()))
+        .collect()
 }
 
 /// Serves the Kafka connections that other nodes open through the cluster's listener.
@@ -174,12 +205,18 @@ fn serve_kafka_to_nodes(
 ) -> Result<(), Error> {
     let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
     config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
-    links.services.serve_kafka(ExternalConnections::new(config, runtime, metrics, broker));
+    links
+        .services
+        .serve_kafka(ExternalConnections::new(config, runtime, metrics, broker));
     Ok(())
 }
 
 fn home_finder(runtime: &Runtime, core: &Core, links: &Links) -> HomeFinder {
-    HomeFinder { quorum: core.quorum.clone(), client: links.client.clone(), runtime: runtime.clone() }
+    HomeFinder {
+        quorum: core.quorum.clone(),
+        client: links.client.clone(),
+        runtime: runtime.clone(),
+    }
 }
 
 async fn bind(
@@ -187,7 +224,8 @@ async fn bind(
     settings: &Settings,
     quota: &Arc<ConnectionQuota>,
 ) -> Result<(Vec<Listener>, Vec<DynamicListener>), Error> {
-    let (mut listeners, mut dynamic_listeners) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut dynamic_listeners = Vec::new();
     // The listeners share this memory as well as the connection limits.
     let budget = Budget::new(settings.request_memory()?);
     for listener in &settings.listeners {
@@ -196,16 +234,21 @@ async fn bind(
         config.quota = quota.of_listener(max, rate);
         config.budget = budget.clone();
         config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
-        config.idle =
-            u64::try_from(settings.broker_number::<i64>("connections.max.idle.ms")?).ok().map(Duration::from_millis);
+        config.idle = u64::try_from(settings.broker_number::<i64>("connections.max.idle.ms")?)
+            .ok()
+            .map(Duration::from_millis);
         if listener.sasl.is_some() {
-            config.unauthenticated_frame_bytes_max = Some(settings.broker_number("sasl.server.max.receive.size")?);
+            config.unauthenticated_frame_bytes_max =
+                Some(settings.broker_number("sasl.server.max.receive.size")?);
         }
         if let Some(files) = &listener.tls {
             let interval = settings.tls_reload_interval;
             config.tls = Some(Tls::open(runtime, &listener.name, files.clone(), interval).await?);
         }
-        dynamic_listeners.push(DynamicListener { quota: config.quota.clone(), tls: config.tls.clone() });
+        dynamic_listeners.push(DynamicListener {
+            quota: config.quota.clone(),
+            tls: config.tls.clone(),
+        });
         listeners.push(Listener::bind(config).await?);
     }
     Ok((listeners, dynamic_listeners))

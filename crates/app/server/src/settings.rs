@@ -1,5 +1,5 @@
-//! Settings of a node. A flag overrides a `MILLSTREAM_*` variable, which overrides the TOML file, which overrides the
-//! default. Each option is defined once.
+//! Settings of a node. A flag overrides a `MILLSTREAM_*` variable, which overrides the TOML file,
+//! which overrides the default. Each option is defined once.
 
 mod access;
 mod cluster;
@@ -44,14 +44,22 @@ pub enum SettingsError {
     File { path: String, reason: String },
     /// An address or another structured value is invalid.
     #[error("invalid value {value:?} for {name}: expected {expected}")]
-    Value { name: &'static str, value: String, expected: String },
-    /// A listener without authentication is reachable from other machines, which the settings must allow explicitly.
+    Value {
+        name: &'static str,
+        value: String,
+        expected: String,
+    },
+    /// A listener without authentication is reachable from other machines, which the settings must
+    /// allow explicitly.
     #[error(
         "{name} listens at {address}, which other machines can reach without authentication; \
          {}listen on 127.0.0.1, or allow it with --set allow.unauthenticated.remote=true",
         if *name == "listeners" { "make it SASL_SSL, or SSL with ssl.client.auth=required (listener.security.protocol.map), " } else { "give the node users (sasl.users.file) and TLS (ssl.keystore.location), " }
     )]
-    UnauthenticatedRemote { name: &'static str, address: SocketAddr },
+    UnauthenticatedRemote {
+        name: &'static str,
+        address: SocketAddr,
+    },
 }
 
 impl SettingsError {
@@ -71,7 +79,8 @@ pub struct Settings {
     pub other_dirs: Vec<PathBuf>,
     /// Kafka's `node.id`.
     pub node_id: BrokerId,
-    /// Set if `node.id` was configured. Otherwise the node keeps the id in its data folder, or gets one when it joins.
+    /// Set if `node.id` was configured. Otherwise the node keeps the id in its data folder, or gets
+    /// one when it joins.
     pub is_node_id_given: bool,
     /// Connections to the other nodes.
     pub cluster: ClusterSettings,
@@ -91,7 +100,8 @@ pub struct Settings {
     pub http_hosts: Vec<String>,
     pub http_security: HttpSecurity,
     pub postgres: PostgresSettings,
-    /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of topic options.
+    /// Broker options, under Kafka's names, that differ from their defaults. Includes defaults of
+    /// topic options.
     pub broker: BTreeMap<String, String>,
     /// Other options of the node, for DescribeConfigs.
     pub node_options: Vec<NodeOption>,
@@ -123,7 +133,8 @@ impl Settings {
     /// Reads and validates the settings.
     ///
     /// # Errors
-    /// The first unknown name, invalid value, or listener that is open to other machines without explicit permission.
+    /// The first unknown name, invalid value, or listener that is open to other machines without
+    /// explicit permission.
     pub fn load(sources: &Sources) -> Result<Self, SettingsError> {
         let (mut values, mut given) = sources.resolve()?;
         if let Some(address) = &sources.kafka {
@@ -138,9 +149,14 @@ impl Settings {
     ///
     /// # Errors
     /// The value does not fit `T`.
-    pub fn broker_number<T: std::str::FromStr>(&self, name: &'static str) -> Result<T, SettingsError> {
-        let default =
-            millstream_types::BROKER_CONFIGS.iter().find(|def| def.name == name).map_or("", |def| def.default);
+    pub fn broker_number<T: std::str::FromStr>(
+        &self,
+        name: &'static str,
+    ) -> Result<T, SettingsError> {
+        let default = millstream_types::BROKER_CONFIGS
+            .iter()
+            .find(|def| def.name == name)
+            .map_or("", |def| def.default);
         let value = self.broker.get(name).map_or(default, String::as_str);
         value.parse().map_err(|_| SettingsError::Value {
             name,
@@ -157,12 +173,13 @@ impl Settings {
             .map(|definition| definition.name)
     }
 
-    /// Returns a copy with these values of the [`Self::dynamic_options`]. Options without a new value keep the value
-    /// from startup.
+    /// Returns a copy with these values of the [`Self::dynamic_options`]. Options without a new
+    /// value keep the value from startup.
     pub(crate) fn with_dynamic_values(&self, values: &[Option<String>]) -> Self {
         let mut settings = self.clone();
-        let set =
-            Self::dynamic_options().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        let set = Self::dynamic_options()
+            .zip(values)
+            .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
         settings.broker.extend(set);
         settings
     }
@@ -170,7 +187,11 @@ impl Settings {
     /// Sets the node id that the node has in its cluster.
     pub(crate) fn set_node_id(&mut self, node: BrokerId) {
         self.node_id = node;
-        for option in self.node_options.iter_mut().filter(|option| option.name == "node.id" && option.is_given) {
+        for option in self
+            .node_options
+            .iter_mut()
+            .filter(|option| option.name == "node.id" && option.is_given)
+        {
             option.value = Some(node.to_string());
         }
     }
@@ -180,9 +201,12 @@ impl Settings {
         let listeners = listeners::read(values)?;
         let http = listeners::address("http.listener", values.text("http.listener"))?;
         let http_security = http::read(values, http)?;
-        let unauthenticated = listeners.iter().filter(|one| !one.authenticates()).map(|one| ("listeners", one.address));
-        for (name, address) in
-            unauthenticated.chain((!http_security.authenticates()).then_some(("http.listener", http)))
+        let unauthenticated = listeners
+            .iter()
+            .filter(|one| !one.authenticates())
+            .map(|one| ("listeners", one.address));
+        for (name, address) in unauthenticated
+            .chain((!http_security.authenticates()).then_some(("http.listener", http)))
         {
             if !address.ip().is_loopback() && !allows_remote {
                 return Err(SettingsError::UnauthenticatedRemote { name, address });
@@ -238,27 +262,40 @@ impl Values<'_> {
 
     fn list(&self, name: &str) -> Vec<String> {
         let items = self.text(name).split(',').map(str::trim);
-        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        items
+            .filter(|item| !item.is_empty())
+            .map(str::to_owned)
+            .collect()
     }
 
     fn number<T: std::str::FromStr>(&self, name: &'static str) -> Result<T, SettingsError> {
         let value = self.text(name);
-        value.parse().map_err(|_| SettingsError::Value { name, value: value.to_owned(), expected: "a number".into() })
+        value.parse().map_err(|_| SettingsError::Value {
+            name,
+            value: value.to_owned(),
+            expected: "a number".into(),
+        })
     }
 
     fn with_prefix(&self, prefix: &str) -> BTreeMap<String, String> {
-        let named =
-            self.0.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
+        let named = self.0.iter().filter_map(|(name, value)| {
+            Some((name.strip_prefix(prefix)?.to_owned(), value.clone()))
+        });
         named.filter(|(_, value)| !value.is_empty()).collect()
     }
 
-    /// Lists all options that are not broker options, including those of individual listeners. Values of secrets are
-    /// omitted.
+    /// Lists all options that are not broker options, including those of individual listeners.
+    /// Values of secrets are omitted.
     fn node_options(&self) -> Vec<NodeOption> {
         let all = all_definitions();
-        let own = definitions::node_definitions().map(|definition| (definition.name.to_owned(), definition));
-        let per_listener = self.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
-        let per_listener = per_listener.filter_map(|name| Some((name.clone(), definitions::definition(&all, name)?)));
+        let own = definitions::node_definitions()
+            .map(|definition| (definition.name.to_owned(), definition));
+        let per_listener = self
+            .0
+            .keys()
+            .filter(|name| name.starts_with(LISTENER_PREFIX));
+        let per_listener = per_listener
+            .filter_map(|name| Some((name.clone(), definitions::definition(&all, name)?)));
         let given = |name: &str, definition: &ConfigDef| {
             let value = self.0.get(name)?;
             (self.1.contains(name) || value != definition.default).then(|| value.clone())
@@ -267,13 +304,20 @@ impl Values<'_> {
             .map(|(name, definition)| {
                 let value = given(&name, definition);
                 let is_given = value.is_some();
-                NodeOption { name, definition, is_given, value: value.filter(|_| !definition.secret) }
+                NodeOption {
+                    name,
+                    definition,
+                    is_given,
+                    value: value.filter(|_| !definition.secret),
+                }
             })
             .collect()
     }
 
     fn broker(&self) -> BTreeMap<String, String> {
-        let own = millstream_types::BROKER_CONFIGS.iter().map(|def| (def.name, def));
+        let own = millstream_types::BROKER_CONFIGS
+            .iter()
+            .map(|def| (def.name, def));
         own.chain(definitions::topic_defaults())
             .filter_map(|(name, def)| {
                 let is_given = |value: &&String| self.1.contains(name) || **value != def.default;
@@ -288,21 +332,35 @@ mod tests {
     use super::*;
 
     fn load(set: &[&str]) -> Result<Settings, SettingsError> {
-        Settings::load(&Sources { set: set.iter().map(|text| (*text).to_owned()).collect(), ..Sources::default() })
+        Settings::load(&Sources {
+            set: set.iter().map(|text| (*text).to_owned()).collect(),
+            ..Sources::default()
+        })
     }
 
     #[test]
     fn secrets_are_redacted() {
-        let given = ["sasl.users=ann:guess", "listener.name.plaintext.max.connections=7", "broker.rack=r"];
+        let given = [
+            "sasl.users=ann:guess",
+            "listener.name.plaintext.max.connections=7",
+            "broker.rack=r",
+        ];
         let settings = load(&given).unwrap();
         let node_options = |name: &str| {
-            let option = settings.node_options.iter().find(|option| option.name == name).unwrap();
+            let option = settings
+                .node_options
+                .iter()
+                .find(|option| option.name == name)
+                .unwrap();
             (option.is_given, option.value.as_deref())
         };
         assert_eq!(node_options("sasl.users"), (true, None));
         assert_eq!(node_options("tier.store.secret.access.key"), (false, None));
         assert_eq!(node_options("broker.rack"), (true, Some("r")));
-        assert_eq!(node_options("listener.name.plaintext.max.connections"), (true, Some("7")));
+        assert_eq!(
+            node_options("listener.name.plaintext.max.connections"),
+            (true, Some("7"))
+        );
         assert_eq!(node_options("ssl.client.auth"), (false, None));
     }
 
@@ -321,18 +379,37 @@ mod tests {
         assert_eq!(settings.cluster.join, ["a.example:9093", "[::1]:1"]);
         assert!(settings.cluster.is_default && !settings.is_node_id_given);
         for wrong in ["a.example", "http://a:1", ":1", "a:0", "a:70000"] {
-            let error = load(&[&format!("cluster.join={wrong}")]).unwrap_err().to_string();
-            assert!(error.contains("HOST:PORT of a node's cluster.listener"), "{error}");
+            let error = load(&[&format!("cluster.join={wrong}")])
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains("HOST:PORT of a node's cluster.listener"),
+                "{error}"
+            );
         }
         let error = load(&["cluster.join.token=guess"]).unwrap_err().to_string();
-        assert!(error.contains("cluster join-token") && !error.contains("guess"), "{error}");
+        assert!(
+            error.contains("cluster join-token") && !error.contains("guess"),
+            "{error}"
+        );
     }
 
     #[test]
     fn a_public_listener_requires_opt_in() {
-        let error = load(&["listeners=PLAINTEXT://0.0.0.0:9092"]).unwrap_err().to_string();
-        assert!(error.contains("listeners listens at 0.0.0.0:9092"), "{error}");
-        assert!(load(&["listeners=PLAINTEXT://0.0.0.0:9092", "allow.unauthenticated.remote=true"]).is_ok());
+        let error = load(&["listeners=PLAINTEXT://0.0.0.0:9092"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("listeners listens at 0.0.0.0:9092"),
+            "{error}"
+        );
+        assert!(
+            load(&[
+                "listeners=PLAINTEXT://0.0.0.0:9092",
+                "allow.unauthenticated.remote=true"
+            ])
+            .is_ok()
+        );
     }
 
     #[test]
@@ -344,25 +421,39 @@ mod tests {
         ])
         .unwrap();
         assert_eq!(settings.listeners[0].advertised, None);
-        assert_eq!(settings.listeners[1].advertised, Some(("broker.example".into(), 9094)));
+        assert_eq!(
+            settings.listeners[1].advertised,
+            Some(("broker.example".into(), 9094))
+        );
     }
 
     #[test]
     fn an_authenticated_listener_may_be_public() {
-        let tls = ["ssl.keystore.location=key.pem", "ssl.truststore.location=ca.pem"];
+        let tls = [
+            "ssl.keystore.location=key.pem",
+            "ssl.truststore.location=ca.pem",
+        ];
         let with = |set: &[&str]| load(&[&tls[..], set].concat());
         for listener in ["SASL_PLAINTEXT", "SASL_SSL"] {
             let settings = with(&[&format!("listeners={listener}://0.0.0.0:1")]).unwrap();
             assert!(settings.listeners[0].sasl.is_some());
         }
         assert!(with(&["listeners=SSL://0.0.0.0:1", "ssl.client.auth=required"]).is_ok());
-        for refused in [&["listeners=SSL://0.0.0.0:1"][..], &["listeners=SSL://0.0.0.0:1", "ssl.client.auth=requested"]]
-        {
+        for refused in [
+            &["listeners=SSL://0.0.0.0:1"][..],
+            &["listeners=SSL://0.0.0.0:1", "ssl.client.auth=requested"],
+        ] {
             let error = with(refused).unwrap_err().to_string();
-            assert!(error.contains("make it SASL_SSL, or SSL with ssl.client.auth=required"), "{error}");
+            assert!(
+                error.contains("make it SASL_SSL, or SSL with ssl.client.auth=required"),
+                "{error}"
+            );
         }
         let error = load(&["http.listener=0.0.0.0:1"]).unwrap_err().to_string();
-        assert!(error.starts_with("http.listener listens at 0.0.0.0:1") && !error.contains("SASL_SSL"), "{error}");
+        assert!(
+            error.starts_with("http.listener listens at 0.0.0.0:1") && !error.contains("SASL_SSL"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -376,7 +467,9 @@ mod tests {
             "listener.name.out.connections.max.reauth.ms=5000",
         ])
         .unwrap();
-        let [out, ssl] = &settings.listeners[..] else { panic!("{settings:?}") };
+        let [out, ssl] = &settings.listeners[..] else {
+            panic!("{settings:?}")
+        };
         assert_eq!(out.tls.as_ref().unwrap().keystore, PathBuf::from("out.pem"));
         assert_eq!(ssl.tls.as_ref().unwrap().keystore, PathBuf::from("all.pem"));
         let rules = out.sasl.clone().unwrap();
@@ -387,22 +480,42 @@ mod tests {
     #[test]
     fn missing_listener_options_are_named() {
         for (set, expected) in [
-            (&["listeners=OUT://127.0.0.1:1"][..], "a protocol for each listener; OUT has none"),
-            (&["listener.security.protocol.map=OUT:TLS"], "NAME:PROTOCOL with one of PLAINTEXT, SSL"),
-            (&["listeners=SSL://127.0.0.1:1"], "for ssl.keystore.location: expected the path of a PEM file"),
             (
-                &["listeners=SSL://127.0.0.1:1", "ssl.keystore.location=a", "ssl.client.auth=required"],
+                &["listeners=OUT://127.0.0.1:1"][..],
+                "a protocol for each listener; OUT has none",
+            ),
+            (
+                &["listener.security.protocol.map=OUT:TLS"],
+                "NAME:PROTOCOL with one of PLAINTEXT, SSL",
+            ),
+            (
+                &["listeners=SSL://127.0.0.1:1"],
+                "for ssl.keystore.location: expected the path of a PEM file",
+            ),
+            (
+                &[
+                    "listeners=SSL://127.0.0.1:1",
+                    "ssl.keystore.location=a",
+                    "ssl.client.auth=required",
+                ],
                 "ssl.truststore.location",
             ),
             (
-                &["listeners=SASL_SSL://127.0.0.1:1", "ssl.keystore.location=a", "sasl.enabled.mechanisms=GSSAPI"],
+                &[
+                    "listeners=SASL_SSL://127.0.0.1:1",
+                    "ssl.keystore.location=a",
+                    "sasl.enabled.mechanisms=GSSAPI",
+                ],
                 "GSSAPI",
             ),
             (
                 &["listener.name.out.ssl.keystore.location=a"],
                 "unknown option \"listener.name.out.ssl.keystore.location\"",
             ),
-            (&["listener.name.plaintext.data.dir=a"], "unknown option \"listener.name.plaintext.data.dir\""),
+            (
+                &["listener.name.plaintext.data.dir=a"],
+                "unknown option \"listener.name.plaintext.data.dir\"",
+            ),
             (&["ssl.keystore.type=JKS"], "expected one of PEM"),
         ] {
             let error = load(set).unwrap_err().to_string();
@@ -417,32 +530,65 @@ mod tests {
         std::fs::write(&path, "bob:t,w:o\n").unwrap();
         let file = format!("sasl.users.file={}", path.display());
         let settings = load(&["sasl.users=alice:one,carol:three", &file]).unwrap();
-        assert_eq!(settings.users.0.iter().map(|(name, _)| &**name).collect::<Vec<_>>(), ["alice", "carol", "bob"]);
+        assert_eq!(
+            settings
+                .users
+                .0
+                .iter()
+                .map(|(name, _)| &**name)
+                .collect::<Vec<_>>(),
+            ["alice", "carol", "bob"]
+        );
         assert_eq!(settings.users.0[2].1, "t,w:o");
         assert!(!format!("{settings:?}").contains("three"));
-        let error = load(&["sasl.users=alice:one,hunter2"]).unwrap_err().to_string();
-        assert!(error.contains("entry 2 is malformed") && !error.contains("hunter2"), "{error}");
+        let error = load(&["sasl.users=alice:one,hunter2"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("entry 2 is malformed") && !error.contains("hunter2"),
+            "{error}"
+        );
         std::fs::write(&path, "bob:two\nhunter2\n").unwrap();
         let error = load(&[&file]).unwrap_err().to_string();
-        assert!(error.contains("line 2 is malformed") && !error.contains("hunter2"), "{error}");
+        assert!(
+            error.contains("line 2 is malformed") && !error.contains("hunter2"),
+            "{error}"
+        );
     }
 
     #[test]
     fn an_unknown_option_is_named_with_its_source() {
         let error = load(&["data.dri=x"]).unwrap_err().to_string();
-        assert_eq!(error, "--set data.dri: unknown option \"data.dri\"; `millstream config` lists the options");
+        assert_eq!(
+            error,
+            "--set data.dri: unknown option \"data.dri\"; `millstream config` lists the options"
+        );
     }
 
     #[test]
     fn topic_defaults_use_their_broker_names() {
-        assert_eq!(load(&["log.retention.ms=1000"]).unwrap().broker["log.retention.ms"], "1000");
+        assert_eq!(
+            load(&["log.retention.ms=1000"]).unwrap().broker["log.retention.ms"],
+            "1000"
+        );
         let error = load(&["log.segment.bytes=1"]).unwrap_err().to_string();
-        assert!(error.starts_with("--set log.segment.bytes: invalid value \"1\""), "{error}");
+        assert!(
+            error.starts_with("--set log.segment.bytes: invalid value \"1\""),
+            "{error}"
+        );
     }
 
     #[test]
     fn a_broker_option_is_checked_as_kafka_does() {
-        assert!(load(&["num.partitions=0"]).unwrap_err().to_string().contains("expected an integer from 1 to"));
-        assert_eq!(load(&["num.partitions=3"]).unwrap().broker["num.partitions"], "3");
+        assert!(
+            load(&["num.partitions=0"])
+                .unwrap_err()
+                .to_string()
+                .contains("expected an integer from 1 to")
+        );
+        assert_eq!(
+            load(&["num.partitions=3"]).unwrap().broker["num.partitions"],
+            "3"
+        );
     }
 }

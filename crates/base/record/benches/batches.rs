@@ -11,11 +11,21 @@ const RECORDS: i64 = 1000;
 fn batch(codec: Codec) -> Batch {
     let mut builder = BatchBuilder::new(codec);
     for number in 0..RECORDS {
-        let value =
-            format!("{{\"id\":{number},\"name\":\"customer {}\",\"amount\":{}}}", number % 37, number * 7919 % 1000);
-        builder.push(TimestampMs(1_700_000_000_000 + number), Some(&number.to_be_bytes()), Some(value.as_bytes()), []);
+        let value = format!(
+            "{{\"id\":{number},\"name\":\"customer {}\",\"amount\":{}}}",
+            number % 37,
+            number * 7919 % 1000
+        );
+        builder.push(
+            TimestampMs(1_700_000_000_000 + number),
+            Some(&number.to_be_bytes()),
+            Some(value.as_bytes()),
+            [],
+        );
     }
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap_or_else(|error| unreachable!("a small batch builds: {error}"))
+    builder
+        .build(Offset(0), LeaderEpoch(0))
+        .unwrap_or_else(|error| unreachable!("a small batch builds: {error}"))
 }
 
 fn validation(c: &mut Criterion) {
@@ -45,7 +55,9 @@ fn columns(c: &mut Criterion) {
 
 fn offset_assignment(c: &mut Criterion) {
     let batch = batch(Codec::None);
-    c.bench_function("assign offsets", |b| b.iter(|| black_box(&batch).with_offsets(Offset(7), LeaderEpoch(1), None)));
+    c.bench_function("assign offsets", |b| {
+        b.iter(|| black_box(&batch).with_offsets(Offset(7), LeaderEpoch(1), None))
+    });
     c.bench_function("assign offsets with append time", |b| {
         b.iter(|| black_box(&batch).with_offsets(Offset(7), LeaderEpoch(1), Some(TimestampMs(1))))
     });

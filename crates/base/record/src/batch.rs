@@ -17,13 +17,14 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// A whole record batch of format v2. Cheap to clone. Its length, magic and codec are valid; [`crate::check`] also
-/// validates its CRC and records.
+/// A whole record batch of format v2. Cheap to clone. Its length, magic and codec are valid;
+/// [`crate::check`] also validates its CRC and records.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Batch(Bytes);
 
-/// Splits stored bytes into batches by their length fields. Used when reading, where the batches were validated before
-/// they were stored. Drops an incomplete batch at the end, which fetch responses may contain.
+/// Splits stored bytes into batches by their length fields. Used when reading, where the batches
+/// were validated before they were stored. Drops an incomplete batch at the end, which fetch
+/// responses may contain.
 ///
 /// # Errors
 /// Fails for an invalid length or magic.
@@ -48,36 +49,52 @@ impl Batch {
     pub(crate) fn split_first(rest: &mut Bytes, position: usize) -> Result<Self, Error> {
         let available = rest.len();
         if available < BATCH_HEADER_BYTES {
-            return Err(Error::Truncated { position, needed: BATCH_HEADER_BYTES, available });
+            return Err(Error::Truncated {
+                position,
+                needed: BATCH_HEADER_BYTES,
+                available,
+            });
         }
         let size = Self::size_of(rest, position)?;
         if available < size {
-            return Err(Error::Truncated { position, needed: size, available });
+            return Err(Error::Truncated {
+                position,
+                needed: size,
+                available,
+            });
         }
         Codec::from_id(codec_bits(rest))?;
         Ok(Self(rest.split_to(size)))
     }
 
-    /// Returns the size of the batch whose header starts with `header`, which must have at least 17 bytes.
+    /// Returns the size of the batch whose header starts with `header`, which must have at least 17
+    /// bytes.
     fn size_of(header: &[u8], position: usize) -> Result<usize, Error> {
         let length = at::i32_at(header, at::LENGTH);
         let magic = header[at::MAGIC_AT];
         if magic != at::MAGIC {
             return Err(Error::Magic { magic });
         }
-        let size = usize::try_from(length).ok().and_then(|length| length.checked_add(LENGTH_PREFIX_BYTES));
-        size.filter(|size| *size >= BATCH_HEADER_BYTES).ok_or(Error::Length { position, length })
+        let size = usize::try_from(length)
+            .ok()
+            .and_then(|length| length.checked_add(LENGTH_PREFIX_BYTES));
+        size.filter(|size| *size >= BATCH_HEADER_BYTES)
+            .ok_or(Error::Length { position, length })
     }
 
-    /// Parses only the header of a batch, for scans that do not read the records. `header` must have at least
-    /// [`BATCH_HEADER_BYTES`]. [`Batch::size`] returns the size of the whole batch, but [`Batch::bytes`] only has the
-    /// header.
+    /// Parses only the header of a batch, for scans that do not read the records. `header` must
+    /// have at least [`BATCH_HEADER_BYTES`]. [`Batch::size`] returns the size of the whole batch,
+    /// but [`Batch::bytes`] only has the header.
     ///
     /// # Errors
     /// Fails for an invalid or incomplete header.
     pub fn header(header: &Bytes) -> Result<Self, Error> {
         if header.len() < BATCH_HEADER_BYTES {
-            return Err(Error::Truncated { position: 0, needed: BATCH_HEADER_BYTES, available: header.len() });
+            return Err(Error::Truncated {
+                position: 0,
+                needed: BATCH_HEADER_BYTES,
+                available: header.len(),
+            });
         }
         Self::size_of(header, 0)?;
         Codec::from_id(codec_bits(header))?;
@@ -89,16 +106,30 @@ impl Batch {
     /// # Errors
     /// [`Error::Crc`].
     pub fn check_crc(&self) -> Result<(), Error> {
-        let (stored, computed) = (self.crc(), at::crc32c(&[&self.0[at::ATTRIBUTES..]]));
-        if stored == computed { Ok(()) } else { Err(Error::Crc { stored, computed }) }
+        let stored = self.crc();
+        let computed = at::crc32c(&[&self.0[at::ATTRIBUTES..]]);
+        if stored == computed {
+            Ok(())
+        } else {
+            Err(Error::Crc { stored, computed })
+        }
     }
 
-    /// Returns the batch with its base offset and leader epoch, and with the broker's timestamp for topics with
-    /// LogAppendTime. The result has two buffers, a new header and the shared rest, so the records are not copied. The
-    /// CRC is computed again only if the timestamp changes.
+    /// Returns the batch with its base offset and leader epoch, and with the broker's timestamp for
+    /// topics with LogAppendTime. The result has two buffers, a new header and the shared rest, so
+    /// the records are not copied. The CRC is computed again only if the timestamp changes.
     #[must_use]
-    pub fn with_offsets(&self, base: Offset, epoch: LeaderEpoch, append_time: Option<TimestampMs>) -> [Bytes; 2] {
-        let head_bytes = if append_time.is_some() { BATCH_HEADER_BYTES } else { at::MAGIC_AT };
+    pub fn with_offsets(
+        &self,
+        base: Offset,
+        epoch: LeaderEpoch,
+        append_time: Option<TimestampMs>,
+    ) -> [Bytes; 2] {
+        let head_bytes = if append_time.is_some() {
+            BATCH_HEADER_BYTES
+        } else {
+            at::MAGIC_AT
+        };
         let tail = self.0.slice(head_bytes..);
         let mut head = BytesMut::from(&self.0[..head_bytes]);
         head[at::BASE_OFFSET..at::LENGTH].copy_from_slice(&base.0.to_be_bytes());
@@ -115,7 +146,8 @@ impl Batch {
         let mut head = BytesMut::from(&self.0[..BATCH_HEADER_BYTES]);
         let length = i32::try_from(BATCH_HEADER_BYTES - LENGTH_PREFIX_BYTES).unwrap_or_default();
         head[at::LENGTH..at::LEADER_EPOCH].copy_from_slice(&length.to_be_bytes());
-        let attributes = at::u16_at(&head, at::ATTRIBUTES) & !(at::CODEC_BITS | at::DELETE_HORIZON_BIT);
+        let attributes =
+            at::u16_at(&head, at::ATTRIBUTES) & !(at::CODEC_BITS | at::DELETE_HORIZON_BIT);
         head[at::ATTRIBUTES..at::LAST_OFFSET_DELTA].copy_from_slice(&attributes.to_be_bytes());
         head[at::BASE_TIMESTAMP..at::MAX_TIMESTAMP].copy_from_slice(&(-1i64).to_be_bytes());
         head[at::RECORD_COUNT..].copy_from_slice(&0i32.to_be_bytes());
@@ -124,12 +156,15 @@ impl Batch {
         Self(head.freeze())
     }
 
-    /// Creates an empty batch without timestamps and producer that covers a range of offsets. It replaces damaged
-    /// batches.
+    /// Creates an empty batch without timestamps and producer that covers a range of offsets. It
+    /// replaces damaged batches.
     #[must_use]
     pub fn placeholder(offsets: &Range<Offset>, epoch: LeaderEpoch) -> Self {
         let none = [0xff; 8];
-        let last = i32::try_from(offsets.end - offsets.start).unwrap_or(i32::MAX).saturating_sub(1).max(0);
+        let last = i32::try_from(offsets.end - offsets.start)
+            .unwrap_or(i32::MAX)
+            .saturating_sub(1)
+            .max(0);
         let mut head = BytesMut::zeroed(BATCH_HEADER_BYTES);
         head[at::BASE_OFFSET..at::LENGTH].copy_from_slice(&offsets.start.0.to_be_bytes());
         head[at::LEADER_EPOCH..at::MAGIC_AT].copy_from_slice(&epoch.0.to_be_bytes());
@@ -142,10 +177,13 @@ impl Batch {
         Self(head.freeze()).without_records()
     }
 
-    /// Returns whether a batch header can begin here: a cheap test for a search through damaged bytes.
+    /// Returns whether a batch header can begin here: a cheap test for a search through damaged
+    /// bytes.
     #[must_use]
     pub fn is_plausible_header(bytes: &[u8]) -> bool {
-        bytes.len() >= BATCH_HEADER_BYTES && bytes[at::MAGIC_AT] == at::MAGIC && Self::size_of(bytes, 0).is_ok()
+        bytes.len() >= BATCH_HEADER_BYTES
+            && bytes[at::MAGIC_AT] == at::MAGIC
+            && Self::size_of(bytes, 0).is_ok()
     }
 
     /// Returns a copy with another timestamp type and largest timestamp, and a new CRC.
@@ -187,7 +225,11 @@ impl Batch {
     /// Returns the offset of the last record.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
-        Offset(self.base_offset().0.saturating_add(i64::from(self.last_offset_delta())))
+        Offset(
+            self.base_offset()
+                .0
+                .saturating_add(i64::from(self.last_offset_delta())),
+        )
     }
 
     /// Returns the offset after the last record.
@@ -202,13 +244,15 @@ impl Batch {
         at::i32_at(&self.0, at::LAST_OFFSET_DELTA)
     }
 
-    /// Returns the number of records in the header. After compaction it can be smaller than the range of offsets.
+    /// Returns the number of records in the header. After compaction it can be smaller than the
+    /// range of offsets.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         at::i32_at(&self.0, at::RECORD_COUNT)
     }
 
-    /// Returns the base of the records' timestamp deltas: the timestamp of the first record, or the delete horizon.
+    /// Returns the base of the records' timestamp deltas: the timestamp of the first record, or the
+    /// delete horizon.
     #[must_use]
     pub fn base_timestamp(&self) -> TimestampMs {
         TimestampMs(at::i64_at(&self.0, at::BASE_TIMESTAMP))
@@ -222,7 +266,11 @@ impl Batch {
 
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
-        if self.has(at::APPEND_TIME_BIT) { TimestampType::LogAppendTime } else { TimestampType::CreateTime }
+        if self.has(at::APPEND_TIME_BIT) {
+            TimestampType::LogAppendTime
+        } else {
+            TimestampType::CreateTime
+        }
     }
 
     #[must_use]
@@ -236,16 +284,19 @@ impl Batch {
         self.has(at::TRANSACTIONAL_BIT)
     }
 
-    /// Returns whether the batch is a control batch, which holds a marker instead of client records.
+    /// Returns whether the batch is a control batch, which holds a marker instead of client
+    /// records.
     #[must_use]
     pub fn is_control(&self) -> bool {
         self.has(at::CONTROL_BIT)
     }
 
-    /// Returns the time after which compaction can remove the batch's tombstones or marker, if set (KAFKA-8522).
+    /// Returns the time after which compaction can remove the batch's tombstones or marker, if set
+    /// (KAFKA-8522).
     #[must_use]
     pub fn delete_horizon(&self) -> Option<TimestampMs> {
-        self.has(at::DELETE_HORIZON_BIT).then(|| self.base_timestamp())
+        self.has(at::DELETE_HORIZON_BIT)
+            .then(|| self.base_timestamp())
     }
 
     /// Returns the idempotent producer, or [`ProducerId::NONE`].

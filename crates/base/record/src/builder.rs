@@ -68,8 +68,13 @@ impl BatchBuilder {
         self
     }
 
-    pub fn push<'h, H>(&mut self, timestamp: TimestampMs, key: Option<&[u8]>, value: Option<&[u8]>, headers: H)
-    where
+    pub fn push<'h, H>(
+        &mut self,
+        timestamp: TimestampMs,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: H,
+    ) where
         H: IntoIterator<Item = (&'h str, Option<&'h [u8]>)>,
         H::IntoIter: Clone,
     {
@@ -80,9 +85,15 @@ impl BatchBuilder {
         let timestamp_delta = timestamp.0.wrapping_sub(self.base_timestamp);
         let offset_delta = long(self.count);
         let headers = headers.into_iter();
-        let (header_count, header_bytes) = headers.clone().fold((0, 0), |(count, bytes), (name, value)| {
-            (count + 1, bytes + blob_size(Some(name.as_bytes())) + blob_size(value))
-        });
+        let (header_count, header_bytes) =
+            headers
+                .clone()
+                .fold((0, 0), |(count, bytes), (name, value)| {
+                    (
+                        count + 1,
+                        bytes + blob_size(Some(name.as_bytes())) + blob_size(value),
+                    )
+                });
         let size = 1
             + varint::size(timestamp_delta)
             + varint::size(offset_delta)
@@ -131,12 +142,19 @@ impl BatchBuilder {
         let count = i32::try_from(self.count)
             .ok()
             .filter(|count| *count > 0)
-            .ok_or(Error::Counts { record_count: 0, last_offset_delta: -1 })?;
+            .ok_or(Error::Counts {
+                record_count: 0,
+                last_offset_delta: -1,
+            })?;
         let max_timestamp = self.max_timestamp;
         let (producer_id, producer_epoch, sequence) = self.producer;
         let payload = self.codec.compress(self.records)?;
         let bytes = BATCH_HEADER_BYTES + payload.len();
-        let too_large = Error::TooLarge { bytes, limit: i32::MAX as usize, option: "bytes a batch can count" };
+        let too_large = Error::TooLarge {
+            bytes,
+            limit: i32::MAX as usize,
+            option: "bytes a batch can count",
+        };
         let length = i32::try_from(bytes - LENGTH_PREFIX_BYTES).map_err(|_| too_large)?;
 
         let mut whole = Vec::with_capacity(bytes);
@@ -190,7 +208,9 @@ fn long(number: usize) -> i64 {
 }
 
 fn blob_size(content: Option<&[u8]>) -> usize {
-    content.map_or(1, |content| varint::size(long(content.len())) + content.len())
+    content.map_or(1, |content| {
+        varint::size(long(content.len())) + content.len()
+    })
 }
 
 fn write_blob(out: &mut Vec<u8>, content: Option<&[u8]>) {

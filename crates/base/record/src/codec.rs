@@ -8,7 +8,8 @@ use bytes::Bytes;
 use std::fmt;
 use std::io::{Read, Write};
 
-/// Compression type of a batch. The numbers are those of the attributes field: stored, never renumber.
+/// Compression type of a batch. The numbers are those of the attributes field: stored, never
+/// renumber.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
     #[default]
@@ -33,7 +34,10 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { decompressed_bytes_max: 64 << 20, records_max: 1 << 20 }
+        Self {
+            decompressed_bytes_max: 64 << 20,
+            records_max: 1 << 20,
+        }
     }
 }
 
@@ -41,8 +45,8 @@ impl Default for Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compression {
     pub codec: Codec,
-    /// Compression level as in Kafka's topic configuration. Ignored for Snappy, which has no levels, and for LZ4,
-    /// because this implementation has only one.
+    /// Compression level as in Kafka's topic configuration. Ignored for Snappy, which has no
+    /// levels, and for LZ4, because this implementation has only one.
     pub level: i32,
 }
 
@@ -72,7 +76,10 @@ impl Compression {
             Codec::Lz4 => lz4::compress(&plain),
             Codec::Zstd => zstd::stream::encode_all(plain.as_slice(), self.level),
         };
-        compressed.map_err(|error| Error::Decompression { codec: self.codec, problem: error.to_string() })
+        compressed.map_err(|error| Error::Decompression {
+            codec: self.codec,
+            problem: error.to_string(),
+        })
     }
 }
 
@@ -85,7 +92,10 @@ impl Codec {
     /// # Errors
     /// [`Error::UnknownCodec`].
     pub fn from_id(id: u8) -> Result<Self, Error> {
-        Self::ALL.get(usize::from(id)).copied().ok_or(Error::UnknownCodec { id })
+        Self::ALL
+            .get(usize::from(id))
+            .copied()
+            .ok_or(Error::UnknownCodec { id })
     }
 
     #[must_use]
@@ -110,19 +120,26 @@ impl Codec {
         Compression::from(self).compress(plain)
     }
 
-    /// Decompresses at most `limit` bytes. Memory use follows the actual output, never a size claimed by the input.
+    /// Decompresses at most `limit` bytes. Memory use follows the actual output, never a size
+    /// claimed by the input.
     ///
     /// # Errors
-    /// [`Error::DecompressedTooLarge`] if the output exceeds the limit, [`Error::Decompression`] for invalid input.
+    /// [`Error::DecompressedTooLarge`] if the output exceeds the limit, [`Error::Decompression`]
+    /// for invalid input.
     pub fn decompress(self, compressed: &Bytes, limit: usize) -> Result<Bytes, Error> {
         match self {
-            Self::None if compressed.len() > limit => Err(Error::DecompressedTooLarge { codec: self, limit }),
+            Self::None if compressed.len() > limit => {
+                Err(Error::DecompressedTooLarge { codec: self, limit })
+            }
             Self::None => Ok(compressed.clone()),
-            Self::Gzip => self.read_limited(flate2::bufread::MultiGzDecoder::new(compressed.as_ref()), limit),
+            Self::Gzip => self.read_limited(
+                flate2::bufread::MultiGzDecoder::new(compressed.as_ref()),
+                limit,
+            ),
             Self::Snappy => snappy::decompress(compressed, limit),
             Self::Lz4 => self.read_limited(lz4::reader(compressed), limit),
-            // A frame can request a window of up to 128 MiB, as level 22 does. Memory is used only for bytes that are
-            // actually decompressed.
+            // A frame can request a window of up to 128 MiB, as level 22 does. Memory is used only
+            // for bytes that are actually decompressed.
             Self::Zstd => {
                 let reader = zstd::stream::read::Decoder::with_buffer(compressed.as_ref())
                     .map_err(|error| self.decompression_error(&error))?;
@@ -133,7 +150,10 @@ impl Codec {
 
     fn read_limited(self, reader: impl Read, limit: usize) -> Result<Bytes, Error> {
         let mut plain = Vec::new();
-        reader.take(limit as u64 + 1).read_to_end(&mut plain).map_err(|error| self.decompression_error(&error))?;
+        reader
+            .take(limit as u64 + 1)
+            .read_to_end(&mut plain)
+            .map_err(|error| self.decompression_error(&error))?;
         if plain.len() > limit {
             return Err(Error::DecompressedTooLarge { codec: self, limit });
         }
@@ -141,7 +161,10 @@ impl Codec {
     }
 
     fn decompression_error(self, error: &std::io::Error) -> Error {
-        Error::Decompression { codec: self, problem: error.to_string() }
+        Error::Decompression {
+            codec: self,
+            problem: error.to_string(),
+        }
     }
 }
 
@@ -155,7 +178,10 @@ impl std::str::FromStr for Codec {
     type Err = UnknownCodecName;
 
     fn from_str(name: &str) -> Result<Self, UnknownCodecName> {
-        Self::ALL.into_iter().find(|codec| codec.name() == name).ok_or_else(|| UnknownCodecName(name.to_owned()))
+        Self::ALL
+            .into_iter()
+            .find(|codec| codec.name() == name)
+            .ok_or_else(|| UnknownCodecName(name.to_owned()))
     }
 }
 
@@ -165,7 +191,8 @@ impl std::str::FromStr for Codec {
 pub struct UnknownCodecName(String);
 
 fn gzip(plain: &[u8], level: i32) -> std::io::Result<Vec<u8>> {
-    let level = u32::try_from(level).map_or_else(|_| flate2::Compression::default(), flate2::Compression::new);
+    let level = u32::try_from(level)
+        .map_or_else(|_| flate2::Compression::default(), flate2::Compression::new);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
     encoder.write_all(plain)?;
     encoder.finish()

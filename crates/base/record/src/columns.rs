@@ -1,4 +1,5 @@
-//! Records as columns, the common format of tasks, connectors, guests and SQL. It avoids a struct per record.
+//! Records as columns, the common format of tasks, connectors, guests and SQL. It avoids a struct
+//! per record.
 //!
 //! ```text
 //! BinaryColumn of 3 values "ab", null, "c":     ends [2, 2, 3]   data "abc"   nulls [false, true, false], or absent if none is null
@@ -22,7 +23,11 @@ impl BinaryColumn {
     /// Creates an empty column with room for `values` values of `bytes` bytes in total.
     #[must_use]
     pub fn with_capacity(values: usize, bytes: usize) -> Self {
-        Self { ends: Vec::with_capacity(values), nulls: None, data: Vec::with_capacity(bytes) }
+        Self {
+            ends: Vec::with_capacity(values),
+            nulls: None,
+            data: Vec::with_capacity(bytes),
+        }
     }
 
     /// Adds a value. A column holds at most 4 GiB. Callers limit their batches to far less.
@@ -34,17 +39,24 @@ impl BinaryColumn {
             nulls.push(value.is_none());
         }
         self.data.extend_from_slice(value.unwrap_or_default());
-        self.ends.push(u32::try_from(self.data.len()).unwrap_or(u32::MAX));
+        self.ends
+            .push(u32::try_from(self.data.len()).unwrap_or(u32::MAX));
     }
 
     /// Returns the value at `index`, or `None` if it is null or out of range.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&[u8]> {
-        if self.nulls.as_ref().is_some_and(|nulls| nulls.get(index).copied().unwrap_or(true)) {
+        if self
+            .nulls
+            .as_ref()
+            .is_some_and(|nulls| nulls.get(index).copied().unwrap_or(true))
+        {
             return None;
         }
         let end = *self.ends.get(index)? as usize;
-        let start = index.checked_sub(1).map_or(0, |before| self.ends[before] as usize);
+        let start = index
+            .checked_sub(1)
+            .map_or(0, |before| self.ends[before] as usize);
         self.data.get(start..end)
     }
 
@@ -105,19 +117,26 @@ impl HeaderColumn {
             self.names.push(Some(name.as_bytes()));
             self.values.push(value);
         }
-        self.ends.push(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
+        self.ends
+            .push(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
     }
 
     /// Adds the headers of one record from a batch. Invalid UTF-8 in names is replaced.
-    pub(crate) fn push_raw<'a>(&mut self, headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) {
+    pub(crate) fn push_raw<'a>(
+        &mut self,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) {
         for (name, value) in headers {
             match std::str::from_utf8(name) {
                 Ok(_) => self.names.push(Some(name)),
-                Err(_) => self.names.push(Some(String::from_utf8_lossy(name).as_bytes())),
+                Err(_) => self
+                    .names
+                    .push(Some(String::from_utf8_lossy(name).as_bytes())),
             }
             self.values.push(value);
         }
-        self.ends.push(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
+        self.ends
+            .push(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
     }
 
     /// Returns the headers of the record at `index` in order.
@@ -125,11 +144,21 @@ impl HeaderColumn {
         self.slice(index)
     }
 
-    pub(crate) fn slice(&self, index: usize) -> impl Iterator<Item = (&str, Option<&[u8]>)> + Clone {
+    pub(crate) fn slice(
+        &self,
+        index: usize,
+    ) -> impl Iterator<Item = (&str, Option<&[u8]>)> + Clone {
         let end = self.ends.get(index).map_or(0, |end| *end as usize);
-        let start = index.checked_sub(1).and_then(|before| self.ends.get(before)).map_or(0, |end| *end as usize);
-        (start.min(end)..end)
-            .map(|at| (std::str::from_utf8(self.names.get(at).unwrap_or_default()).unwrap_or(""), self.values.get(at)))
+        let start = index
+            .checked_sub(1)
+            .and_then(|before| self.ends.get(before))
+            .map_or(0, |end| *end as usize);
+        (start.min(end)..end).map(|at| {
+            (
+                std::str::from_utf8(self.names.get(at).unwrap_or_default()).unwrap_or(""),
+                self.values.get(at),
+            )
+        })
     }
 
     /// Returns the number of records.
@@ -203,7 +232,8 @@ impl Columns {
         value: Option<&[u8]>,
         headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>,
     ) {
-        self.offsets.push(i64::try_from(self.offsets.len()).unwrap_or(i64::MAX));
+        self.offsets
+            .push(i64::try_from(self.offsets.len()).unwrap_or(i64::MAX));
         self.timestamps.push(timestamp);
         self.keys.push(key);
         self.values.push(value);
@@ -222,6 +252,9 @@ impl Columns {
     /// Returns the size of keys, values and headers, which batch limits refer to.
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
-        self.keys.data.len() + self.values.data.len() + self.headers.names.data.len() + self.headers.values.data.len()
+        self.keys.data.len()
+            + self.values.data.len()
+            + self.headers.names.data.len()
+            + self.headers.values.data.len()
     }
 }

@@ -3,10 +3,12 @@
 use crate::codec::Codec;
 use millstream_types::ErrorKind;
 
-/// Category of a rejected batch. The network layer converts it to the Kafka error code of the same name.
+/// Category of a rejected batch. The network layer converts it to the Kafka error code of the same
+/// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// `CORRUPT_MESSAGE`: the bytes are not a batch, or were changed in transit. The client can retry.
+    /// `CORRUPT_MESSAGE`: the bytes are not a batch, or were changed in transit. The client can
+    /// retry.
     CorruptMessage,
     /// `INVALID_RECORD`: the batch violates a rule. A retry cannot succeed.
     InvalidRecord,
@@ -26,7 +28,9 @@ pub enum InvalidRecord {
         index: usize,
     },
     /// The producer set LogAppendTime, which only the broker may do.
-    #[error("record {index} of the batch has the timestamp type LogAppendTime, which only the broker can set")]
+    #[error(
+        "record {index} of the batch has the timestamp type LogAppendTime, which only the broker can set"
+    )]
     TimestampType {
         /// Index of the record in its batch.
         index: usize,
@@ -51,7 +55,9 @@ impl InvalidRecord {
     #[must_use]
     pub const fn index(&self) -> usize {
         match self {
-            Self::KeyMissing { index } | Self::TimestampType { index } | Self::Timestamp { index, .. } => *index,
+            Self::KeyMissing { index }
+            | Self::TimestampType { index }
+            | Self::Timestamp { index, .. } => *index,
         }
     }
 
@@ -65,7 +71,10 @@ fn summarize(invalid: &[InvalidRecord]) -> String {
     match invalid {
         [] => "no record is told".to_owned(),
         [one] => one.to_string(),
-        [first, others @ ..] => format!("{first}; {} more records of the batch are invalid", others.len()),
+        [first, others @ ..] => format!(
+            "{first}; {} more records of the batch are invalid",
+            others.len()
+        ),
     }
 }
 
@@ -99,7 +108,9 @@ pub enum Error {
         magic: u8,
     },
     /// The CRC does not match the bytes.
-    #[error("CRC of the batch is {computed:#010x}, its header says {stored:#010x}; the bytes were changed in transit")]
+    #[error(
+        "CRC of the batch is {computed:#010x}, its header says {stored:#010x}; the bytes were changed in transit"
+    )]
     Crc {
         /// CRC in the header.
         stored: u32,
@@ -145,7 +156,9 @@ pub enum Error {
         batches: usize,
     },
     /// The base offset of a client's batch is not 0.
-    #[error("the batch's base offset is {base_offset}; expected 0, because the broker assigns offsets")]
+    #[error(
+        "the batch's base offset is {base_offset}; expected 0, because the broker assigns offsets"
+    )]
     BaseOffset { base_offset: i64 },
     /// A stored batch does not continue the previous one.
     #[error("a batch begins at offset {base_offset}; expected {expected} or later")]
@@ -158,8 +171,13 @@ pub enum Error {
     #[error("the batch is a control batch; only brokers write those")]
     Control,
     /// A batch of an idempotent producer has no sequence number.
-    #[error("the batch of producer {producer_id} has sequence {base_sequence}; expected at least 0")]
-    Sequence { producer_id: i64, base_sequence: i32 },
+    #[error(
+        "the batch of producer {producer_id} has sequence {base_sequence}; expected at least 0"
+    )]
+    Sequence {
+        producer_id: i64,
+        base_sequence: i32,
+    },
     /// A record cannot be parsed or violates a rule.
     #[error("record {index} of the batch: {problem}")]
     Record {
@@ -186,7 +204,9 @@ pub enum Error {
         problem: String,
     },
     /// The decompressed records exceed the limit.
-    #[error("the batch's {codec} bytes decompress to more than {limit} bytes; send smaller batches")]
+    #[error(
+        "the batch's {codec} bytes decompress to more than {limit} bytes; send smaller batches"
+    )]
     DecompressedTooLarge { codec: Codec, limit: usize },
 }
 
@@ -196,7 +216,9 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self.reason() {
             Reason::CorruptMessage => ErrorKind::Corrupt,
-            Reason::InvalidRecord | Reason::MessageTooLarge | Reason::InvalidTimestamp => ErrorKind::Invalid,
+            Reason::InvalidRecord | Reason::MessageTooLarge | Reason::InvalidTimestamp => {
+                ErrorKind::Invalid
+            }
         }
     }
 
@@ -204,14 +226,19 @@ impl Error {
     #[must_use]
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Length { .. } | Self::Crc { .. } | Self::Order { .. } | Self::Decompression { .. } => {
-                Reason::CorruptMessage
-            }
-            // Like Kafka, treat unknown formats as corruption and formats that are no longer supported as invalid.
+            Self::Length { .. }
+            | Self::Crc { .. }
+            | Self::Order { .. }
+            | Self::Decompression { .. } => Reason::CorruptMessage,
+            // Like Kafka, treat unknown formats as corruption and formats that are no longer
+            // supported as invalid.
             Self::Magic { magic } if *magic > 2 => Reason::CorruptMessage,
             Self::TooLarge { .. } => Reason::MessageTooLarge,
-            Self::Records(invalid) if invalid.iter().any(InvalidRecord::concerns_timestamp) => Reason::InvalidTimestamp,
-            // Like Kafka, ignore an incomplete batch. A request without a complete one is an invalid record.
+            Self::Records(invalid) if invalid.iter().any(InvalidRecord::concerns_timestamp) => {
+                Reason::InvalidTimestamp
+            }
+            // Like Kafka, ignore an incomplete batch. A request without a complete one is an
+            // invalid record.
             Self::Truncated { .. }
             | Self::Magic { .. }
             | Self::UnknownCodec { .. }

@@ -1,4 +1,5 @@
-//! Field positions of a record batch v2. They are part of the disk and wire formats, so never change them.
+//! Field positions of a record batch v2. They are part of the disk and wire formats, so never
+//! change them.
 //!
 //! ```text
 //! 0            8        12            16      17    21           23                27              35             43
@@ -41,10 +42,13 @@ pub const DELETE_HORIZON_BIT: u16 = 1 << 6;
 /// All defined attribute bits. Rewriting a header clears all other bits, as in Kafka.
 pub const DEFINED_BITS: u16 = (1 << 7) - 1;
 
-/// Returns the `N` bytes at `position`, or zeros if the buffer is too short. Callers check the length of the header
-/// first.
+/// Returns the `N` bytes at `position`, or zeros if the buffer is too short. Callers check the
+/// length of the header first.
 fn array<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
-    bytes.get(position..position + N).and_then(|slice| slice.try_into().ok()).unwrap_or([0; N])
+    bytes
+        .get(position..position + N)
+        .and_then(|slice| slice.try_into().ok())
+        .unwrap_or([0; N])
 }
 
 pub fn u16_at(bytes: &[u8], position: usize) -> u16 {
@@ -67,7 +71,8 @@ pub fn i64_at(bytes: &[u8], position: usize) -> i64 {
     i64::from_be_bytes(array(bytes, position))
 }
 
-/// Returns the CRC-32C (Castagnoli) of the concatenated parts, as used by batches and producer snapshots.
+/// Returns the CRC-32C (Castagnoli) of the concatenated parts, as used by batches and producer
+/// snapshots.
 #[must_use]
 pub fn crc32c(parts: &[&[u8]]) -> u32 {
     let mut crc = Crc32c::new();

@@ -1,7 +1,8 @@
-//! Record batches in Kafka's format v2: validation, building, compression, and conversion to columns.
+//! Record batches in Kafka's format v2: validation, building, compression, and conversion to
+//! columns.
 //!
-//! All other crates treat a batch as opaque bytes. This crate also reads and writes the fields of records in Kafka's
-//! internal topics. It does no I/O and knows nothing about topics.
+//! All other crates treat a batch as opaque bytes. This crate also reads and writes the fields of
+//! records in Kafka's internal topics. It does no I/O and knows nothing about topics.
 
 mod batch;
 mod builder;

@@ -9,8 +9,8 @@ pub struct Output {
     pub topic: usize,
     /// Records in the order of the input.
     pub records: Columns,
-    /// Index of the input record for each output record. The input record determines the partition of an output record
-    /// without a key, and its timestamp if the transform set none.
+    /// Index of the input record for each output record. The input record determines the partition
+    /// of an output record without a key, and its timestamp if the transform set none.
     pub inputs: Vec<u32>,
 }
 

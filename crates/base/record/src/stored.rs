@@ -1,5 +1,5 @@
-//! Reads and writes the fields of records in Kafka's internal topics (`__consumer_offsets`, `__transaction_state`). The
-//! caller defines the schema and the error type.
+//! Reads and writes the fields of records in Kafka's internal topics (`__consumer_offsets`,
+//! `__transaction_state`). The caller defines the schema and the error type.
 //!
 //! ```text
 //!              plain                        flexible
@@ -45,25 +45,39 @@ impl<'a> StoredReader<'a> {
     /// Creates a reader for the plain layout.
     #[must_use]
     pub const fn plain(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, is_flexible: false }
+        Self {
+            rest: bytes,
+            is_flexible: false,
+        }
     }
 
     /// Creates a reader for the flexible layout.
     #[must_use]
     pub const fn flexible(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes, is_flexible: true }
+        Self {
+            rest: bytes,
+            is_flexible: true,
+        }
     }
 
-    /// Reads the version before a value. Accepts `0..=newest`, and uses the flexible layout from `flexible_from` on.
+    /// Reads the version before a value. Accepts `0..=newest`, and uses the flexible layout from
+    /// `flexible_from` on.
     ///
     /// # Errors
     /// Fails if the version is missing or unknown.
-    pub fn versioned(bytes: &'a [u8], newest: i16, flexible_from: i16) -> Result<(Self, i16), Malformed> {
+    pub fn versioned(
+        bytes: &'a [u8],
+        newest: i16,
+        flexible_from: i16,
+    ) -> Result<(Self, i16), Malformed> {
         let mut reader = Self::plain(bytes);
         let version = reader.i16("value version")?;
         if !(0..=newest).contains(&version) {
             let why = "it is newer than this Millstream knows: start a newer one";
-            return Err(Malformed { field: "value version", why });
+            return Err(Malformed {
+                field: "value version",
+                why,
+            });
         }
         reader.is_flexible = version >= flexible_from;
         Ok((reader, version))
@@ -130,17 +144,27 @@ impl<'a> StoredReader<'a> {
                 return Ok(number);
             }
         }
-        Err(Malformed { field, why: "a number has more than 5 bytes" })
+        Err(Malformed {
+            field,
+            why: "a number has more than 5 bytes",
+        })
     }
 
     fn length(&mut self, is_wide: bool, field: &'static str) -> Result<Option<usize>, Malformed> {
         if self.is_flexible {
             return Ok(self.varint(field)?.checked_sub(1));
         }
-        let length = if is_wide { self.i32(field)? } else { i32::from(self.i16(field)?) };
+        let length = if is_wide {
+            self.i32(field)?
+        } else {
+            i32::from(self.i16(field)?)
+        };
         match length {
             -1 => Ok(None),
-            length => usize::try_from(length).map(Some).map_err(|_| Malformed { field, why: "a length is negative" }),
+            length => usize::try_from(length).map(Some).map_err(|_| Malformed {
+                field,
+                why: "a length is negative",
+            }),
         }
     }
 
@@ -149,9 +173,17 @@ impl<'a> StoredReader<'a> {
     /// # Errors
     /// Fails if the string is incomplete or not UTF-8.
     pub fn nullable(&mut self, field: &'static str) -> Result<Option<String>, Malformed> {
-        let Some(length) = self.length(false, field)? else { return Ok(None) };
+        let Some(length) = self.length(false, field)? else {
+            return Ok(None);
+        };
         let text = std::str::from_utf8(self.take(length, field)?);
-        Ok(Some(text.map_err(|_| Malformed { field, why: "it is not UTF-8" })?.to_owned()))
+        Ok(Some(
+            text.map_err(|_| Malformed {
+                field,
+                why: "it is not UTF-8",
+            })?
+            .to_owned(),
+        ))
     }
 
     /// Reads a string.
@@ -217,8 +249,12 @@ impl<'a> StoredReader<'a> {
             return Ok(());
         }
         for _ in 0..self.varint("tagged fields")? {
-            let (tag, size) = (self.varint("tag")?, self.varint("tag size")?);
-            visit(tag, StoredReader::flexible(self.take(size, "tagged field")?))?;
+            let tag = self.varint("tag")?;
+            let size = self.varint("tag size")?;
+            visit(
+                tag,
+                StoredReader::flexible(self.take(size, "tagged field")?),
+            )?;
         }
         Ok(())
     }
@@ -238,11 +274,17 @@ impl<'a> StoredReader<'a> {
 }
 
 const fn truncated(field: &'static str) -> Malformed {
-    Malformed { field, why: "the record ends early" }
+    Malformed {
+        field,
+        why: "the record ends early",
+    }
 }
 
 const fn null(field: &'static str) -> Malformed {
-    Malformed { field, why: "it is null" }
+    Malformed {
+        field,
+        why: "it is null",
+    }
 }
 
 /// Writer for one key or value. It produces no record if a string is too long for its length field.
@@ -266,16 +308,25 @@ impl StoredWriter {
         Self::new(version, true)
     }
 
-    /// Creates a writer for the content of a tagged field, which has the flexible layout and no version.
+    /// Creates a writer for the content of a tagged field, which has the flexible layout and no
+    /// version.
     #[must_use]
     pub const fn field() -> Self {
-        Self { out: Vec::new(), is_flexible: true, is_too_long: false }
+        Self {
+            out: Vec::new(),
+            is_flexible: true,
+            is_too_long: false,
+        }
     }
 
     fn new(version: i16, is_flexible: bool) -> Self {
         let mut out = Vec::with_capacity(64);
         out.put_i16(version);
-        Self { out, is_flexible, is_too_long: false }
+        Self {
+            out,
+            is_flexible,
+            is_too_long: false,
+        }
     }
 
     /// Returns the written bytes, or `None` if a string was too long.
@@ -348,11 +399,19 @@ impl StoredWriter {
     }
 
     pub fn null_array(&mut self) {
-        if self.is_flexible { self.varint(0) } else { self.out.put_i32(-1) }
+        if self.is_flexible {
+            self.varint(0)
+        } else {
+            self.out.put_i32(-1)
+        }
     }
 
     /// Writes an array.
-    pub fn each<T>(&mut self, items: impl ExactSizeIterator<Item = T>, mut item: impl FnMut(&mut Self, T)) {
+    pub fn each<T>(
+        &mut self,
+        items: impl ExactSizeIterator<Item = T>,
+        mut item: impl FnMut(&mut Self, T),
+    ) {
         self.count(items.len());
         for one in items {
             item(self, one);
@@ -376,7 +435,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn written(is_flexible: bool, text: &str, bytes: &[u8], numbers: &[i32]) -> Bytes {
-        let mut writer = if is_flexible { StoredWriter::flexible(3) } else { StoredWriter::plain(3) };
+        let mut writer = if is_flexible {
+            StoredWriter::flexible(3)
+        } else {
+            StoredWriter::plain(3)
+        };
         writer.string(text);
         writer.nullable(None);
         writer.bytes(bytes);
@@ -416,8 +479,15 @@ mod tests {
     #[test]
     fn a_length_beyond_the_bytes_names_its_field() {
         let (mut reader, _) = StoredReader::versioned(&[0, 0, 0x7f, 0xff], 0, 1).unwrap();
-        assert_eq!(reader.string("name"), Err(Malformed { field: "name", why: "the record ends early" }));
-        let (mut reader, _) = StoredReader::versioned(&[0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff], 0, 0).unwrap();
+        assert_eq!(
+            reader.string("name"),
+            Err(Malformed {
+                field: "name",
+                why: "the record ends early"
+            })
+        );
+        let (mut reader, _) =
+            StoredReader::versioned(&[0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff], 0, 0).unwrap();
         assert!(reader.count("items").is_err());
     }
 }

@@ -3,7 +3,8 @@
 /// Size of the longest 64-bit varint.
 const VARLONG_BYTES_MAX: usize = 10;
 
-/// Reads a signed varint from the start of `bytes`. Returns `None` if it is incomplete or longer than 64 bits.
+/// Reads a signed varint from the start of `bytes`. Returns `None` if it is incomplete or longer
+/// than 64 bits.
 #[inline(always)]
 pub fn read(bytes: &mut &[u8]) -> Option<i64> {
     // Most fields are lengths and deltas below 64, and most others are below 8,192.
@@ -14,7 +15,9 @@ pub fn read(bytes: &mut &[u8]) -> Option<i64> {
         }
         [first, second, ref rest @ ..] if second < 0x80 => {
             *bytes = rest;
-            Some(zigzag_decode(u64::from(first & 0x7f) | u64::from(second) << 7))
+            Some(zigzag_decode(
+                u64::from(first & 0x7f) | u64::from(second) << 7,
+            ))
         }
         _ => read_long(bytes),
     }

@@ -50,7 +50,10 @@ pub struct RawRecord<'a> {
 
 /// Reads a length and that many bytes. Returns `None` for invalid input and `Some(None)` for null.
 #[inline(always)]
-#[expect(clippy::option_option, reason = "a null value and a broken one are different things")]
+#[expect(
+    clippy::option_option,
+    reason = "a null value and a broken one are different things"
+)]
 fn blob<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     match varint::read(bytes)? {
         -1 => Some(None),
@@ -71,12 +74,16 @@ pub struct RecordSummary {
     pub all_have_keys: bool,
 }
 
-/// Fast path of the validation, about twice as fast as parsing. It accepts `count` (at least one) records that fill
-/// `bytes`, are in order, have no headers, and whose numbers take at most two bytes, as in most batches. For all other
-/// input it returns `None`, and [`next`] finds the exact error.
+/// Fast path of the validation, about twice as fast as parsing. It accepts `count` (at least one)
+/// records that fill `bytes`, are in order, have no headers, and whose numbers take at most two
+/// bytes, as in most batches. For all other input it returns `None`, and [`next`] finds the exact
+/// error.
 pub fn scan_fast(bytes: &[u8], count: usize) -> Option<RecordSummary> {
-    let mut summary =
-        RecordSummary { timestamp_delta_min: i64::MAX, timestamp_delta_max: i64::MIN, all_have_keys: true };
+    let mut summary = RecordSummary {
+        timestamp_delta_min: i64::MAX,
+        timestamp_delta_max: i64::MIN,
+        all_have_keys: true,
+    };
     let mut at = 0;
     for place in (0..).take(count) {
         let length = usize::try_from(varint::read_short(bytes, &mut at)?).ok()?;
@@ -107,14 +114,16 @@ fn skip(bytes: &[u8], at: &mut usize) -> Option<bool> {
     Some(true)
 }
 
-/// Reads the first record of `bytes`. Inlined with all it calls, so that callers pay only for the fields they use.
+/// Reads the first record of `bytes`. Inlined with all it calls, so that callers pay only for the
+/// fields they use.
 #[inline(always)]
 pub fn next<'a>(bytes: &mut &'a [u8], index: usize) -> Result<RawRecord<'a>, Error> {
     let malformed = |problem| Error::Record { index, problem };
     let length = varint::read(bytes).ok_or_else(|| malformed("its length does not parse"))?;
     let length = usize::try_from(length).map_err(|_| malformed("its length is negative"))?;
-    let (mut record, rest) =
-        bytes.split_at_checked(length).ok_or_else(|| malformed("it is longer than what is left of its batch"))?;
+    let (mut record, rest) = bytes
+        .split_at_checked(length)
+        .ok_or_else(|| malformed("it is longer than what is left of its batch"))?;
     *bytes = rest;
     fields(&mut record).map_err(malformed)
 }
@@ -129,13 +138,24 @@ fn fields<'a>(record: &mut &'a [u8]) -> Result<RawRecord<'a>, &'static str> {
     let key = blob(record).ok_or("its key does not fit in it")?;
     let value = blob(record).ok_or("its value does not fit in it")?;
     let headers = headers(record)?;
-    Ok(RawRecord { timestamp_delta, offset_delta, key, value, headers, body })
+    Ok(RawRecord {
+        timestamp_delta,
+        offset_delta,
+        key,
+        value,
+        headers,
+        body,
+    })
 }
 
 #[inline(always)]
 fn headers<'a>(record: &mut &'a [u8]) -> Result<Headers<'a>, &'static str> {
     // Most records have no headers.
-    if let [0] = record { Ok(Headers { bytes: &[] }) } else { nonempty_headers(record) }
+    if let [0] = record {
+        Ok(Headers { bytes: &[] })
+    } else {
+        nonempty_headers(record)
+    }
 }
 
 #[inline(never)]
@@ -145,10 +165,16 @@ fn nonempty_headers<'a>(record: &mut &'a [u8]) -> Result<Headers<'a>, &'static s
     let count = usize::try_from(count).map_err(|_| "its header count is negative")?;
     let bytes = *record;
     for _ in 0..count {
-        blob(record).ok_or("a header's name does not fit in it")?.ok_or("a header's name is null")?;
+        blob(record)
+            .ok_or("a header's name does not fit in it")?
+            .ok_or("a header's name is null")?;
         blob(record).ok_or("a header's value does not fit in it")?;
     }
-    if record.is_empty() { Ok(Headers { bytes }) } else { Err("bytes are left after its headers") }
+    if record.is_empty() {
+        Ok(Headers { bytes })
+    } else {
+        Err("bytes are left after its headers")
+    }
 }
 
 #[cfg(test)]
@@ -160,7 +186,11 @@ mod tests {
 
     type Contents = (i64, Option<Vec<u8>>, Option<Vec<u8>>, bool);
 
-    fn write_record(out: &mut Vec<u8>, place: i64, (timestamp_delta, key, value, has_header): &Contents) {
+    fn write_record(
+        out: &mut Vec<u8>,
+        place: i64,
+        (timestamp_delta, key, value, has_header): &Contents,
+    ) {
         let len = |bytes: &[u8]| i64::try_from(bytes.len()).expect("short");
         let mut record = vec![0];
         varint::write(&mut record, *timestamp_delta);
@@ -177,9 +207,13 @@ mod tests {
 
     /// Computes the expected result of [`scan_fast`] by parsing each record.
     fn read(mut bytes: &[u8], count: usize) -> Option<RecordSummary> {
-        let raws: Result<Vec<RawRecord<'_>>, Error> = (0..count).map(|index| next(&mut bytes, index)).collect();
+        let raws: Result<Vec<RawRecord<'_>>, Error> =
+            (0..count).map(|index| next(&mut bytes, index)).collect();
         let raws = raws.ok().filter(|_| bytes.is_empty())?;
-        let in_order = raws.iter().zip(0..).all(|(raw, place)| raw.offset_delta == place);
+        let in_order = raws
+            .iter()
+            .zip(0..)
+            .all(|(raw, place)| raw.offset_delta == place);
         let deltas = raws.iter().map(|raw| raw.timestamp_delta);
         in_order.then_some(RecordSummary {
             timestamp_delta_min: deltas.clone().min()?,
@@ -189,7 +223,8 @@ mod tests {
     }
 
     proptest! {
-        /// The fast path returns the same result as parsing, or nothing, also after a byte was changed or removed.
+        /// The fast path returns the same result as parsing, or nothing, also after a byte was
+        /// changed or removed.
         #[test]
         fn scanning_records_agrees_with_decoding_them(
             records in vec((-10_000..10_000i64, option::of(vec(any::<u8>(), 0..200)), option::of(vec(any::<u8>(), 0..200)), prop::bool::weighted(0.05)), 1..100),

@@ -1,9 +1,12 @@
-//! Mutates valid batches. No mutation may cause a panic, and accepted batches must be readable from a log.
+//! Mutates valid batches. No mutation may cause a panic, and accepted batches must be readable from
+//! a log.
 //!
 //! The test is deterministic: the seed is fixed, and a failure prints the batch.
 
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split};
+use millstream_record::{
+    BatchBuilder, CRC_COVERS_FROM, Codec, Limits, ValidationRules, check, crc32c, split,
+};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -12,10 +15,19 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::cell::Cell;
 
 const CASES: u32 = 20_000;
-const LIMITS: Limits = Limits { decompressed_bytes_max: 1 << 20, records_max: 1 << 10 };
+const LIMITS: Limits = Limits {
+    decompressed_bytes_max: 1 << 20,
+    records_max: 1 << 10,
+};
 /// Byte patterns that often break decoders.
-const HOSTILE: [&[u8]; 6] =
-    [&[0x7f, 0xff, 0xff, 0xff], &[0xff; 4], &[0x80, 0, 0, 0], &[0; 4], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0x80; 10]];
+const HOSTILE: [&[u8]; 6] = [
+    &[0x7f, 0xff, 0xff, 0xff],
+    &[0xff; 4],
+    &[0x80, 0, 0, 0],
+    &[0; 4],
+    &[0xff, 0xff, 0xff, 0xff, 0x0f],
+    &[0x80; 10],
+];
 
 fn batch(codec: Codec) -> Vec<u8> {
     let mut builder = BatchBuilder::new(codec);
@@ -29,7 +41,11 @@ fn batch(codec: Codec) -> Vec<u8> {
         );
     }
     builder.push(TimestampMs(1), None, None, []);
-    builder.build(Offset(0), LeaderEpoch(0)).unwrap().into_bytes().to_vec()
+    builder
+        .build(Offset(0), LeaderEpoch(0))
+        .unwrap()
+        .into_bytes()
+        .to_vec()
 }
 
 /// Mutation of a batch. Optionally corrects its length and CRC.
@@ -46,8 +62,20 @@ fn mutation() -> impl Strategy<Value = Mutation> {
     let codec = proptest::sample::select(Codec::ALL.to_vec());
     let hostile = proptest::option::weighted(0.3, (any::<Index>(), 0..HOSTILE.len()));
     let cut = proptest::option::weighted(0.2, any::<Index>());
-    let parts = (codec, vec(any::<(Index, u8)>(), 0..4), hostile, cut, prop::bool::weighted(0.8));
-    parts.prop_map(|(codec, bytes, hostile, cut, has_valid_crc)| Mutation { codec, bytes, hostile, cut, has_valid_crc })
+    let parts = (
+        codec,
+        vec(any::<(Index, u8)>(), 0..4),
+        hostile,
+        cut,
+        prop::bool::weighted(0.8),
+    );
+    parts.prop_map(|(codec, bytes, hostile, cut, has_valid_crc)| Mutation {
+        codec,
+        bytes,
+        hostile,
+        cut,
+        has_valid_crc,
+    })
 }
 
 fn mutated(mutation: &Mutation) -> Bytes {
@@ -75,16 +103,26 @@ fn mutated(mutation: &Mutation) -> Bytes {
 
 #[test]
 fn mutated_batches_never_panic_validation_or_reads() {
-    let config = Config { cases: CASES, failure_persistence: None, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let (taken, refused, read) = (Cell::new(0u32), Cell::new(0u32), Cell::new(0u32));
+    let config = Config {
+        cases: CASES,
+        failure_persistence: None,
+        ..Config::default()
+    };
+    let mut runner =
+        TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    let taken = Cell::new(0u32);
+    let refused = Cell::new(0u32);
+    let read = Cell::new(0u32);
     let outcome = runner.run(&mutation(), |mutation| {
         let bytes = mutated(&mutation);
         match check(bytes.clone(), &ValidationRules::client(1 << 20)) {
             Ok(batches) => {
                 taken.set(taken.get() + 1);
                 prop_assert_eq!(batches.len(), 1);
-                prop_assert_eq!(split(batches[0].bytes().clone()).map(|found| found.len()), Ok(1));
+                prop_assert_eq!(
+                    split(batches[0].bytes().clone()).map(|found| found.len()),
+                    Ok(1)
+                );
             }
             Err(error) => {
                 refused.set(refused.get() + 1);
@@ -103,6 +141,11 @@ fn mutated_batches_never_panic_validation_or_reads() {
         panic!("{failure}");
     }
     // Make sure that the mutations produce both accepted and rejected batches.
-    let (taken, refused, read) = (taken.get(), refused.get(), read.get());
-    assert!(taken > CASES / 20 && refused > CASES / 4 && read > CASES / 20, "{taken} {refused} {read}");
+    let taken = taken.get();
+    let refused = refused.get();
+    let read = read.get();
+    assert!(
+        taken > CASES / 20 && refused > CASES / 4 && read > CASES / 20,
+        "{taken} {refused} {read}"
+    );
 }

@@ -1,10 +1,17 @@
 //! Property tests: decoding returns the built records for each codec, and no input causes a panic.
 use bytes::Bytes;
-use millstream_record::{BatchBuilder, Codec, Columns, Limits, TimestampType, ValidationRules, check, encode, split};
+use millstream_record::{
+    BatchBuilder, Codec, Columns, Limits, TimestampType, ValidationRules, check, encode, split,
+};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use proptest::prelude::*;
 
-type Record = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
+type Record = (
+    i64,
+    Option<Vec<u8>>,
+    Option<Vec<u8>>,
+    Vec<(String, Option<Vec<u8>>)>,
+);
 
 fn record() -> impl Strategy<Value = Record> {
     let blob = || proptest::option::of(proptest::collection::vec(any::<u8>(), 0..200));
@@ -16,7 +23,9 @@ fn record() -> impl Strategy<Value = Record> {
 fn columns(records: &[Record]) -> Columns {
     let mut columns = Columns::default();
     for (timestamp, key, value, headers) in records {
-        let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref()));
         columns.push(*timestamp, key.as_deref(), value.as_deref(), headers);
     }
     columns
@@ -92,5 +101,9 @@ proptest! {
 
 #[test]
 fn a_builder_without_records_makes_no_batch() {
-    assert!(BatchBuilder::new(Codec::Zstd).build(Offset(0), LeaderEpoch(0)).is_err());
+    assert!(
+        BatchBuilder::new(Codec::Zstd)
+            .build(Offset(0), LeaderEpoch(0))
+            .is_err()
+    );
 }

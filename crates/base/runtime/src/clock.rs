@@ -27,7 +27,9 @@ impl SystemClock {
     /// Creates a clock whose elapsed time starts now.
     #[must_use]
     pub fn new() -> Self {
-        Self { start: Instant::now() }
+        Self {
+            start: Instant::now(),
+        }
     }
 }
 
@@ -39,9 +41,14 @@ impl Default for SystemClock {
 
 #[async_trait]
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "this is the port that others must use instead")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the port that others must use instead"
+    )]
     fn now(&self) -> TimestampMs {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
     }
 
@@ -54,7 +61,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// Virtual time (tokio's paused time). It stands still while any task can run, and otherwise jumps to the next timer.
+/// Virtual time (tokio's paused time). It stands still while any task can run, and otherwise jumps
+/// to the next timer.
 pub struct SimClock {
     start: Instant,
     /// Difference between wall clock and elapsed time, in milliseconds.
@@ -68,10 +76,14 @@ impl SimClock {
     /// Creates a clock that starts at 2026-01-01T00:00:00Z.
     #[must_use]
     pub fn new() -> Self {
-        Self { start: Instant::now(), ahead_ms: AtomicI64::new(0) }
+        Self {
+            start: Instant::now(),
+            ahead_ms: AtomicI64::new(0),
+        }
     }
 
-    /// Changes the wall clock by `by_ms`, like an administrator or NTP. The elapsed time does not change.
+    /// Changes the wall clock by `by_ms`, like an administrator or NTP. The elapsed time does not
+    /// change.
     pub fn jump(&self, by_ms: i64) {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
@@ -87,7 +99,11 @@ impl Default for SimClock {
 impl Clock for SimClock {
     fn now(&self) -> TimestampMs {
         let passed = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
-        TimestampMs(SIM_EPOCH_MS.saturating_add(passed).saturating_add(self.ahead_ms.load(Ordering::Relaxed)))
+        TimestampMs(
+            SIM_EPOCH_MS
+                .saturating_add(passed)
+                .saturating_add(self.ahead_ms.load(Ordering::Relaxed)),
+        )
     }
 
     fn elapsed(&self) -> Duration {

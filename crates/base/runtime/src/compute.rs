@@ -1,14 +1,19 @@
-//! Compute runtime for guests and query planning. They run on threads with lower priority and large stacks, never on an
-//! I/O thread. Each query has dedicated threads ([`Compute::dedicated`]).
+//! Compute runtime for guests and query planning. They run on threads with lower priority and large
+//! stacks, never on an I/O thread. Each query has dedicated threads ([`Compute::dedicated`]).
 
 use crate::time_slice::use_default_time_slice;
 use std::future::Future;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Stack size of a compute thread. The SQL engine limits statements and plans to a size whose recursion fits into it. Only the pages
-/// that a thread touches use memory. Frames are several times larger without optimization.
-const STACK_BYTES: usize = if cfg!(debug_assertions) { 1 << 30 } else { 256 << 20 };
+/// Stack size of a compute thread. The SQL engine limits statements and plans to a size whose
+/// recursion fits into it. Only the pages that a thread touches use memory. Frames are several
+/// times larger without optimization.
+const STACK_BYTES: usize = if cfg!(debug_assertions) {
+    1 << 30
+} else {
+    256 << 20
+};
 /// Unix niceness of the compute threads, which gives I/O threads priority.
 const NICENESS: i32 = 5;
 
@@ -44,11 +49,17 @@ impl Compute {
         Self::new("compute", cores, || lower_priority(NICENESS))
     }
 
-    /// Starts `count` threads for one long job. The operating system schedules them fairly beside all other threads, even if the job
-    /// never yields. Each thread runs `on_start` first. Dropping the last handle aborts the job and ends the threads at its next yield. In
-    /// a simulation the job runs on the caller's runtime.
+    /// Starts `count` threads for one long job. The operating system schedules them fairly beside
+    /// all other threads, even if the job never yields. Each thread runs `on_start` first. Dropping
+    /// the last handle aborts the job and ends the threads at its next yield. In a simulation the
+    /// job runs on the caller's runtime.
     #[must_use]
-    pub fn dedicated(&self, name: &'static str, count: usize, on_start: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn dedicated(
+        &self,
+        name: &'static str,
+        count: usize,
+        on_start: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
         if self.0.is_none() {
             return Self(None);
         }
@@ -59,11 +70,15 @@ impl Compute {
         })
     }
 
-    /// Starts one thread of ordinary priority for short work that must not wait for anything else in the process, such as
-    /// heartbeats. In a simulation the work runs on the caller's runtime.
+    /// Starts one thread of ordinary priority for short work that must not wait for anything else
+    /// in the process, such as heartbeats. In a simulation the work runs on the caller's runtime.
     #[must_use]
     pub fn low_latency(&self, name: &'static str) -> Self {
-        if self.0.is_none() { Self(None) } else { Self::new(name, 1, || {}) }
+        if self.0.is_none() {
+            Self(None)
+        } else {
+            Self::new(name, 1, || {})
+        }
     }
 
     fn new(name: &'static str, count: usize, on_start: impl Fn() + Send + Sync + 'static) -> Self {
@@ -74,7 +89,11 @@ impl Compute {
             .enable_all()
             .on_thread_start(on_start)
             .build();
-        Self(runtime.ok().map(|runtime| Arc::new(OwnedRuntime(Some(runtime)))))
+        Self(
+            runtime
+                .ok()
+                .map(|runtime| Arc::new(OwnedRuntime(Some(runtime)))),
+        )
     }
 
     /// Uses the caller's own runtime, for simulation.
@@ -105,7 +124,8 @@ impl Compute {
     }
 }
 
-/// Lowers the priority of the calling thread. A new thread inherits the priority of the thread that started it.
+/// Lowers the priority of the calling thread. A new thread inherits the priority of the thread that
+/// started it.
 fn lower_priority(niceness: i32) {
     // Without the required permission the thread keeps its priority.
     let _ = rustix::process::nice(niceness);
@@ -122,10 +142,19 @@ impl<T> Drop for AbortOnDrop<T> {
 impl<T> Future for AbortOnDrop<T> {
     type Output = Result<T, ComputeError>;
 
-    fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Self::Output> {
+    fn poll(
+        mut self: std::pin::Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Self::Output> {
         std::pin::Pin::new(&mut self.0)
             .poll(context)
-            .map_err(|error| if error.is_panic() { ComputeError::Panicked } else { ComputeError::Stopping })
+            .map_err(|error| {
+                if error.is_panic() {
+                    ComputeError::Panicked
+                } else {
+                    ComputeError::Stopping
+                }
+            })
     }
 }
 
@@ -135,7 +164,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_reported_to_the_caller() {
-        assert_eq!(Compute::threads().run(async { panic!("on purpose") }).await, Err::<(), _>(ComputeError::Panicked));
+        assert_eq!(
+            Compute::threads().run(async { panic!("on purpose") }).await,
+            Err::<(), _>(ComputeError::Panicked)
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +184,10 @@ mod tests {
         assert!(futures::poll!(&mut running).is_pending());
         begun.wait();
         assert_eq!(shared.run(async { 1 }).await, Ok(1));
-        assert_eq!(shared.dedicated("other", 1, || {}).run(async { 2 }).await, Ok(2));
+        assert_eq!(
+            shared.dedicated("other", 1, || {}).run(async { 2 }).await,
+            Ok(2)
+        );
         release.send(()).expect("the thread is still there");
         assert_eq!(running.await, Ok(()));
     }
@@ -160,8 +195,15 @@ mod tests {
     #[tokio::test]
     async fn deep_recursion_fits_the_stack() {
         fn depth(n: u64) -> u64 {
-            if n == 0 { 0 } else { 1 + std::hint::black_box(depth(n - 1)) }
+            if n == 0 {
+                0
+            } else {
+                1 + std::hint::black_box(depth(n - 1))
+            }
         }
-        assert_eq!(Compute::threads().run(async { depth(50_000) }).await, Ok(50_000));
+        assert_eq!(
+            Compute::threads().run(async { depth(50_000) }).await,
+            Ok(50_000)
+        );
     }
 }

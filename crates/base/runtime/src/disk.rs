@@ -31,9 +31,9 @@ pub type DiskWork = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// File system access.
 #[async_trait]
 pub trait Disk: Send + Sync + 'static {
-    /// Runs `work` on a thread where file operations may block. Each operation is then a direct system call without a
-    /// thread switch. Use it for work with many small operations, such as opening a log. Safe to drop: running work is
-    /// completed.
+    /// Runs `work` on a thread where file operations may block. Each operation is then a direct
+    /// system call without a thread switch. Use it for work with many small operations, such as
+    /// opening a log. Safe to drop: running work is completed.
     ///
     /// # Errors
     /// Fails if `work` panicked.
@@ -42,8 +42,9 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Runs `work`, which polls a future. The first sync that the future reaches runs on this thread, because switching
-    /// to another thread would take longer than many syncs. Other tasks of this thread move to another one meanwhile.
+    /// Runs `work`, which polls a future. The first sync that the future reaches runs on this
+    /// thread, because switching to another thread would take longer than many syncs. Other tasks
+    /// of this thread move to another one meanwhile.
     fn with_inline_sync(&self, work: &mut dyn FnMut()) {
         work();
     }
@@ -53,13 +54,17 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the entries of a directory, sorted by name.
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>>;
 
-    /// Creates a directory and its missing parents. Each new directory is durable after `sync_dir` of its parent.
+    /// Creates a directory and its missing parents. Each new directory is durable after `sync_dir`
+    /// of its parent.
     async fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a directory and its missing parents, and syncs them.
     async fn create_dir_durable(&self, path: &Path) -> io::Result<()> {
         let mut parents = Vec::new();
-        for folder in path.ancestors().filter(|folder| !folder.as_os_str().is_empty()) {
+        for folder in path
+            .ancestors()
+            .filter(|folder| !folder.as_os_str().is_empty())
+        {
             if self.exists(folder).await? {
                 break;
             }
@@ -72,7 +77,8 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Renames a file or directory, and replaces the target if it exists. Durable after `sync_dir` of the parent.
+    /// Renames a file or directory, and replaces the target if it exists. Durable after `sync_dir`
+    /// of the parent.
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     async fn remove_file(&self, path: &Path) -> io::Result<()>;
@@ -89,8 +95,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the available and the total space of the disk that contains `path`.
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)>;
 
-    /// Returns a number that a file gets when it is created. The file keeps it when it is renamed, and a copy gets another
-    /// one. `None` if the disk has no such numbers.
+    /// Returns a number that a file gets when it is created. The file keeps it when it is renamed,
+    /// and a copy gets another one. `None` if the disk has no such numbers.
     async fn birth(&self, _path: &Path) -> io::Result<Option<u64>> {
         Ok(None)
     }
@@ -102,7 +108,8 @@ pub trait Disk: Send + Sync + 'static {
         file.read_at(0, len).await
     }
 
-    /// Syncs the whole file system that contains `path`. For hundreds of files this is cheaper than to sync each.
+    /// Syncs the whole file system that contains `path`. For hundreds of files this is cheaper than
+    /// to sync each.
     async fn sync_all(&self, path: &Path) -> io::Result<()>;
 
     /// Replaces a small file atomically: after a crash it has either the old or the new content.
@@ -113,8 +120,8 @@ pub trait Disk: Send + Sync + 'static {
         self.sync_dir(path.parent().unwrap_or(Path::new("."))).await
     }
 
-    /// First half of [`Disk::write_atomic`]: writes a temporary file that the caller syncs and renames to `path`.
-    /// Returns its path.
+    /// First half of [`Disk::write_atomic`]: writes a temporary file that the caller syncs and
+    /// renames to `path`. Returns its path.
     async fn write_temporary(&self, path: &Path, content: Bytes) -> io::Result<PathBuf> {
         let mut temporary = PathBuf::from(path).into_os_string();
         temporary.push(".tmp");
@@ -128,24 +135,24 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
-/// Open file that grows at its end. Several tasks can call it concurrently, but the caller must serialize appends and
-/// truncations.
+/// Open file that grows at its end. Several tasks can call it concurrently, but the caller must
+/// serialize appends and truncations.
 #[async_trait]
 pub trait DiskFile: Send + Sync + 'static {
-    /// Appends the buffers to the file in the page cache, without a thread switch. Returns the position of the first
-    /// byte. After an error the file has its previous length.
+    /// Appends the buffers to the file in the page cache, without a thread switch. Returns the
+    /// position of the first byte. After an error the file has its previous length.
     async fn append(&self, buffers: &[Bytes]) -> io::Result<u64> {
         let end = self.len();
         self.append_at(end, buffers).await?;
         Ok(end)
     }
 
-    /// Writes the buffers from `position` on, for files that are longer than their valid content. After an error the
-    /// file is truncated to `position`.
+    /// Writes the buffers from `position` on, for files that are longer than their valid content.
+    /// After an error the file is truncated to `position`.
     async fn append_at(&self, position: u64, buffers: &[Bytes]) -> io::Result<()>;
 
-    /// Reads `len` bytes from `position`, or fewer at the end of the file. Data that is not in the page cache is read
-    /// by the disk pool.
+    /// Reads `len` bytes from `position`, or fewer at the end of the file. Data that is not in the
+    /// page cache is read by the disk pool.
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes>;
 
     /// Overwrites existing bytes, such as a checkpoint within an index. Not for logs.
@@ -157,7 +164,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Truncates the file to `len` bytes.
     async fn truncate(&self, len: u64) -> io::Result<()>;
 
-    /// Preallocates disk space for a file length of `len`, which avoids fragmentation. 0 releases unused space.
+    /// Preallocates disk space for a file length of `len`, which avoids fragmentation. 0 releases
+    /// unused space.
     async fn reserve(&self, _len: u64) -> io::Result<()> {
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 /// Name of the lock file, as in Kafka.
 pub const LOCK_FILE: &str = ".lock";
 
-/// Locks a directory for this process until the returned file is dropped. Returns `None` if another process holds the
-/// lock. On a simulated disk the lock is always free.
+/// Locks a directory for this process until the returned file is dropped. Returns `None` if another
+/// process holds the lock. On a simulated disk the lock is always free.
 ///
 /// # Errors
 /// I/O errors.

@@ -1,7 +1,8 @@
-//! Interfaces to the machine: clock, random numbers, tasks, shutdown and disk. Each has a real implementation and one
-//! for deterministic simulation from a seed.
+//! Interfaces to the machine: clock, random numbers, tasks, shutdown and disk. Each has a real
+//! implementation and one for deterministic simulation from a seed.
 //!
-//! All nondeterminism must go through this crate. Other crates do not know which implementation they use.
+//! All nondeterminism must go through this crate. Other crates do not know which implementation
+//! they use.
 
 mod clock;
 mod compute;
@@ -21,8 +22,8 @@ pub use folder_lock::{LOCK_FILE, lock_folder};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use real_disk::RealDisk;
 pub use reserve::{
-    RESERVE_FREE_BYTES_MIN, fill_reserve, refill_reserve, release_for_deletion, release_for_start, release_reserve,
-    restore_reserve,
+    RESERVE_FREE_BYTES_MIN, fill_reserve, refill_reserve, release_for_deletion, release_for_start,
+    release_reserve, restore_reserve,
 };
 pub use sim_disk::{Fault, SimDisk};
 pub use tasks::{Shutdown, Tasks};
@@ -55,8 +56,8 @@ impl Runtime {
         }
     }
 
-    /// Creates a simulated machine from `seed`. `disk` can outlive a simulated crash. Must be called within a
-    /// current-thread tokio runtime with paused time.
+    /// Creates a simulated machine from `seed`. `disk` can outlive a simulated crash. Must be
+    /// called within a current-thread tokio runtime with paused time.
     #[must_use]
     pub fn simulated(seed: u64, disk: Arc<SimDisk>) -> Self {
         Self {

@@ -46,7 +46,9 @@ pub struct SystemRandom(SeededRandom);
 impl SystemRandom {
     #[must_use]
     pub fn new() -> Self {
-        Self(SeededRandom::new(RandomState::new().build_hasher().finish()))
+        Self(SeededRandom::new(
+            RandomState::new().build_hasher().finish(),
+        ))
     }
 }
 
@@ -68,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_seed_gives_the_same_numbers_again() {
-        let (first, second) = (SeededRandom::new(7), SeededRandom::new(7));
+        let first = SeededRandom::new(7);
+        let second = SeededRandom::new(7);
         assert!((0..100).all(|_| first.next_u64() == second.next_u64()));
     }
 

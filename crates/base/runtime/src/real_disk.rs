@@ -1,5 +1,5 @@
-//! Files of the operating system. Appends and reads of cached pages run directly; blocking operations run on tokio's
-//! blocking threads.
+//! Files of the operating system. Appends and reads of cached pages run directly; blocking
+//! operations run on tokio's blocking threads.
 
 use crate::disk::{Disk, DiskFile, DiskWork, EntryKind, OpenMode};
 use async_trait::async_trait;
@@ -20,8 +20,8 @@ use tokio::sync::Semaphore;
 /// Maximum number of buffers per vectored write. Linux allows 1,024.
 const IOVECS_MAX: usize = 256;
 
-/// Maximum number of concurrent syncs on the calling threads. Without a limit, a disk that hangs could block all
-/// threads of the runtime.
+/// Maximum number of concurrent syncs on the calling threads. Without a limit, a disk that hangs
+/// could block all threads of the runtime.
 const INLINE_SYNCS_MAX: usize = 64;
 static INLINE_SYNCS: Semaphore = Semaphore::const_new(INLINE_SYNCS_MAX);
 
@@ -51,13 +51,26 @@ thread_local! {
 }
 
 /// Runs a blocking operation on the disk pool, or on this thread if that is allowed.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    if BLOCKING_MODE.get() == BlockingMode::Always { work() } else { on_pool(work).await }
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    if BLOCKING_MODE.get() == BlockingMode::Always {
+        work()
+    } else {
+        on_pool(work).await
+    }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is the disk pool that others must use instead")]
-async fn on_pool<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this is the disk pool that others must use instead"
+)]
+async fn on_pool<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)?
 }
 
 /// Allows this thread to block until the guard is dropped, which also happens on a panic.
@@ -92,7 +105,8 @@ impl Disk for RealDisk {
     }
 
     fn with_inline_sync(&self, work: &mut dyn FnMut()) {
-        let _here = (BLOCKING_MODE.get() == BlockingMode::Never).then(|| BlockingGuard::begin(BlockingMode::OneSync));
+        let _here = (BLOCKING_MODE.get() == BlockingMode::Never)
+            .then(|| BlockingGuard::begin(BlockingMode::OneSync));
         work();
     }
 
@@ -107,7 +121,10 @@ impl Disk for RealDisk {
             };
             let file = open_noatime(&mut options, &path)?;
             let len = AtomicU64::new(file.metadata()?.len());
-            Ok(Arc::new(RealFile { file: Arc::new(file), len }) as Arc<dyn DiskFile>)
+            Ok(Arc::new(RealFile {
+                file: Arc::new(file),
+                len,
+            }) as Arc<dyn DiskFile>)
         })
         .await
     }
@@ -118,7 +135,11 @@ impl Disk for RealDisk {
             let mut entries = Vec::new();
             for entry in std::fs::read_dir(path)? {
                 let entry = entry?;
-                let kind = if entry.file_type()?.is_dir() { EntryKind::Directory } else { EntryKind::File };
+                let kind = if entry.file_type()?.is_dir() {
+                    EntryKind::Directory
+                } else {
+                    EntryKind::File
+                };
                 if let Ok(name) = entry.file_name().into_string() {
                     entries.push((name, kind));
                 }
@@ -135,7 +156,8 @@ impl Disk for RealDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         blocking(move || std::fs::rename(from, to)).await
     }
 
@@ -150,7 +172,11 @@ impl Disk for RealDisk {
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let path = if path.as_os_str().is_empty() { PathBuf::from(".") } else { path.to_owned() };
+        let path = if path.as_os_str().is_empty() {
+            PathBuf::from(".")
+        } else {
+            path.to_owned()
+        };
         blocking(move || File::open(path)?.sync_all()).await
     }
 
@@ -164,13 +190,18 @@ impl Disk for RealDisk {
         blocking(move || path.try_exists()).await
     }
 
-    // The birth time is better than the inode number, which a restored file can inherit from the deleted original and
-    // which some network file systems change with each mount.
+    // The birth time is better than the inode number, which a restored file can inherit from the
+    // deleted original and which some network file systems change with each mount.
     async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
         let path = path.to_owned();
         let file = blocking(move || std::fs::metadata(path)).await?;
-        let time = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let nanos = time.and_then(|time| u64::try_from(time.as_nanos()).ok()).filter(|nanos| *nanos > 0);
+        let time = file
+            .created()
+            .ok()
+            .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let nanos = time
+            .and_then(|time| u64::try_from(time.as_nanos()).ok())
+            .filter(|nanos| *nanos > 0);
         Ok(Some(nanos.unwrap_or(file.ino())))
     }
 
@@ -184,11 +215,16 @@ impl Disk for RealDisk {
     }
 }
 
-/// Opens a file with O_NOATIME, because an update of the access time costs more than the read of a small file, and
-/// would follow each append to a log. Only the owner of a file can use this flag.
+/// Opens a file with O_NOATIME, because an update of the access time costs more than the read of a
+/// small file, and would follow each append to a log. Only the owner of a file can use this flag.
 fn open_noatime(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
-    match options.custom_flags(OFlags::NOATIME.bits().cast_signed()).open(path) {
-        Err(error) if error.raw_os_error() == Some(Errno::PERM.raw_os_error()) => options.custom_flags(0).open(path),
+    match options
+        .custom_flags(OFlags::NOATIME.bits().cast_signed())
+        .open(path)
+    {
+        Err(error) if error.raw_os_error() == Some(Errno::PERM.raw_os_error()) => {
+            options.custom_flags(0).open(path)
+        }
         opened => opened,
     }
 }
@@ -200,16 +236,22 @@ struct RealFile {
 
 impl RealFile {
     fn write_all(&self, buffers: &[Bytes], mut position: u64) -> io::Result<u64> {
-        // A batch has a header and the rest, and zeros may follow. Avoid an allocation for up to three buffers.
+        // A batch has a header and the rest, and zeros may follow. Avoid an allocation for up to
+        // three buffers.
         let mut few = [IoSlice::new(&[]); 3];
         let mut many;
         let mut pending = match buffers.len() {
             len @ 0..=3 => {
-                few.iter_mut().zip(buffers).for_each(|(slice, buffer)| *slice = IoSlice::new(buffer));
+                few.iter_mut()
+                    .zip(buffers)
+                    .for_each(|(slice, buffer)| *slice = IoSlice::new(buffer));
                 &mut few[..len]
             }
             _ => {
-                many = buffers.iter().map(|buffer| IoSlice::new(buffer)).collect::<Vec<_>>();
+                many = buffers
+                    .iter()
+                    .map(|buffer| IoSlice::new(buffer))
+                    .collect::<Vec<_>>();
                 many.as_mut_slice()
             }
         };
@@ -229,13 +271,18 @@ impl RealFile {
         Ok(position)
     }
 
-    /// Reads only from the page cache. Returns `None` if data is missing there or the file system does not support
-    /// this.
+    /// Reads only from the page cache. Returns `None` if data is missing there or the file system
+    /// does not support this.
     fn read_cached(&self, position: u64, buffer: &mut [u8]) -> Option<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
             let mut slices = [IoSliceMut::new(&mut buffer[filled..])];
-            match rustix::io::preadv2(&*self.file, &mut slices, position + filled as u64, ReadWriteFlags::NOWAIT) {
+            match rustix::io::preadv2(
+                &*self.file,
+                &mut slices,
+                position + filled as u64,
+                ReadWriteFlags::NOWAIT,
+            ) {
                 Ok(0) => return Some(filled),
                 Ok(read) => filled += read,
                 Err(Errno::INTR) => {}
@@ -293,7 +340,8 @@ impl DiskFile for RealFile {
 
     async fn write_at(&self, position: u64, content: Bytes) -> io::Result<()> {
         self.file.write_all_at(&content, position)?;
-        self.len.fetch_max(position + content.len() as u64, Ordering::AcqRel);
+        self.len
+            .fetch_max(position + content.len() as u64, Ordering::AcqRel);
         Ok(())
     }
 
@@ -317,7 +365,8 @@ impl DiskFile for RealFile {
     }
 
     async fn reserve(&self, len: u64) -> io::Result<()> {
-        let (file, used) = (self.file.clone(), self.len());
+        let file = self.file.clone();
+        let used = self.len();
         blocking(move || {
             use rustix::fs::{FallocateFlags, fallocate};
             if len == 0 {
@@ -356,23 +405,37 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let file = RealDisk::new().open(&path, OpenMode::Append).await.unwrap();
-        let taken = || std::fs::metadata(&path).map(|file| (file.len(), file.blocks() * 512)).unwrap();
+        let taken = || {
+            std::fs::metadata(&path)
+                .map(|file| (file.len(), file.blocks() * 512))
+                .unwrap()
+        };
         file.reserve(1 << 20).await.unwrap();
         let (len, reserved) = taken();
         assert_eq!(len, 0, "it is as long as what was written");
         file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
         file.reserve(0).await.unwrap();
         let (len, left) = taken();
-        assert_eq!((len, file.read_at(0, 9).await.unwrap()), (5, Bytes::from_static(b"batch")));
+        assert_eq!(
+            (len, file.read_at(0, 9).await.unwrap()),
+            (5, Bytes::from_static(b"batch"))
+        );
         // Some file systems cannot preallocate space.
-        assert!(reserved == 0 || reserved >= 1 << 20 && left < reserved, "{reserved} {left}");
+        assert!(
+            reserved == 0 || reserved >= 1 << 20 && left < reserved,
+            "{reserved} {left}"
+        );
     }
 
-    /// Starts two syncs with `with_inline_sync` and polls each once. A sync that went to the disk pool has no result yet.
+    /// Starts two syncs with `with_inline_sync` and polls each once. A sync that went to the disk
+    /// pool has no result yet.
     async fn two_syncs() -> [Option<io::Result<()>>; 2] {
         let folder = tempfile::tempdir().unwrap();
         let disk = RealDisk::new();
-        let file = disk.open(&folder.path().join("log"), OpenMode::Append).await.unwrap();
+        let file = disk
+            .open(&folder.path().join("log"), OpenMode::Append)
+            .await
+            .unwrap();
         file.append(&[Bytes::from_static(b"batch")]).await.unwrap();
         let mut done = [None, None];
         disk.with_inline_sync(&mut || done = std::array::from_fn(|_| file.sync().now_or_never()));
@@ -383,7 +446,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn only_the_first_sync_runs_inline() {
         assert!(matches!(two_syncs().await, [Some(Ok(())), None]));
-        let others = INLINE_SYNCS.acquire_many(INLINE_SYNCS_MAX as u32).await.unwrap();
+        let others = INLINE_SYNCS
+            .acquire_many(INLINE_SYNCS_MAX as u32)
+            .await
+            .unwrap();
         assert!(matches!(two_syncs().await, [None, None]));
         drop(others);
         assert!(matches!(two_syncs().await, [Some(Ok(())), None]));

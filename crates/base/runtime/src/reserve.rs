@@ -1,5 +1,5 @@
-//! Disk space reserved by a file in the data folder. On a full disk it is released for the writes that make room: a lower
-//! retention, the deletion of a topic, the start of the node.
+//! Disk space reserved by a file in the data folder. On a full disk it is released for the writes
+//! that make room: a lower retention, the deletion of a topic, the start of the node.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use std::path::Path;
 const FILE: &str = "millstream.reserve";
 /// Number of pieces in a full reserve.
 const PIECES: u64 = 16;
-/// Bytes that are released at once. Producers can use up released space, so the reserve is released one piece at a time.
+/// Bytes that are released at once. Producers can use up released space, so the reserve is released
+/// one piece at a time.
 const PIECE: u64 = 256 << 10;
 /// Free bytes that a disk needs before its reserve is filled.
 pub const RESERVE_FREE_BYTES_MIN: u64 = 4 * PIECES * PIECE;
@@ -24,7 +25,11 @@ pub async fn fill_reserve(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
     if free < RESERVE_FREE_BYTES_MIN {
         return Ok(());
     }
-    grow(&*disk.open(&folder.join(FILE), OpenMode::Append).await?, PIECES * PIECE).await
+    grow(
+        &*disk.open(&folder.join(FILE), OpenMode::Append).await?,
+        PIECES * PIECE,
+    )
+    .await
 }
 
 /// Fills the reserve again if the data folder has one.
@@ -32,7 +37,11 @@ pub async fn fill_reserve(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
 /// # Errors
 /// The disk rejects the writes.
 pub async fn refill_reserve(disk: &dyn Disk, folder: &Path) -> io::Result<()> {
-    if disk.exists(&folder.join(FILE)).await? { fill_reserve(disk, folder).await } else { Ok(()) }
+    if disk.exists(&folder.join(FILE)).await? {
+        fill_reserve(disk, folder).await
+    } else {
+        Ok(())
+    }
 }
 
 /// Releases one piece of the reserve. Returns false if nothing was left.
@@ -40,13 +49,24 @@ pub async fn release_reserve(disk: &dyn Disk, folder: &Path) -> bool {
     release_above(disk, folder, 0).await
 }
 
-/// Like [`release_reserve`], for a deletion that will free `freed` bytes. Small deletions are frequent, and another writer may take
-/// each released piece. They therefore leave half of the reserve for the metadata and the next start.
+/// Like [`release_reserve`], for a deletion that will free `freed` bytes. Small deletions are
+/// frequent, and another writer may take each released piece. They therefore leave half of the
+/// reserve for the metadata and the next start.
 pub async fn release_for_deletion(disk: &dyn Disk, folder: &Path, freed: u64) -> bool {
-    release_above(disk, folder, if freed < PIECES * PIECE { PIECES / 2 * PIECE } else { 0 }).await
+    release_above(
+        disk,
+        folder,
+        if freed < PIECES * PIECE {
+            PIECES / 2 * PIECE
+        } else {
+            0
+        },
+    )
+    .await
 }
 
-/// Reserves released pieces again after a deletion, as far as the disk has room, before other writers take the freed space.
+/// Reserves released pieces again after a deletion, as far as the disk has room, before other
+/// writers take the freed space.
 pub async fn restore_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
     if pieces > 0
         && let Ok(file) = disk.open(&folder.join(FILE), OpenMode::Append).await
@@ -56,14 +76,19 @@ pub async fn restore_reserve(disk: &dyn Disk, folder: &Path, pieces: u64) {
     }
 }
 
-/// Releases one piece of the reserve if the disk has no space for the files that a starting node writes.
+/// Releases one piece of the reserve if the disk has no space for the files that a starting node
+/// writes.
 pub async fn release_for_start(disk: &dyn Disk, folder: &Path) -> bool {
     let is_full = disk.space(folder).await.is_ok_and(|(free, _)| free < PIECE);
     is_full && release_reserve(disk, folder).await
 }
 
 async fn grow(file: &dyn DiskFile, len: u64) -> io::Result<()> {
-    let piece = [Bytes::from(vec![0; usize::try_from(PIECE).map_err(io::Error::other)?])];
+    let piece = [Bytes::from(vec![
+        0;
+        usize::try_from(PIECE)
+            .map_err(io::Error::other)?
+    ])];
     while file.len() < len.min(PIECES * PIECE) {
         file.append(&piece).await?;
     }
@@ -93,7 +118,9 @@ mod tests {
 
     #[tokio::test]
     async fn small_deletions_leave_half_of_the_reserve() {
-        let (disk, folder, mut released) = (SimDisk::new(), Path::new("/data"), [0, 0]);
+        let disk = SimDisk::new();
+        let folder = Path::new("/data");
+        let mut released = [0, 0];
         disk.create_dir_durable(folder).await.unwrap();
         fill_reserve(&disk, folder).await.unwrap();
         while release_for_deletion(&disk, folder, PIECE).await {

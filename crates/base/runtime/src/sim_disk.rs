@@ -25,18 +25,19 @@ pub enum Fault {
     FullUntilTruncated,
     /// Every write and sync fails.
     WriteError,
-    /// The disk was removed, so its paths do not exist. Operations on open files still succeed, but their data is lost.
+    /// The disk was removed, so its paths do not exist. Operations on open files still succeed, but
+    /// their data is lost.
     Missing,
 }
 
-/// In-memory disk with the weakest durability that POSIX allows. A power failure loses unsynced changes
-/// ([`SimDisk::after_power_cut`]):
+/// In-memory disk with the weakest durability that POSIX allows. A power failure loses unsynced
+/// changes ([`SimDisk::after_power_cut`]):
 ///
-/// - Bytes written to a file since its last sync: all of them, none, all after some position, or some of the sectors in
-///   any order. One sector may be torn. A truncation may be undone as well.
-/// - Names created, renamed and removed in a directory since its last sync: a later change never survives without the
-///   earlier ones of the same directory. A synced file in an unsynced directory can be lost, and so can a directory with
-///   its content.
+/// - Bytes written to a file since its last sync: all of them, none, all after some position, or
+///   some of the sectors in any order. One sector may be torn. A truncation may be undone as well.
+/// - Names created, renamed and removed in a directory since its last sync: a later change never
+///   survives without the earlier ones of the same directory. A synced file in an unsynced
+///   directory can be lost, and so can a directory with its content.
 #[derive(Default)]
 pub struct SimDisk {
     tree: Mutex<Tree>,
@@ -51,24 +52,41 @@ impl SimDisk {
         Self::default()
     }
 
-    /// Creates an empty disk whose syncs let other tasks run first, so that a crash can happen during a sync.
+    /// Creates an empty disk whose syncs let other tasks run first, so that a crash can happen
+    /// during a sync.
     #[must_use]
     pub fn slow() -> Self {
-        Self { properties: Arc::new(DiskProperties { slow: true, ..DiskProperties::default() }), ..Self::default() }
+        Self {
+            properties: Arc::new(DiskProperties {
+                slow: true,
+                ..DiskProperties::default()
+            }),
+            ..Self::default()
+        }
     }
 
-    /// Returns the disk after a power failure at this moment. `draw(n)` must return a number in `0..=n`. Tasks that
-    /// still use this disk do not affect the returned one.
+    /// Returns the disk after a power failure at this moment. `draw(n)` must return a number in
+    /// `0..=n`. Tasks that still use this disk do not affect the returned one.
     #[must_use]
     pub fn after_power_cut(&self, draw: impl FnMut(u64) -> u64) -> Self {
-        let properties = Arc::new(DiskProperties { slow: self.properties.slow, ..DiskProperties::default() });
-        Self { tree: Mutex::new(self.tree.lock().after_crash(&properties, draw)), properties, copies: self.copies }
+        let properties = Arc::new(DiskProperties {
+            slow: self.properties.slow,
+            ..DiskProperties::default()
+        });
+        Self {
+            tree: Mutex::new(self.tree.lock().after_crash(&properties, draw)),
+            properties,
+            copies: self.copies,
+        }
     }
 
     /// Returns a disk to which all files were copied, as by a backup program.
     #[must_use]
     pub fn copied(&self) -> Self {
-        Self { copies: self.copies + 1, ..self.after_power_cut(|len| len) }
+        Self {
+            copies: self.copies + 1,
+            ..self.after_power_cut(|len| len)
+        }
     }
 
     /// Simulates a power failure in place. Only files that are still open keep the previous state.
@@ -84,8 +102,8 @@ impl SimDisk {
         *self.properties.fault.lock() = fault;
     }
 
-    /// Sets or clears an error condition for one directory, as if it were a separate disk. A file belongs to the
-    /// directory where it was created.
+    /// Sets or clears an error condition for one directory, as if it were a separate disk. A file
+    /// belongs to the directory where it was created.
     pub fn set_fault_in(&self, folder: &Path, fault: Option<Fault>) {
         let mut faults = self.properties.folder_faults.lock();
         match fault {
@@ -94,7 +112,8 @@ impl SimDisk {
         }
     }
 
-    /// Flips bits of a stored byte to simulate corruption. Returns false if the file has no such byte.
+    /// Flips bits of a stored byte to simulate corruption. Returns false if the file has no such
+    /// byte.
     pub fn flip(&self, path: &Path, position: usize, mask: u8) -> bool {
         match self.tree.lock().get(path) {
             Some(Node::File(file)) => file.flip(position, mask),
@@ -107,8 +126,8 @@ impl SimDisk {
         *self.properties.reads.lock() = Some(Vec::new());
     }
 
-    /// Returns the file ranges read since [`SimDisk::record_reads`] in order. Renamed files appear under their original
-    /// name.
+    /// Returns the file ranges read since [`SimDisk::record_reads`] in order. Renamed files appear
+    /// under their original name.
     #[must_use]
     pub fn take_reads(&self) -> Vec<(PathBuf, Range<u64>)> {
         self.properties.reads.lock().take().unwrap_or_default()
@@ -117,7 +136,12 @@ impl SimDisk {
     /// Returns path and length of every file, sorted by path, for use in traces.
     #[must_use]
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
-        self.tree.lock().files().into_iter().map(|(path, file)| (path, file.len())).collect()
+        self.tree
+            .lock()
+            .files()
+            .into_iter()
+            .map(|(path, file)| (path, file.len()))
+            .collect()
     }
 }
 
@@ -127,13 +151,18 @@ impl Disk for SimDisk {
         self.properties.check_present(path)?;
         let mut tree = self.tree.lock();
         match (tree.get(path), mode) {
-            (Some(Node::File(_)), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
+            (Some(Node::File(_)), OpenMode::CreateNew) => {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
             (Some(Node::File(file)), OpenMode::Read | OpenMode::Append) => return Ok(file),
             (Some(Node::Folder(_)), _) => return Err(io::ErrorKind::IsADirectory.into()),
             (None, OpenMode::Read) => return Err(not_found(path)),
             (None, OpenMode::Append | OpenMode::CreateNew) => {}
         }
-        if matches!(self.properties.fault_at(path), Some(Fault::Full | Fault::FullUntilTruncated)) {
+        if matches!(
+            self.properties.fault_at(path),
+            Some(Fault::Full | Fault::FullUntilTruncated)
+        ) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = Arc::new(SimFile::new(self.properties.clone(), path));
@@ -176,7 +205,10 @@ impl Disk for SimDisk {
         self.properties.check_present(path)?;
         match self.properties.fault_at(path) {
             Some(Fault::WriteError) => Err(io::Error::other("simulated input/output error")),
-            Some(Fault::Full | Fault::NearlyFull(_) | Fault::FullUntilTruncated | Fault::Missing) | None => {
+            Some(
+                Fault::Full | Fault::NearlyFull(_) | Fault::FullUntilTruncated | Fault::Missing,
+            )
+            | None => {
                 self.tree.lock().sync_all();
                 Ok(())
             }
@@ -189,7 +221,11 @@ impl Disk for SimDisk {
 
     async fn birth(&self, path: &Path) -> io::Result<Option<u64>> {
         self.properties.check_present(path)?;
-        self.tree.lock().get(path).map(|_| Some(self.copies)).ok_or_else(|| not_found(path))
+        self.tree
+            .lock()
+            .get(path)
+            .map(|_| Some(self.copies))
+            .ok_or_else(|| not_found(path))
     }
 
     async fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
@@ -210,14 +246,19 @@ mod tests {
 
     async fn write(disk: &SimDisk, path: &str, content: &'static str, sync: bool) {
         let file = disk.open(Path::new(path), OpenMode::Append).await.unwrap();
-        file.append(&[Bytes::from_static(content.as_bytes())]).await.unwrap();
+        file.append(&[Bytes::from_static(content.as_bytes())])
+            .await
+            .unwrap();
         if sync {
             file.sync().await.unwrap();
         }
     }
 
     async fn text(disk: &SimDisk, path: &str) -> Option<String> {
-        disk.read(Path::new(path)).await.ok().map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
+        disk.read(Path::new(path))
+            .await
+            .ok()
+            .map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
     }
 
     /// Simulates the worst power failure, which loses all unsynced data.
@@ -237,8 +278,16 @@ mod tests {
         write(&disk, "a/b/nameless", "3", true).await;
         let left = lose_unsynced(&disk);
         assert_eq!(text(&left, "a/b/kept").await.as_deref(), Some("1"));
-        assert_eq!(text(&left, "a/b/nameless").await, None, "its folder was not synced");
-        assert_eq!(text(&disk, "a/b/kept").await.as_deref(), Some("12"), "the lost world goes on");
+        assert_eq!(
+            text(&left, "a/b/nameless").await,
+            None,
+            "its folder was not synced"
+        );
+        assert_eq!(
+            text(&disk, "a/b/kept").await.as_deref(),
+            Some("12"),
+            "the lost world goes on"
+        );
     }
 
     #[tokio::test]
@@ -267,12 +316,24 @@ mod tests {
         write(&disk, "old", "1", true).await;
         write(&disk, "gone", "2", true).await;
         disk.sync_dir(Path::new("")).await.unwrap();
-        disk.rename(Path::new("old"), Path::new("new")).await.unwrap();
+        disk.rename(Path::new("old"), Path::new("new"))
+            .await
+            .unwrap();
         disk.remove_file(Path::new("gone")).await.unwrap();
-        assert_eq!(text(&lose_unsynced(&disk), "old").await.as_deref(), Some("1"));
-        assert_eq!(text(&lose_unsynced(&disk), "gone").await.as_deref(), Some("2"));
+        assert_eq!(
+            text(&lose_unsynced(&disk), "old").await.as_deref(),
+            Some("1")
+        );
+        assert_eq!(
+            text(&lose_unsynced(&disk), "gone").await.as_deref(),
+            Some("2")
+        );
         let first_only = disk.after_power_cut(|most| most.min(1));
-        assert_eq!(text(&first_only, "new").await.as_deref(), Some("1"), "changes are lost from the last one on");
+        assert_eq!(
+            text(&first_only, "new").await.as_deref(),
+            Some("1"),
+            "changes are lost from the last one on"
+        );
         assert_eq!(text(&first_only, "gone").await.as_deref(), Some("2"));
         disk.sync_dir(Path::new("")).await.unwrap();
         assert_eq!(lose_unsynced(&disk).files(), [(PathBuf::from("new"), 1)]);
@@ -282,10 +343,18 @@ mod tests {
     async fn an_atomic_write_is_old_or_new_after_any_power_cut() {
         for kept in 0..6 {
             let disk = SimDisk::new();
-            disk.write_atomic(Path::new("f"), Bytes::from_static(b"old")).await.unwrap();
-            disk.write_atomic(Path::new("f"), Bytes::from_static(b"new")).await.unwrap();
+            disk.write_atomic(Path::new("f"), Bytes::from_static(b"old"))
+                .await
+                .unwrap();
+            disk.write_atomic(Path::new("f"), Bytes::from_static(b"new"))
+                .await
+                .unwrap();
             let left = disk.after_power_cut(|most| most.min(kept));
-            assert_eq!(text(&left, "f").await.as_deref(), Some("new"), "its folder is synced with it");
+            assert_eq!(
+                text(&left, "f").await.as_deref(),
+                Some("new"),
+                "its folder is synced with it"
+            );
         }
     }
 
@@ -294,11 +363,20 @@ mod tests {
         let disk = SimDisk::new();
         write(&disk, "f", "a", true).await;
         assert!(
-            disk.flip(Path::new("f"), 0, 3) && !disk.flip(Path::new("f"), 1, 3) && !disk.flip(Path::new("g"), 0, 3)
+            disk.flip(Path::new("f"), 0, 3)
+                && !disk.flip(Path::new("f"), 1, 3)
+                && !disk.flip(Path::new("g"), 0, 3)
         );
         assert_eq!(text(&disk, "f").await.as_deref(), Some("b"));
         disk.set_fault(Some(Fault::Full));
-        assert_eq!(disk.open(Path::new("g"), OpenMode::Append).await.err().unwrap().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(
+            disk.open(Path::new("g"), OpenMode::Append)
+                .await
+                .err()
+                .unwrap()
+                .kind(),
+            io::ErrorKind::StorageFull
+        );
         let file = disk.open(Path::new("f"), OpenMode::Append).await.unwrap();
         assert!(file.append(&[Bytes::from_static(b"x")]).await.is_err());
         disk.set_fault(None);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Group of tasks. Clones refer to the same group. A child group can be stopped alone, and is stopped with its parent.
+/// Group of tasks. Clones refer to the same group. A child group can be stopped alone, and is
+/// stopped with its parent.
 #[derive(Clone, Default)]
 pub struct Tasks {
     tracker: TaskTracker,
@@ -23,22 +24,32 @@ impl Tasks {
     /// Creates a child group.
     #[must_use]
     pub fn child(&self) -> Self {
-        Self { tracker: TaskTracker::new(), stop: self.stop.child_token() }
+        Self {
+            tracker: TaskTracker::new(),
+            stop: self.stop.child_token(),
+        }
     }
 
-    /// Runs `future` to completion. It should end soon after `shutdown()` is requested. A panic is logged and ends only
-    /// this task.
+    /// Runs `future` to completion. It should end soon after `shutdown()` is requested. A panic is
+    /// logged and ends only this task.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         self.tracker.spawn(async move {
             if AssertUnwindSafe(future).catch_unwind().await.is_err() {
-                tracing::error!(task = name, "a task panicked and ended; this is a bug in Millstream");
+                tracing::error!(
+                    task = name,
+                    "a task panicked and ended; this is a bug in Millstream"
+                );
             }
         });
     }
 
-    /// Runs `future` until it completes or the group is stopped. In the second case it is dropped at its current await
-    /// point.
-    pub fn spawn_until_stopped(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+    /// Runs `future` until it completes or the group is stopped. In the second case it is dropped
+    /// at its current await point.
+    pub fn spawn_until_stopped(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) {
         let shutdown = self.shutdown();
         self.spawn(name, async move {
             tokio::select! {
@@ -60,11 +71,14 @@ impl Tasks {
         self.stop.cancel();
     }
 
-    /// Signals shutdown to all tasks of this group and waits up to `limit`. Returns whether all of them ended.
+    /// Signals shutdown to all tasks of this group and waits up to `limit`. Returns whether all of
+    /// them ended.
     pub async fn stop_and_wait(&self, limit: Duration) -> bool {
         self.stop.cancel();
         self.tracker.close();
-        tokio::time::timeout(limit, self.tracker.wait()).await.is_ok()
+        tokio::time::timeout(limit, self.tracker.wait())
+            .await
+            .is_ok()
     }
 }
 
@@ -95,7 +109,8 @@ mod tests {
         let parent = Tasks::new();
         let child = parent.child();
         let ended = Arc::new(AtomicBool::new(false));
-        let (shutdown, flag) = (child.shutdown(), ended.clone());
+        let shutdown = child.shutdown();
+        let flag = ended.clone();
         child.spawn("waits", async move {
             shutdown.requested().await;
             flag.store(true, Ordering::SeqCst);

@@ -3,24 +3,29 @@
 /// Smallest time slice that Linux supports, in nanoseconds.
 const SHORTEST_NS: u64 = 100_000;
 
-/// Requests short time slices for the current thread. Its share of the CPU does not change, but after a wakeup it runs
-/// before threads with longer slices. This reduces latency for threads that mostly wait for requests or the disk. Linux
-/// 6.12 and later support it; older versions ignore it.
+/// Requests short time slices for the current thread. Its share of the CPU does not change, but
+/// after a wakeup it runs before threads with longer slices. This reduces latency for threads that
+/// mostly wait for requests or the disk. Linux 6.12 and later support it; older versions ignore it.
 pub fn use_short_time_slice() {
     // If the system forbids the change, the thread keeps its default slice.
     let _ = set_time_slice(SHORTEST_NS);
 }
 
-/// Reverts [`use_short_time_slice`] on a thread that inherited the short time slice from the thread that started it.
+/// Reverts [`use_short_time_slice`] on a thread that inherited the short time slice from the thread
+/// that started it.
 pub(crate) fn use_default_time_slice() {
     let _ = set_time_slice(0);
 }
 
 /// Changes only the time slice in this thread's scheduling attributes.
 fn set_time_slice(ns: u64) -> Option<()> {
-    let attributes = libc::sched_attr { sched_runtime: ns, ..attributes()? };
+    let attributes = libc::sched_attr {
+        sched_runtime: ns,
+        ..attributes()?
+    };
     #[expect(unsafe_code, reason = "no library has this call")]
-    // SAFETY: the structure contains its own size and outlives the call, which only reads it; 0 is the calling thread.
+    // SAFETY: the structure contains its own size and outlives the call, which only reads it; 0 is
+    // the calling thread.
     let set = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     (set == 0).then_some(())
 }
@@ -54,7 +59,13 @@ mod tests {
         let before = attributes().unwrap();
         set_time_slice(SHORTEST_NS).unwrap();
         let after = attributes().unwrap();
-        assert_eq!((after.sched_policy, after.sched_nice), (before.sched_policy, before.sched_nice));
-        assert!(after.sched_runtime == SHORTEST_NS || after.sched_runtime == before.sched_runtime, "{after:?}");
+        assert_eq!(
+            (after.sched_policy, after.sched_nice),
+            (before.sched_policy, before.sched_nice)
+        );
+        assert!(
+            after.sched_runtime == SHORTEST_NS || after.sched_runtime == before.sched_runtime,
+            "{after:?}"
+        );
     }
 }

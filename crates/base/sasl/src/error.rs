@@ -2,8 +2,8 @@
 
 use crate::Mechanism;
 
-/// Reason for a failed authentication. For some reasons the client gets Kafka's message. For the others it gets a
-/// generic message, because the details would reveal which users exist.
+/// Reason for a failed authentication. For some reasons the client gets Kafka's message. For the
+/// others it gets a generic message, because the details would reveal which users exist.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// PLAIN token without a user name.
@@ -16,7 +16,9 @@ pub enum Error {
     #[error("Authentication failed: Invalid username or password")]
     WrongPassword,
     /// The authorization id differs from the user name.
-    #[error("Authentication failed: Client requested an authorization id that is different from username")]
+    #[error(
+        "Authentication failed: Client requested an authorization id that is different from username"
+    )]
     AuthorizationIdMismatch,
     /// The token is malformed for the mechanism.
     #[error("a {} token can't be read: {what}", mechanism.name())]
@@ -70,9 +72,15 @@ impl Error {
             | Self::MechanismChanged { .. } => self.to_string(),
             Self::Bearer(_) => crate::oauth::INVALID_TOKEN.to_owned(),
             Self::Token { .. } | Self::Nonce | Self::WrongProof | Self::ExtraToken => {
-                let during = if is_reauthentication { "re-authentication" } else { "authentication" };
+                let during = if is_reauthentication {
+                    "re-authentication"
+                } else {
+                    "authentication"
+                };
                 let name = mechanism.name();
-                format!("Authentication failed during {during} due to invalid credentials with SASL mechanism {name}")
+                format!(
+                    "Authentication failed during {during} due to invalid credentials with SASL mechanism {name}"
+                )
             }
         }
     }

@@ -10,7 +10,8 @@ pub trait Users {
     /// Returns the user's credential, or [`Credential::for_unknown_user`] for an unknown user.
     fn credential(&self, scram: Scram, user: &str) -> Credential;
 
-    /// Returns whether the user has this password. The duration must be the same for an unknown user.
+    /// Returns whether the user has this password. The duration must be the same for an unknown
+    /// user.
     fn has_password(&self, user: &str, password: &str) -> bool;
 
     /// Returns the owner of a bearer token.
@@ -69,23 +70,32 @@ struct Challenged {
     nonce: String,
     /// Length of the client's part of `nonce`.
     client_nonce_len: usize,
-    /// RFC 5802's `AuthMessage` up to the client's final message: the client's first message without its header, a
-    /// comma, the challenge, and a comma.
+    /// RFC 5802's `AuthMessage` up to the client's final message: the client's first message
+    /// without its header, a comma, the challenge, and a comma.
     auth_message: String,
 }
 
 impl Exchange {
-    /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without commas.
+    /// Starts an exchange. `nonce` must be unpredictable and consist of printable ASCII without
+    /// commas.
     #[must_use]
     pub const fn new(mechanism: Mechanism, nonce: String) -> Self {
-        Self { mechanism, state: State::Initial { nonce }, user: None, lifetime_ms: None }
+        Self {
+            mechanism,
+            state: State::Initial { nonce },
+            user: None,
+            lifetime_ms: None,
+        }
     }
 
-    /// Starts a SCRAM exchange as PostgreSQL runs it: the name in the first message is ignored, and the client may
-    /// announce that it supports channel binding.
+    /// Starts a SCRAM exchange as PostgreSQL runs it: the name in the first message is ignored, and
+    /// the client may announce that it supports channel binding.
     #[must_use]
     pub fn for_user(scram: Scram, nonce: String, user: String) -> Self {
-        Self { user: Some(user), ..Self::new(Mechanism::Scram(scram), nonce) }
+        Self {
+            user: Some(user),
+            ..Self::new(Mechanism::Scram(scram), nonce)
+        }
     }
 
     #[must_use]
@@ -98,7 +108,10 @@ impl Exchange {
     /// # Errors
     /// The reason for the failed authentication.
     pub fn step(&mut self, token: &[u8], users: &impl Users) -> Result<Step, Error> {
-        match (self.mechanism, std::mem::replace(&mut self.state, State::Finished)) {
+        match (
+            self.mechanism,
+            std::mem::replace(&mut self.state, State::Finished),
+        ) {
             (Mechanism::Plain, State::Initial { .. }) => plain(token, users),
             (Mechanism::Scram(scram), State::Initial { nonce }) => {
                 let message = ClientFirst::parse(scram, token, self.user.as_deref())?;
@@ -118,7 +131,10 @@ impl Exchange {
             Ok(Bearer { user, lifetime_ms }) => {
                 // A lifetime of 0 ms would tell the client that the session never expires.
                 self.lifetime_ms = Some(lifetime_ms.max(1));
-                Ok(Step::Done { user, token: Vec::new() })
+                Ok(Step::Done {
+                    user,
+                    token: Vec::new(),
+                })
             }
             Err(error @ Error::Bearer(_)) => {
                 self.state = State::Refused(error);
@@ -131,7 +147,10 @@ impl Exchange {
 
 /// `[authzid] NUL user NUL password`
 fn plain(token: &[u8], users: &impl Users) -> Result<Step, Error> {
-    let wrong = |what| Error::Token { mechanism: Mechanism::Plain, what };
+    let wrong = |what| Error::Token {
+        mechanism: Mechanism::Plain,
+        what,
+    };
     let text = std::str::from_utf8(token).map_err(|_| wrong("it is not UTF-8"))?;
     let parts: Vec<&str> = text.split('\0').collect();
     let [authorization, user, password] = parts[..] else {
@@ -149,7 +168,10 @@ fn plain(token: &[u8], users: &impl Users) -> Result<Step, Error> {
     if !authorization.is_empty() && authorization != user {
         return Err(Error::AuthorizationIdMismatch);
     }
-    Ok(Step::Done { user: user.to_owned(), token: Vec::new() })
+    Ok(Step::Done {
+        user: user.to_owned(),
+        token: Vec::new(),
+    })
 }
 
 fn start_scram(
@@ -158,16 +180,32 @@ fn start_scram(
     nonce: &str,
     users: &impl Users,
 ) -> Result<(Vec<u8>, Challenged), Error> {
-    if first.authorization.as_ref().is_some_and(|other| !other.is_empty() && *other != first.user) {
+    if first
+        .authorization
+        .as_ref()
+        .is_some_and(|other| !other.is_empty() && *other != first.user)
+    {
         return Err(Error::AuthorizationIdMismatch);
     }
     let credential = users.credential(scram, &first.user);
     let client_nonce_len = first.nonce.len();
     let nonce = format!("{}{nonce}", first.nonce);
-    let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
+    let challenge = format!(
+        "r={nonce},s={},i={}",
+        STANDARD.encode(&credential.salt),
+        credential.iterations
+    );
     let auth_message = format!("{},{challenge},", first.bare);
     let header = first.header.as_bytes().to_vec();
-    let challenged = Challenged { scram, user: first.user, credential, header, nonce, client_nonce_len, auth_message };
+    let challenged = Challenged {
+        scram,
+        user: first.user,
+        credential,
+        header,
+        nonce,
+        client_nonce_len,
+        auth_message,
+    };
     Ok((challenge.into_bytes(), challenged))
 }
 
@@ -179,22 +217,32 @@ impl Challenged {
         }
         if last.header != self.header {
             let what = "c= is not the header of the first message";
-            return Err(Error::Token { mechanism: Mechanism::Scram(self.scram), what });
+            return Err(Error::Token {
+                mechanism: Mechanism::Scram(self.scram),
+                what,
+            });
         }
         let auth_message = self.auth_message + last.without_proof;
-        let signature = self.credential.verify_proof(self.scram, auth_message.as_bytes(), &last.proof);
+        let signature =
+            self.credential
+                .verify_proof(self.scram, auth_message.as_bytes(), &last.proof);
         let signature = signature.ok_or(Error::WrongProof)?;
-        Ok(Step::Done { user: self.user, token: format!("v={}", STANDARD.encode(signature)).into_bytes() })
+        Ok(Step::Done {
+            user: self.user,
+            token: format!("v={}", STANDARD.encode(signature)).into_bytes(),
+        })
     }
 
     /// Returns whether the client's final message repeats the nonce of the challenge.
     ///
-    /// librdkafka before 2.6.1 sends its own part twice (confluentinc/librdkafka#4895), and Debian's kcat is linked
-    /// with such a version. That form is accepted too: it still contains the server's whole part, and the proof covers
-    /// the message as it was sent.
+    /// librdkafka before 2.6.1 sends its own part twice (confluentinc/librdkafka#4895), and
+    /// Debian's kcat is linked with such a version. That form is accepted too: it still contains
+    /// the server's whole part, and the proof covers the message as it was sent.
     fn matches_nonce(&self, sent: &str) -> bool {
         let repeated = sent.strip_suffix(self.nonce.as_str());
-        repeated.is_some_and(|before| before.is_empty() || before == &self.nonce[..self.client_nonce_len])
+        repeated.is_some_and(|before| {
+            before.is_empty() || before == &self.nonce[..self.client_nonce_len]
+        })
     }
 }
 
@@ -222,7 +270,8 @@ mod tests {
 
     const NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     const FIRST: &[u8] = b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
-    const CHALLENGE: &str = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
+    const CHALLENGE: &str =
+        "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
     const FINAL: &str = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                          p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
 
@@ -233,23 +282,46 @@ mod tests {
     #[test]
     fn the_example_of_rfc_7677_succeeds() {
         let mut exchange = scram(Scram::Sha256);
-        assert_eq!(exchange.step(FIRST, &Rfc), Ok(Step::Challenge(CHALLENGE.into())));
+        assert_eq!(
+            exchange.step(FIRST, &Rfc),
+            Ok(Step::Challenge(CHALLENGE.into()))
+        );
         let token = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
-        assert_eq!(exchange.step(FINAL.as_bytes(), &Rfc), Ok(Step::Done { user: "user".into(), token }));
-        assert_eq!(exchange.step(FINAL.as_bytes(), &Rfc), Err(Error::ExtraToken));
+        assert_eq!(
+            exchange.step(FINAL.as_bytes(), &Rfc),
+            Ok(Step::Done {
+                user: "user".into(),
+                token
+            })
+        );
+        assert_eq!(
+            exchange.step(FINAL.as_bytes(), &Rfc),
+            Err(Error::ExtraToken)
+        );
     }
 
     /// Returns the final message of a client with that password. `prefix` precedes the nonce in it.
-    fn client_final(scram: Scram, bare: &str, challenge: &str, (password, prefix): (&str, &str)) -> String {
+    fn client_final(
+        scram: Scram,
+        bare: &str,
+        challenge: &str,
+        (password, prefix): (&str, &str),
+    ) -> String {
         let mut parts = challenge.split(',').map(|part| &part[2..]);
-        let (nonce, salt, iterations) = (parts.next().unwrap(), parts.next().unwrap(), parts.next().unwrap());
+        let nonce = parts.next().unwrap();
+        let salt = parts.next().unwrap();
+        let iterations = parts.next().unwrap();
         let salt = STANDARD.decode(salt).unwrap();
         let salted = scram.salted_password(password, &salt, iterations.parse().unwrap());
         let client_key = scram.hmac(&salted, b"Client Key");
         let without_proof = format!("c=biws,r={prefix}{nonce}");
         let auth_message = format!("{bare},{challenge},{without_proof}");
         let signature = scram.hmac(&scram.hash(&client_key), auth_message.as_bytes());
-        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(key, signature)| key ^ signature).collect();
+        let proof: Vec<u8> = client_key
+            .iter()
+            .zip(&signature)
+            .map(|(key, signature)| key ^ signature)
+            .collect();
         format!("{without_proof},p={}", STANDARD.encode(proof))
     }
 
@@ -258,22 +330,42 @@ mod tests {
     }
 
     /// Runs an authentication with `prefix` before the nonce of the final message.
-    fn log_in_with(mechanism: Scram, user: &str, password: &str, prefix: &str) -> Result<Step, Error> {
+    fn log_in_with(
+        mechanism: Scram,
+        user: &str,
+        password: &str,
+        prefix: &str,
+    ) -> Result<Step, Error> {
         let mut exchange = scram(mechanism);
         let bare = format!("n={user},r=abc");
-        let Step::Challenge(challenge) = exchange.step(format!("n,,{bare}").as_bytes(), &Rfc)? else {
+        let Step::Challenge(challenge) = exchange.step(format!("n,,{bare}").as_bytes(), &Rfc)?
+        else {
             panic!("a challenge is due");
         };
         let challenge = String::from_utf8(challenge).unwrap();
-        exchange.step(client_final(mechanism, &bare, &challenge, (password, prefix)).as_bytes(), &Rfc)
+        exchange.step(
+            client_final(mechanism, &bare, &challenge, (password, prefix)).as_bytes(),
+            &Rfc,
+        )
     }
 
     #[test]
     fn only_the_right_password_is_accepted() {
         for mechanism in Scram::ALL {
-            assert!(matches!(log_in(mechanism, "user", "pencil"), Ok(Step::Done { user, .. }) if user == "user"));
-            for (user, password) in [("user", "pencils"), ("user", ""), ("nobody", "pencil"), ("nobody", "")] {
-                assert_eq!(log_in(mechanism, user, password), Err(Error::WrongProof), "{user} {password}");
+            assert!(
+                matches!(log_in(mechanism, "user", "pencil"), Ok(Step::Done { user, .. }) if user == "user")
+            );
+            for (user, password) in [
+                ("user", "pencils"),
+                ("user", ""),
+                ("nobody", "pencil"),
+                ("nobody", ""),
+            ] {
+                assert_eq!(
+                    log_in(mechanism, user, password),
+                    Err(Error::WrongProof),
+                    "{user} {password}"
+                );
             }
         }
     }
@@ -281,10 +373,20 @@ mod tests {
     #[test]
     fn librdkafka_before_2_6_1_repeats_its_nonce_and_logs_in() {
         for mechanism in Scram::ALL {
-            assert!(matches!(log_in_with(mechanism, "user", "pencil", "abc"), Ok(Step::Done { .. })));
-            assert_eq!(log_in_with(mechanism, "user", "pencils", "abc"), Err(Error::WrongProof));
+            assert!(matches!(
+                log_in_with(mechanism, "user", "pencil", "abc"),
+                Ok(Step::Done { .. })
+            ));
+            assert_eq!(
+                log_in_with(mechanism, "user", "pencils", "abc"),
+                Err(Error::WrongProof)
+            );
             for prefix in ["a", "abcabc", "xyz", "bc"] {
-                assert_eq!(log_in_with(mechanism, "user", "pencil", prefix), Err(Error::Nonce), "{prefix}");
+                assert_eq!(
+                    log_in_with(mechanism, "user", "pencil", prefix),
+                    Err(Error::Nonce),
+                    "{prefix}"
+                );
             }
         }
     }
@@ -295,12 +397,21 @@ mod tests {
             ("r=rOpr", "r=xOpr", "nonce"),
             ("c=biws", "c=eSws", "c= is not"),
             ("p=dHzb", "p=eHzb", "proof"),
-            ("p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=", "p=dHzb", "proof"),
+            (
+                "p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+                "p=dHzb",
+                "proof",
+            ),
         ] {
             let mut exchange = scram(Scram::Sha256);
             exchange.step(FIRST, &Rfc).unwrap();
-            let error = exchange.step(FINAL.replace(from, to).as_bytes(), &Rfc).unwrap_err();
-            assert!(error.to_string().contains(expected), "{from} -> {to}: {error}");
+            let error = exchange
+                .step(FINAL.replace(from, to).as_bytes(), &Rfc)
+                .unwrap_err();
+            assert!(
+                error.to_string().contains(expected),
+                "{from} -> {to}: {error}"
+            );
         }
         let other_authorization_id = scram(Scram::Sha256).step(b"n,a=root,n=user,r=a", &Rfc);
         assert_eq!(other_authorization_id, Err(Error::AuthorizationIdMismatch));
@@ -309,7 +420,10 @@ mod tests {
     #[test]
     fn a_plain_token_has_three_fields() {
         let step = |token: &[u8]| Exchange::new(Mechanism::Plain, String::new()).step(token, &Rfc);
-        let done = Ok(Step::Done { user: "user".into(), token: Vec::new() });
+        let done = Ok(Step::Done {
+            user: "user".into(),
+            token: Vec::new(),
+        });
         assert_eq!(step(b"\0user\0pencil"), done);
         assert_eq!(step(b"user\0user\0pencil"), done);
         for (token, error) in [
@@ -321,8 +435,23 @@ mod tests {
         ] {
             assert_eq!(step(token), Err(error), "{token:?}");
         }
-        for token in [&b""[..], b"user", b"\0user", b"\0user\0pencil\0", b"\0\xff\0x"] {
-            assert!(matches!(step(token), Err(Error::Token { mechanism: Mechanism::Plain, .. })), "{token:?}");
+        for token in [
+            &b""[..],
+            b"user",
+            b"\0user",
+            b"\0user\0pencil\0",
+            b"\0\xff\0x",
+        ] {
+            assert!(
+                matches!(
+                    step(token),
+                    Err(Error::Token {
+                        mechanism: Mechanism::Plain,
+                        ..
+                    })
+                ),
+                "{token:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Validation of signed JSON Web Tokens (RFC 7519) with the public keys of an identity provider (RFC 7517).
+//! Validation of signed JSON Web Tokens (RFC 7519) with the public keys of an identity provider
+//! (RFC 7517).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,7 +25,11 @@ pub enum Error {
     #[error("the token has expired")]
     Expired,
     #[error("the token's claim {name:?} is {found}; expected {expected}")]
-    Claim { name: String, found: String, expected: String },
+    Claim {
+        name: String,
+        found: String,
+        expected: String,
+    },
 }
 
 /// Port that validates tokens with the current keys and time.
@@ -61,32 +66,57 @@ impl KeySet {
     /// [`Error::NoKeys`] if no key remains.
     pub fn parse(json: &[u8]) -> Result<Self, Error> {
         let set: Value = serde_json::from_slice(json).map_err(|_| Error::NoKeys)?;
-        let keys: Vec<Key> =
-            set["keys"].as_array().into_iter().flatten().filter_map(Key::parse).take(KEYS_MAX).collect();
-        if keys.is_empty() { Err(Error::NoKeys) } else { Ok(Self(keys)) }
+        let keys: Vec<Key> = set["keys"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Key::parse)
+            .take(KEYS_MAX)
+            .collect();
+        if keys.is_empty() {
+            Err(Error::NoKeys)
+        } else {
+            Ok(Self(keys))
+        }
     }
 
     /// Returns the claims of a token that one of the keys has signed.
     fn verified(&self, token: &str) -> Result<Map<String, Value>, Error> {
-        let parts = token.rsplit_once('.').filter(|_| token.len() <= TOKEN_BYTES_MAX);
+        let parts = token
+            .rsplit_once('.')
+            .filter(|_| token.len() <= TOKEN_BYTES_MAX);
         let (message, signature) = parts.ok_or(Error::Malformed)?;
         let (header, claims) = message.split_once('.').ok_or(Error::Malformed)?;
         let header = object(header)?;
         let text = |name: &str| header.get(name).and_then(Value::as_str);
         // No extension is supported, so none can be critical (RFC 7515, 4.1.11).
-        let algorithm = text("alg").filter(|_| !header.contains_key("crit")).and_then(|name| name.parse().ok());
+        let algorithm = text("alg")
+            .filter(|_| !header.contains_key("crit"))
+            .and_then(|name| name.parse().ok());
         let algorithm: Algorithm = algorithm.ok_or(Error::Malformed)?;
         let has_id = |key: &Key| text("kid").is_none_or(|id| key.id.as_deref() == Some(id));
-        let mut keys = self.0.iter().filter(|key| has_id(key) && key.algorithms.contains(&algorithm)).peekable();
+        let mut keys = self
+            .0
+            .iter()
+            .filter(|key| has_id(key) && key.algorithms.contains(&algorithm))
+            .peekable();
         keys.peek().ok_or(Error::UnknownKey)?;
-        let verify = |key: &Key| jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.public, algorithm);
-        if keys.any(|key| verify(key).unwrap_or(false)) { object(claims) } else { Err(Error::Signature) }
+        let verify = |key: &Key| {
+            jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.public, algorithm)
+        };
+        if keys.any(|key| verify(key).unwrap_or(false)) {
+            object(claims)
+        } else {
+            Err(Error::Signature)
+        }
     }
 }
 
 impl fmt::Debug for KeySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|key| &key.id)).finish()
+        f.debug_list()
+            .entries(self.0.iter().map(|key| &key.id))
+            .finish()
     }
 }
 
@@ -100,8 +130,14 @@ impl Key {
                 vec![RS256, RS384, RS512, PS256, PS384, PS512],
                 DecodingKey::from_rsa_components(text("n")?, text("e")?),
             ),
-            ("EC", Some("P-256")) => (vec![ES256], DecodingKey::from_ec_components(text("x")?, text("y")?)),
-            ("EC", Some("P-384")) => (vec![ES384], DecodingKey::from_ec_components(text("x")?, text("y")?)),
+            ("EC", Some("P-256")) => (
+                vec![ES256],
+                DecodingKey::from_ec_components(text("x")?, text("y")?),
+            ),
+            ("EC", Some("P-384")) => (
+                vec![ES384],
+                DecodingKey::from_ec_components(text("x")?, text("y")?),
+            ),
             ("OKP", Some("Ed25519")) => (vec![EdDSA], DecodingKey::from_ed_components(text("x")?)),
             _ => return None,
         };
@@ -109,7 +145,11 @@ impl Key {
             let only: Algorithm = only.parse().ok()?;
             algorithms.retain(|algorithm| *algorithm == only);
         }
-        Some(Self { id: text("kid").map(str::to_owned), algorithms, public: public.ok()? })
+        Some(Self {
+            id: text("kid").map(str::to_owned),
+            algorithms,
+            public: public.ok()?,
+        })
     }
 }
 
@@ -118,7 +158,8 @@ impl Key {
 pub struct Validator {
     /// Required value of `iss`.
     pub issuer: Option<String>,
-    /// `aud` must contain one of these. If there are none, the token must have no audience (RFC 7519, 4.1.3).
+    /// `aud` must contain one of these. If there are none, the token must have no audience (RFC
+    /// 7519, 4.1.3).
     pub audiences: Vec<String>,
     /// Claim with the user name.
     pub user_claim: String,
@@ -135,15 +176,23 @@ impl Validator {
         let all = keys.verified(token)?;
         let wrong = |name: &str, expected: &str| Error::Claim {
             name: name.to_owned(),
-            found: all.get(name).map_or_else(|| "missing".to_owned(), Value::to_string),
+            found: all
+                .get(name)
+                .map_or_else(|| "missing".to_owned(), Value::to_string),
             expected: expected.to_owned(),
         };
-        let expires_ms = all.get("exp").and_then(time_ms).ok_or_else(|| wrong("exp", "a time"))?;
+        let expires_ms = all
+            .get("exp")
+            .and_then(time_ms)
+            .ok_or_else(|| wrong("exp", "a time"))?;
         if expires_ms.saturating_add(self.clock_skew_ms) <= now_ms {
             return Err(Error::Expired);
         }
         let latest_ms = now_ms.saturating_add(self.clock_skew_ms);
-        if all.get("nbf").is_some_and(|start| time_ms(start).is_none_or(|start_ms| start_ms > latest_ms)) {
+        if all
+            .get("nbf")
+            .is_some_and(|start| time_ms(start).is_none_or(|start_ms| start_ms > latest_ms))
+        {
             return Err(wrong("nbf", "a time in the past"));
         }
         if let Some(issuer) = &self.issuer
@@ -152,11 +201,23 @@ impl Validator {
             return Err(wrong("iss", issuer));
         }
         if !self.is_audience(all.get("aud")) {
-            return Err(wrong("aud", &format!("one of the configured audiences {:?}", self.audiences)));
+            return Err(wrong(
+                "aud",
+                &format!("one of the configured audiences {:?}", self.audiences),
+            ));
         }
-        let user = all.get(&self.user_claim).and_then(Value::as_str).filter(|user| !user.trim().is_empty());
-        let user = user.ok_or_else(|| wrong(&self.user_claim, "a user name"))?.to_owned();
-        Ok(Claims { user, expires_ms, all })
+        let user = all
+            .get(&self.user_claim)
+            .and_then(Value::as_str)
+            .filter(|user| !user.trim().is_empty());
+        let user = user
+            .ok_or_else(|| wrong(&self.user_claim, "a user name"))?
+            .to_owned();
+        Ok(Claims {
+            user,
+            expires_ms,
+            all,
+        })
     }
 
     fn is_audience(&self, claim: Option<&Value>) -> bool {
@@ -176,5 +237,9 @@ fn object(part: &str) -> Result<Map<String, Value>, Error> {
 
 /// Converts seconds, which may have a fraction.
 fn time_ms(seconds: &Value) -> Option<i64> {
-    std::time::Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_millis().try_into().ok()
+    std::time::Duration::try_from_secs_f64(seconds.as_f64()?)
+        .ok()?
+        .as_millis()
+        .try_into()
+        .ok()
 }

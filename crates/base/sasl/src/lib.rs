@@ -1,11 +1,12 @@
-//! Server side of SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628), and of Kafka's
-//! requests for them, as pure decisions.
+//! Server side of SASL PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and OAUTHBEARER (RFC 7628), and
+//! of Kafka's requests for them, as pure decisions.
 //!
 //! ```text
 //! Conversation --SaslHandshake--> Exchange --tokens--> user, until the session expires (KIP-368)
 //! ```
 //!
-//! This crate uses no I/O, clock or random numbers. A port provides the users; nonces and the time are arguments.
+//! This crate uses no I/O, clock or random numbers. A port provides the users; nonces and the time
+//! are arguments.
 
 mod conversation;
 mod credential;

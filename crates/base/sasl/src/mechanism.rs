@@ -15,12 +15,19 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    pub const ALL: [Self; 4] = [Self::Plain, Self::Scram(Scram::Sha256), Self::Scram(Scram::Sha512), Self::OAuthBearer];
+    pub const ALL: [Self; 4] = [
+        Self::Plain,
+        Self::Scram(Scram::Sha256),
+        Self::Scram(Scram::Sha512),
+        Self::OAuthBearer,
+    ];
 
     /// Returns the mechanism with that registered name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name)
     }
 
     /// Returns the registered name.
@@ -84,18 +91,31 @@ impl Scram {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
         };
-        hmac::sign(&hmac::Key::new(algorithm, key), content).as_ref().to_vec()
+        hmac::sign(&hmac::Key::new(algorithm, key), content)
+            .as_ref()
+            .to_vec()
     }
 
     /// RFC 5802's `Hi`: the hash of a password with a salt and a number of iterations.
     #[must_use]
-    pub fn salted_password(self, password: &str, salt: &[u8], iterations: std::num::NonZeroU32) -> Vec<u8> {
+    pub fn salted_password(
+        self,
+        password: &str,
+        salt: &[u8],
+        iterations: std::num::NonZeroU32,
+    ) -> Vec<u8> {
         let (algorithm, len) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
         };
         let mut salted = vec![0; len];
-        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
+        pbkdf2::derive(
+            algorithm,
+            iterations,
+            salt,
+            password.as_bytes(),
+            &mut salted,
+        );
         salted
     }
 }

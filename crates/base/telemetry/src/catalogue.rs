@@ -1,4 +1,5 @@
-//! Definitions of all metrics of a node. Broker metrics have Kafka's names in the form of its Prometheus exporter.
+//! Definitions of all metrics of a node. Broker metrics have Kafka's names in the form of its
+//! Prometheus exporter.
 
 use crate::definition::Unit::{Bytes, Count, Milliseconds, Seconds};
 use crate::definition::{CounterDef, Definition, GaugeDef, HistogramDef, ValueDef};

@@ -28,9 +28,10 @@ impl Error {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Filter { .. } | Self::UnknownLogger { .. } | Self::UnknownLevel { .. } | Self::RootLevel => {
-                ErrorKind::Invalid
-            }
+            Self::Filter { .. }
+            | Self::UnknownLogger { .. }
+            | Self::UnknownLevel { .. }
+            | Self::RootLevel => ErrorKind::Invalid,
             Self::AlreadyInitialized | Self::NotInitialized => ErrorKind::Internal,
         }
     }

@@ -1,7 +1,7 @@
 //! Metrics and structured logs of a node.
 //!
-//! This crate depends on no other service. A service creates its metrics from a definition in [`catalogue`] and keeps
-//! them.
+//! This crate depends on no other service. A service creates its metrics from a definition in
+//! [`catalogue`] and keeps them.
 
 pub mod catalogue;
 mod definition;

@@ -1,7 +1,7 @@
 //! Log levels that change at runtime, by logger: Kafka's resource type BROKER_LOGGER.
 //!
-//! A logger is a module path prefix. The logger `root` covers all modules without their own level. Changes last until
-//! the process ends.
+//! A logger is a module path prefix. The logger `root` covers all modules without their own level.
+//! Changes last until the process ends.
 
 use crate::Error;
 use crate::logs::parse;
@@ -49,8 +49,15 @@ static LOG: OnceLock<Log> = OnceLock::new();
 
 /// Stores the initial filter. Called by [`crate::logs::init`].
 pub(crate) fn register(filter: &str, reload: Reload) {
-    let levels = Mutex::new(Levels { is_starting: true, set: BTreeMap::new() });
-    let _ = LOG.set(Log { filter: filter.to_owned(), reload, levels });
+    let levels = Mutex::new(Levels {
+        is_starting: true,
+        set: BTreeMap::new(),
+    });
+    let _ = LOG.set(Log {
+        filter: filter.to_owned(),
+        reload,
+        levels,
+    });
 }
 
 /// Ends the filter for the start of a node, during which some warnings are harmless.
@@ -70,11 +77,15 @@ pub fn node_started() {
 pub fn check_logger(logger: &str) -> Result<(), Error> {
     let is_millstream = logger.strip_prefix(MILLSTREAM_PREFIX).is_some_and(|rest| {
         (rest.is_empty() || rest.starts_with(['_', ':']))
-            && rest.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_' || byte == b':')
+            && rest
+                .bytes()
+                .all(|byte| byte.is_ascii_lowercase() || byte == b'_' || byte == b':')
     });
     match is_millstream || logger == ROOT || logger == RAFT {
         true => Ok(()),
-        false => Err(Error::UnknownLogger { logger: logger.to_owned() }),
+        false => Err(Error::UnknownLogger {
+            logger: logger.to_owned(),
+        }),
     }
 }
 
@@ -107,7 +118,10 @@ pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
         };
     }
     if after.len() > LOGGERS_MAX {
-        let logger = changes.last().map(|(logger, _)| logger.clone()).unwrap_or_default();
+        let logger = changes
+            .last()
+            .map(|(logger, _)| logger.clone())
+            .unwrap_or_default();
         return Err(Error::UnknownLogger { logger });
     }
     if !(log.reload)(parse(&filter(&log.filter, &after), levels.is_starting)?) {
@@ -129,14 +143,19 @@ pub fn levels() -> BTreeMap<String, &'static str> {
 /// Returns Kafka's name and the tracing name of a level.
 fn level_names(level: &str) -> Result<(&'static str, &'static str), Error> {
     let found = LEVELS.iter().find(|(name, _)| *name == level);
-    found.copied().ok_or_else(|| Error::UnknownLevel { level: level.to_owned() })
+    found.copied().ok_or_else(|| Error::UnknownLevel {
+        level: level.to_owned(),
+    })
 }
 
 /// Appends the changed levels to the initial filter. The last entry for a logger wins.
 fn filter(initial: &str, set: &BTreeMap<String, &'static str>) -> String {
     let mut filter = initial.to_owned();
     for (logger, level) in set {
-        let ours = LEVELS.iter().find(|(name, _)| name == level).map_or("info", |(_, ours)| ours);
+        let ours = LEVELS
+            .iter()
+            .find(|(name, _)| name == level)
+            .map_or("info", |(_, ours)| ours);
         match logger.as_str() {
             ROOT => filter = format!("{filter},{ours}"),
             logger => filter = format!("{filter},{logger}={ours}"),
@@ -145,11 +164,16 @@ fn filter(initial: &str, set: &BTreeMap<String, &'static str>) -> String {
     filter
 }
 
-fn effective_levels(initial: &str, set: &BTreeMap<String, &'static str>) -> BTreeMap<String, &'static str> {
+fn effective_levels(
+    initial: &str,
+    set: &BTreeMap<String, &'static str>,
+) -> BTreeMap<String, &'static str> {
     let mut levels = BTreeMap::from([(ROOT.to_owned(), "INFO"), (RAFT.to_owned(), "WARN")]);
     for directive in initial.split(',').map(str::trim) {
         let (logger, level) = directive.split_once('=').unwrap_or((ROOT, directive));
-        let found = LEVELS.iter().find(|(_, ours)| ours.eq_ignore_ascii_case(level));
+        let found = LEVELS
+            .iter()
+            .find(|(_, ours)| ours.eq_ignore_ascii_case(level));
         levels.extend(found.map(|(name, _)| (logger.to_owned(), *name)));
     }
     levels.extend(set.iter().map(|(logger, level)| (logger.clone(), *level)));
@@ -162,10 +186,23 @@ mod tests {
 
     #[test]
     fn only_known_modules_are_loggers() {
-        for known in ["root", "openraft", "millstream", "millstream_net", "millstream_broker::handlers"] {
+        for known in [
+            "root",
+            "openraft",
+            "millstream",
+            "millstream_net",
+            "millstream_broker::handlers",
+        ] {
             assert!(check_logger(known).is_ok(), "{known}");
         }
-        for unknown in ["", "Root", "kafka.server", "millstreams", "millstream_net=debug", "millstream,warn"] {
+        for unknown in [
+            "",
+            "Root",
+            "kafka.server",
+            "millstreams",
+            "millstream_net=debug",
+            "millstream,warn",
+        ] {
             assert!(check_logger(unknown).is_err(), "{unknown}");
         }
     }
@@ -174,7 +211,10 @@ mod tests {
     fn levels_need_kafkas_exact_names() {
         assert!(check("root", Some("DEBUG")).is_ok() && check("root", Some("FATAL")).is_ok());
         for wrong in ["debug", "LOUD", ""] {
-            assert!(matches!(check("root", Some(wrong)), Err(Error::UnknownLevel { .. })), "{wrong}");
+            assert!(
+                matches!(check("root", Some(wrong)), Err(Error::UnknownLevel { .. })),
+                "{wrong}"
+            );
         }
         assert!(matches!(check("root", None), Err(Error::RootLevel)));
         assert!(check("millstream_net", None).is_ok());
@@ -182,18 +222,32 @@ mod tests {
 
     #[test]
     fn runtime_levels_follow_the_startup_filter() {
-        let set = BTreeMap::from([("millstream_net".to_owned(), "DEBUG"), (ROOT.to_owned(), "FATAL")]);
-        assert_eq!(filter("info,millstream_net=warn", &set), "info,millstream_net=warn,millstream_net=debug,error");
+        let set = BTreeMap::from([
+            ("millstream_net".to_owned(), "DEBUG"),
+            (ROOT.to_owned(), "FATAL"),
+        ]);
+        assert_eq!(
+            filter("info,millstream_net=warn", &set),
+            "info,millstream_net=warn,millstream_net=debug,error"
+        );
         let levels = effective_levels("info,millstream_net=warn", &set);
         assert_eq!(levels[ROOT], "FATAL");
         assert_eq!((levels["millstream_net"], levels[RAFT]), ("DEBUG", "WARN"));
-        let parsed = parse(&filter("info", &set), false).expect("valid").to_string();
-        assert!(parsed.contains("millstream_net=debug") && parsed.contains("error"), "{parsed}");
+        let parsed = parse(&filter("info", &set), false)
+            .expect("valid")
+            .to_string();
+        assert!(
+            parsed.contains("millstream_net=debug") && parsed.contains("error"),
+            "{parsed}"
+        );
     }
 
     #[test]
     fn setting_levels_before_init_fails() {
-        assert!(matches!(set(&[(ROOT.to_owned(), Some("INFO".to_owned()))]), Err(Error::NotInitialized)));
+        assert!(matches!(
+            set(&[(ROOT.to_owned(), Some("INFO".to_owned()))]),
+            Err(Error::NotInitialized)
+        ));
         assert_eq!(levels(), BTreeMap::new());
     }
 }

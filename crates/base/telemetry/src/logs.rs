@@ -5,14 +5,16 @@ use crate::{Error, loggers};
 use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
 
-/// Default levels for targets that the filter does not name. The Raft library logs every heartbeat at `info`.
+/// Default levels for targets that the filter does not name. The Raft library logs every heartbeat
+/// at `info`.
 const QUIET: &str = "openraft=warn";
-/// Additional filter, unless the user's filter names the Raft library. The library repeats its warnings while a node is down. The
-/// quorum logs once that a node is lost, and once that it is back.
-const QUIET_REPETITIONS: &str =
-    "openraft::replication=error,openraft::core::heartbeat=error,openraft::engine::handler::replication_handler=error";
-/// Additional filter during startup, unless the user's filter names the Raft library. The library warns about messages that
-/// overlap with the first election, which is harmless. Later warnings matter.
+/// Additional filter, unless the user's filter names the Raft library. The library repeats its
+/// warnings while a node is down. The quorum logs once that a node is lost, and once that it is
+/// back.
+const QUIET_REPETITIONS: &str = "openraft::replication=error,openraft::core::heartbeat=error,openraft::engine::handler::replication_handler=error";
+/// Additional filter during startup, unless the user's filter names the Raft library. The library
+/// warns about messages that overlap with the first election, which is harmless. Later warnings
+/// matter.
 const QUIET_ELECTIONS: &str = "openraft::core::raft_core=error";
 const DEFAULT_FILTER: &str = "info";
 
@@ -29,21 +31,32 @@ pub enum Format {
 /// Starts logging to stderr. `filter` is a list of `level` or `target=level`, by default `info`.
 ///
 /// # Errors
-/// [`Error::Filter`] if the filter is invalid, [`Error::AlreadyInitialized`] if logging was already started.
+/// [`Error::Filter`] if the filter is invalid, [`Error::AlreadyInitialized`] if logging was already
+/// started.
 pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
     let filter = filter.unwrap_or(DEFAULT_FILTER);
     let parsed = parse(filter, true)?;
-    let builder = tracing_subscriber::fmt().with_env_filter(parsed).with_writer(std::io::stderr);
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(parsed)
+        .with_writer(std::io::stderr);
     let (started, reload): (_, Reload) = match format {
         Format::Text => {
-            let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
+            let builder = builder
+                .with_ansi(std::io::stderr().is_terminal())
+                .with_filter_reloading();
             let handle = builder.reload_handle();
-            (builder.try_init(), Box::new(move |filter| handle.reload(filter).is_ok()))
+            (
+                builder.try_init(),
+                Box::new(move |filter| handle.reload(filter).is_ok()),
+            )
         }
         Format::Json => {
             let builder = builder.json().flatten_event(true).with_filter_reloading();
             let handle = builder.reload_handle();
-            (builder.try_init(), Box::new(move |filter| handle.reload(filter).is_ok()))
+            (
+                builder.try_init(),
+                Box::new(move |filter| handle.reload(filter).is_ok()),
+            )
         }
     };
     started.map_err(|_| Error::AlreadyInitialized)?;
@@ -51,15 +64,18 @@ pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Parses a filter and adds the default levels. `is_starting` is set before the first election is over.
+/// Parses a filter and adds the default levels. `is_starting` is set before the first election is
+/// over.
 pub(crate) fn parse(filter: &str, is_starting: bool) -> Result<EnvFilter, Error> {
     let quiet = match (filter.contains("openraft"), is_starting) {
         (true, _) => QUIET.to_owned(),
         (false, false) => format!("{QUIET},{QUIET_REPETITIONS}"),
         (false, true) => format!("{QUIET},{QUIET_REPETITIONS},{QUIET_ELECTIONS}"),
     };
-    EnvFilter::try_new(format!("{quiet},{filter}"))
-        .map_err(|error| Error::Filter { filter: filter.to_owned(), reason: error.to_string() })
+    EnvFilter::try_new(format!("{quiet},{filter}")).map_err(|error| Error::Filter {
+        filter: filter.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 #[cfg(test)]
@@ -68,15 +84,30 @@ mod tests {
 
     #[test]
     fn raft_is_quiet_unless_it_is_named() {
-        assert!(parse("info", false).expect("valid").to_string().contains("openraft=warn"));
-        let named = parse("info,openraft=debug", true).expect("valid").to_string();
-        assert!(named.contains("openraft=debug") && !named.contains("openraft=warn"), "{named}");
+        assert!(
+            parse("info", false)
+                .expect("valid")
+                .to_string()
+                .contains("openraft=warn")
+        );
+        let named = parse("info,openraft=debug", true)
+            .expect("valid")
+            .to_string();
+        assert!(
+            named.contains("openraft=debug") && !named.contains("openraft=warn"),
+            "{named}"
+        );
         assert!(!named.contains("openraft::"), "{named}");
     }
 
     #[test]
     fn warnings_of_the_raft_core_are_hidden_during_the_start_only() {
-        let hides = |is_starting| parse("info", is_starting).expect("valid").to_string().contains(QUIET_ELECTIONS);
+        let hides = |is_starting| {
+            parse("info", is_starting)
+                .expect("valid")
+                .to_string()
+                .contains(QUIET_ELECTIONS)
+        };
         assert_eq!((hides(true), hides(false)), (true, false));
     }
 

@@ -5,7 +5,9 @@ use crate::{catalogue, process};
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::proto::{self, LabelPair, Metric, MetricFamily, MetricType};
-use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, TextEncoder};
+use prometheus::{
+    GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, TextEncoder,
+};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ const SERIES_MAX: usize = 4_096;
 const OTHER: &str = "other";
 /// Upper bounds of the histogram buckets in milliseconds. All histograms measure times.
 const BUCKETS: &[f64] = &[
-    0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0, 5_000.0, 10_000.0, 30_000.0,
+    0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0,
+    5_000.0, 10_000.0, 30_000.0,
 ];
 
 /// An increasing count. Create it once and clone it cheaply.
@@ -103,9 +106,13 @@ enum Family {
 
 impl Family {
     fn new(definition: &Definition) -> prometheus::Result<Self> {
-        let Definition { name, labels, help, .. } = *definition;
+        let Definition {
+            name, labels, help, ..
+        } = *definition;
         Ok(match definition.kind {
-            MetricKind::Counter => Self::Counter(IntCounterVec::new(Opts::new(name, help), labels)?),
+            MetricKind::Counter => {
+                Self::Counter(IntCounterVec::new(Opts::new(name, help), labels)?)
+            }
             MetricKind::Gauge => Self::Gauge(IntGaugeVec::new(Opts::new(name, help), labels)?),
             MetricKind::Value => Self::Value(GaugeVec::new(Opts::new(name, help), labels)?),
             MetricKind::Histogram => {
@@ -148,7 +155,12 @@ pub struct Readings(BTreeMap<&'static str, MetricFamily>);
 impl Readings {
     /// Adds a value. `labels` have the order of the definition.
     pub fn gauge(&mut self, gauge: &GaugeDef, labels: &[&str], value: i64) {
-        let Definition { name, labels: names, help, .. } = gauge.0;
+        let Definition {
+            name,
+            labels: names,
+            help,
+            ..
+        } = gauge.0;
         debug_assert_eq!(names.len(), labels.len(), "labels of {name}");
         let family = self.0.entry(name).or_insert_with(|| {
             let mut family = MetricFamily::default();
@@ -187,15 +199,24 @@ impl Metrics {
     #[must_use]
     pub fn new() -> Self {
         let entry = |definition: &&Definition| {
-            let family =
-                Family::new(definition).expect("names and labels of the catalogue are valid: a test makes them all");
-            (definition.name, Entry { family, series: Mutex::default() })
+            let family = Family::new(definition)
+                .expect("names and labels of the catalogue are valid: a test makes them all");
+            (
+                definition.name,
+                Entry {
+                    family,
+                    series: Mutex::default(),
+                },
+            )
         };
-        Self(Arc::new(Shared { entries: catalogue::ALL.iter().map(entry).collect(), readers: Mutex::default() }))
+        Self(Arc::new(Shared {
+            entries: catalogue::ALL.iter().map(entry).collect(),
+            readers: Mutex::default(),
+        }))
     }
 
-    /// Calls `reader` at each export. This suits metrics with thousands of series, whose values would otherwise be
-    /// stored twice.
+    /// Calls `reader` at each export. This suits metrics with thousands of series, whose values
+    /// would otherwise be stored twice.
     pub fn read_at_export(&self, reader: impl Fn(&mut Readings) + Send + Sync + 'static) {
         self.0.readers.lock().push(Box::new(reader));
     }
@@ -205,7 +226,9 @@ impl Metrics {
     pub fn counter(&self, counter: &CounterDef, labels: &[&str]) -> Counter {
         let entry = self.entry(&counter.0);
         match &entry.family {
-            Family::Counter(vec) => Counter(vec.with_label_values(&entry.bounded(&counter.0, labels))),
+            Family::Counter(vec) => {
+                Counter(vec.with_label_values(&entry.bounded(&counter.0, labels)))
+            }
             Family::Gauge(_) | Family::Value(_) | Family::Histogram(_) => {
                 unreachable!("a CounterDef registers a counter")
             }
@@ -241,15 +264,17 @@ impl Metrics {
     pub fn histogram(&self, histogram: &HistogramDef, labels: &[&str]) -> Histogram {
         let entry = self.entry(&histogram.0);
         match &entry.family {
-            Family::Histogram(vec) => Histogram(vec.with_label_values(&entry.bounded(&histogram.0, labels))),
+            Family::Histogram(vec) => {
+                Histogram(vec.with_label_values(&entry.bounded(&histogram.0, labels)))
+            }
             Family::Counter(_) | Family::Gauge(_) | Family::Value(_) => {
                 unreachable!("a HistogramDef registers a histogram")
             }
         }
     }
 
-    /// Removes the series of something that no longer exists, such as a deleted topic, which makes room for another
-    /// one.
+    /// Removes the series of something that no longer exists, such as a deleted topic, which makes
+    /// room for another one.
     pub fn forget(&self, definition: &Definition, labels: &[&str]) {
         let entry = self.entry(definition);
         let owned: Vec<String> = labels.iter().map(|&label| label.to_owned()).collect();
@@ -258,17 +283,28 @@ impl Metrics {
         }
     }
 
-    /// Exports all metrics, including those of the process, in Prometheus text format, sorted by name.
+    /// Exports all metrics, including those of the process, in Prometheus text format, sorted by
+    /// name.
     #[must_use]
     pub fn export(&self) -> String {
-        let mut families: Vec<_> = self.0.entries.values().flat_map(|entry| entry.family.collect()).collect();
+        let mut families: Vec<_> = self
+            .0
+            .entries
+            .values()
+            .flat_map(|entry| entry.family.collect())
+            .collect();
         families.retain(|family| !family.get_metric().is_empty());
         let mut readings = Readings::default();
-        self.0.readers.lock().iter().for_each(|read| read(&mut readings));
+        self.0
+            .readers
+            .lock()
+            .iter()
+            .for_each(|read| read(&mut readings));
         families.extend(readings.0.into_values());
         families.sort_by(|a, b| a.name().cmp(b.name()));
         let mut text = String::new();
-        // Encoding fails only for a family without a name or samples, and the code above removes those.
+        // Encoding fails only for a family without a name or samples, and the code above removes
+        // those.
         let _ = TextEncoder::new().encode_utf8(&families, &mut text);
         process::export(&mut text);
         text
@@ -289,10 +325,15 @@ impl Default for Metrics {
 }
 
 impl Entry {
-    /// Returns the given labels, or [`OTHER`] for each once the limit is reached. A wrong number of labels is truncated
-    /// or padded.
+    /// Returns the given labels, or [`OTHER`] for each once the limit is reached. A wrong number of
+    /// labels is truncated or padded.
     fn bounded<'a>(&self, definition: &Definition, labels: &[&'a str]) -> Vec<&'a str> {
-        debug_assert_eq!(definition.labels.len(), labels.len(), "labels of {}", definition.name);
+        debug_assert_eq!(
+            definition.labels.len(),
+            labels.len(),
+            "labels of {}",
+            definition.name
+        );
         let mut values = labels.to_vec();
         values.resize(definition.labels.len(), OTHER);
         let owned: Vec<String> = values.iter().map(|&value| value.to_owned()).collect();
@@ -312,7 +353,10 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_valid() {
-        let names: HashSet<_> = catalogue::ALL.iter().map(|definition| definition.name).collect();
+        let names: HashSet<_> = catalogue::ALL
+            .iter()
+            .map(|definition| definition.name)
+            .collect();
         assert_eq!(names.len(), catalogue::ALL.len());
         assert_eq!(Metrics::new().0.entries.len(), catalogue::ALL.len());
     }
@@ -334,10 +378,18 @@ mod tests {
         let metrics = Metrics::new();
         metrics.counter(&MESSAGES_IN, &["orders"]).add(7);
         metrics.gauge(&PARTITION_COUNT, &[]).set(3);
-        metrics.histogram(&REQUEST_TOTAL_TIME, &["Produce"]).observe_ms(0.2);
+        metrics
+            .histogram(&REQUEST_TOTAL_TIME, &["Produce"])
+            .observe_ms(0.2);
         let text = metrics.export();
-        assert!(text.contains("kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 7\n"), "{text}");
-        assert!(text.contains("kafka_server_replicamanager_partitioncount 3\n"), "{text}");
+        assert!(
+            text.contains("kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 7\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains("kafka_server_replicamanager_partitioncount 3\n"),
+            "{text}"
+        );
         assert!(
             text.contains("kafka_network_requestmetrics_totaltimems_bucket{request=\"Produce\",le=\"0.25\"} 1\n"),
             "{text}"
@@ -359,22 +411,37 @@ mod tests {
         for topic in 0..SERIES_MAX + 10 {
             metrics.counter(&BYTES_IN, &[&topic.to_string()]).inc();
         }
-        assert_eq!(metrics.export().matches("bytesin_total{").count(), SERIES_MAX + 1);
-        assert!(metrics.export().contains("bytesin_total{topic=\"other\"} 10\n"));
+        assert_eq!(
+            metrics.export().matches("bytesin_total{").count(),
+            SERIES_MAX + 1
+        );
+        assert!(
+            metrics
+                .export()
+                .contains("bytesin_total{topic=\"other\"} 10\n")
+        );
     }
 
     #[test]
     fn readers_run_at_each_export() {
-        let (metrics, size) = (Metrics::new(), Arc::new(Mutex::new(7)));
+        let metrics = Metrics::new();
+        let size = Arc::new(Mutex::new(7));
         let known = size.clone();
         metrics.read_at_export(move |readings| {
             readings.gauge(&LOG_SIZE, &["t", "0"], *known.lock());
             readings.gauge(&LOG_SIZE, &["t", "1"], 5);
         });
         let told = |size: i64| {
-            let head = format!("# HELP {0} {1}\n# TYPE {0} gauge\n", LOG_SIZE.0.name, LOG_SIZE.0.help);
-            let line =
-                |partition, size| format!("{}{{topic=\"t\",partition=\"{partition}\"}} {size}\n", LOG_SIZE.0.name);
+            let head = format!(
+                "# HELP {0} {1}\n# TYPE {0} gauge\n",
+                LOG_SIZE.0.name, LOG_SIZE.0.help
+            );
+            let line = |partition, size| {
+                format!(
+                    "{}{{topic=\"t\",partition=\"{partition}\"}} {size}\n",
+                    LOG_SIZE.0.name
+                )
+            };
             format!("{head}{}{}", line(0, size), line(1, 5))
         };
         let text = metrics.export();

@@ -15,13 +15,39 @@ type Reader = fn() -> Option<f64>;
 /// Metrics of the process, with Prometheus's standard names.
 static METRICS: [(Definition, Reader); 5] = [
     (
-        define("process_cpu_seconds_total", Counter, Seconds, "Time on processors, user and system, in seconds."),
+        define(
+            "process_cpu_seconds_total",
+            Counter,
+            Seconds,
+            "Time on processors, user and system, in seconds.",
+        ),
         cpu_seconds,
     ),
-    (define("process_resident_memory_bytes", Gauge, Bytes, "Resident memory in bytes."), || status_bytes("VmRSS:")),
-    (define("process_virtual_memory_bytes", Gauge, Bytes, "Virtual memory in bytes."), || status_bytes("VmSize:")),
-    (define("process_open_fds", Gauge, Count, "Open file descriptors."), open_files),
-    (define("process_threads", Gauge, Count, "Threads."), || status("Threads:")),
+    (
+        define(
+            "process_resident_memory_bytes",
+            Gauge,
+            Bytes,
+            "Resident memory in bytes.",
+        ),
+        || status_bytes("VmRSS:"),
+    ),
+    (
+        define(
+            "process_virtual_memory_bytes",
+            Gauge,
+            Bytes,
+            "Virtual memory in bytes.",
+        ),
+        || status_bytes("VmSize:"),
+    ),
+    (
+        define("process_open_fds", Gauge, Count, "Open file descriptors."),
+        open_files,
+    ),
+    (define("process_threads", Gauge, Count, "Threads."), || {
+        status("Threads:")
+    }),
 ];
 
 /// Returns the metrics of the process, which the catalogue does not list.
@@ -31,16 +57,36 @@ pub fn definitions() -> impl Iterator<Item = &'static Definition> {
 
 /// Appends the metrics that have a value.
 pub(crate) fn export(text: &mut String) {
-    for (Definition { name, kind, help, .. }, read) in &METRICS {
+    for (
+        Definition {
+            name, kind, help, ..
+        },
+        read,
+    ) in &METRICS
+    {
         let Some(value) = read() else { continue };
         let kind = if *kind == Counter { "counter" } else { "gauge" };
         // Writing to a String cannot fail.
-        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+        let _ = write!(
+            text,
+            "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"
+        );
     }
 }
 
-const fn define(name: &'static str, kind: MetricKind, unit: Unit, help: &'static str) -> Definition {
-    Definition { name, kind, unit, labels: &[], help }
+const fn define(
+    name: &'static str,
+    kind: MetricKind,
+    unit: Unit,
+    help: &'static str,
+) -> Definition {
+    Definition {
+        name,
+        kind,
+        unit,
+        labels: &[],
+        help,
+    }
 }
 
 fn open_files() -> Option<f64> {
@@ -49,8 +95,8 @@ fn open_files() -> Option<f64> {
 
 fn cpu_seconds() -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The second field is the program name in parentheses and may contain spaces, so fields are counted after it. User
-    // time is field 14 of the whole line.
+    // The second field is the program name in parentheses and may contain spaces, so fields are
+    // counted after it. User time is field 14 of the whole line.
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
     let system: f64 = fields.next()?.parse().ok()?;
@@ -75,7 +121,9 @@ mod tests {
     fn the_process_is_measured() {
         assert!(status_bytes("VmRSS:").is_some_and(|bytes| bytes > 100_000.0));
         assert!(status("Threads:").is_some_and(|threads| threads >= 1.0));
-        let busy = (0..50_000_000u64).fold(0u64, |sum, step| std::hint::black_box(sum.wrapping_add(step)));
+        let busy = (0..50_000_000u64).fold(0u64, |sum, step| {
+            std::hint::black_box(sum.wrapping_add(step))
+        });
         assert!(busy > 0 && cpu_seconds().is_some_and(|seconds| seconds > 0.0));
     }
 }

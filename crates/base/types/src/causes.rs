@@ -2,8 +2,8 @@
 
 use std::error::Error;
 
-/// Returns the message of an error followed by those of its causes. Many libraries omit the cause from their own
-/// message ("Connection refused").
+/// Returns the message of an error followed by those of its causes. Many libraries omit the cause
+/// from their own message ("Connection refused").
 #[must_use]
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
@@ -33,7 +33,9 @@ mod tests {
 
     impl Error for Layer {
         fn source(&self) -> Option<&(dyn Error + 'static)> {
-            self.1.as_deref().map(|cause| cause as &(dyn Error + 'static))
+            self.1
+                .as_deref()
+                .map(|cause| cause as &(dyn Error + 'static))
         }
     }
 
@@ -42,6 +44,9 @@ mod tests {
         let bottom = Layer("connection refused", None);
         let middle = Layer("error sending request", Some(Box::new(bottom)));
         let top = Layer("can't list: error sending request", Some(Box::new(middle)));
-        assert_eq!(with_causes(&top), "can't list: error sending request: connection refused");
+        assert_eq!(
+            with_causes(&top),
+            "can't list: error sending request: connection refused"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Topic, broker and group options under Kafka's names. Each is defined once, with type, default, range and
-//! documentation.
+//! Topic, broker and group options under Kafka's names. Each is defined once, with type, default,
+//! range and documentation.
 
 mod broker;
 mod definition;

@@ -26,7 +26,9 @@ pub struct FolderIdentity {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFolderIdentity {
     /// The file was written by a newer version.
-    #[error("it has format {found}, but this version of Millstream reads up to {VERSION}; start the newer version")]
+    #[error(
+        "it has format {found}, but this version of Millstream reads up to {VERSION}; start the newer version"
+    )]
     Newer {
         /// Format version of the file.
         found: u32,
@@ -45,8 +47,14 @@ impl FolderIdentity {
     /// Returns the content of the file.
     #[must_use]
     pub fn text(&self) -> String {
-        let Self { cluster_id, node_id, directory } = self;
-        format!("version={VERSION}\ncluster.id={cluster_id}\nnode.id={node_id}\ndirectory.id={directory}\n")
+        let Self {
+            cluster_id,
+            node_id,
+            directory,
+        } = self;
+        format!(
+            "version={VERSION}\ncluster.id={cluster_id}\nnode.id={node_id}\ndirectory.id={directory}\n"
+        )
     }
 
     /// Parses the content of the file.
@@ -56,11 +64,23 @@ impl FolderIdentity {
     pub fn parse(content: &[u8]) -> Result<Self, InvalidFolderIdentity> {
         use InvalidFolderIdentity::{Damaged, Newer};
         let text = std::str::from_utf8(content).map_err(|error| Damaged(error.to_string()))?;
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', '!']));
-        let values: BTreeMap<&str, &str> =
-            lines.filter_map(|line| line.split_once('=')).map(|(key, value)| (key.trim(), value.trim())).collect();
-        let value = |key: &str| values.get(key).copied().ok_or_else(|| Damaged(format!("it has no {key}")));
-        let version: u32 = value("version")?.parse().map_err(|_| Damaged("version is not a number".into()))?;
+        let lines = text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty() && !line.starts_with(['#', '!']));
+        let values: BTreeMap<&str, &str> = lines
+            .filter_map(|line| line.split_once('='))
+            .map(|(key, value)| (key.trim(), value.trim()))
+            .collect();
+        let value = |key: &str| {
+            values
+                .get(key)
+                .copied()
+                .ok_or_else(|| Damaged(format!("it has no {key}")))
+        };
+        let version: u32 = value("version")?
+            .parse()
+            .map_err(|_| Damaged("version is not a number".into()))?;
         if version > VERSION {
             return Err(Newer { found: version });
         }
@@ -69,12 +89,21 @@ impl FolderIdentity {
                 "its version is {version}; expected {VERSION} (an older Kafka's folder must be upgraded by Kafka first)"
             )));
         }
-        let (cluster, node, directory) = (value("cluster.id")?, value("node.id")?, value("directory.id")?);
-        let uuid = |key: &str, text: &str| Damaged(format!("{key} {text:?} is not a UUID in Kafka's form"));
+        let cluster = value("cluster.id")?;
+        let node = value("node.id")?;
+        let directory = value("directory.id")?;
+        let uuid = |key: &str, text: &str| {
+            Damaged(format!("{key} {text:?} is not a UUID in Kafka's form"))
+        };
         Ok(Self {
             cluster_id: cluster.parse().map_err(|_| uuid("cluster.id", cluster))?,
-            node_id: BrokerId(node.parse().map_err(|_| Damaged(format!("node.id {node:?} is not a number")))?),
-            directory: directory.parse().map_err(|_| uuid("directory.id", directory))?,
+            node_id: BrokerId(
+                node.parse()
+                    .map_err(|_| Damaged(format!("node.id {node:?} is not a number")))?,
+            ),
+            directory: directory
+                .parse()
+                .map_err(|_| uuid("directory.id", directory))?,
         })
     }
 }
@@ -91,13 +120,21 @@ mod tests {
             node_id: BrokerId(3),
             directory: DirectoryId(Uuid::from_u128(9)),
         };
-        assert_eq!(FolderIdentity::parse(identity.text().as_bytes()), Ok(identity));
+        assert_eq!(
+            FolderIdentity::parse(identity.text().as_bytes()),
+            Ok(identity)
+        );
     }
 
     #[test]
     fn a_newer_version_is_refused() {
-        assert_eq!(FolderIdentity::parse(b"version=2\n"), Err(InvalidFolderIdentity::Newer { found: 2 }));
-        let older = FolderIdentity::parse(b"version=0\n").unwrap_err().to_string();
+        assert_eq!(
+            FolderIdentity::parse(b"version=2\n"),
+            Err(InvalidFolderIdentity::Newer { found: 2 })
+        );
+        let older = FolderIdentity::parse(b"version=0\n")
+            .unwrap_err()
+            .to_string();
         assert!(older.contains("upgraded by Kafka first"), "{older}");
     }
 }

@@ -1,4 +1,5 @@
-//! Identifiers. Internally a topic is always identified by its id, and only requests and responses use names.
+//! Identifiers. Internally a topic is always identified by its id, and only requests and responses
+//! use names.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -125,13 +126,20 @@ fn kafka_base64(id: Uuid) -> String {
         21 => (bits << 4) & 0x3f,
         _ => (bits >> (122 - 6 * place)) & 0x3f,
     };
-    (0..TEXT_LEN).map(|place| char::from(ALPHABET[digit(place) as usize])).collect()
+    (0..TEXT_LEN)
+        .map(|place| char::from(ALPHABET[digit(place) as usize]))
+        .collect()
 }
 
 fn parse_kafka_base64(text: &str) -> Option<Uuid> {
     let digits: Vec<u128> = text
         .bytes()
-        .map(|byte| ALPHABET.iter().position(|&letter| letter == byte).map(|at| at as u128))
+        .map(|byte| {
+            ALPHABET
+                .iter()
+                .position(|&letter| letter == byte)
+                .map(|at| at as u128)
+        })
         .collect::<Option<_>>()?;
     let (last, front) = digits.split_last()?;
     if digits.len() != TEXT_LEN || last & 0xf != 0 {
@@ -157,7 +165,10 @@ mod tests {
     #[test]
     fn uuid_text_matches_kafka() {
         // org.apache.kafka.common.Uuid.ONE_UUID and ZERO_UUID
-        assert_eq!(TopicId(Uuid::from_u128(1)).to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
+        assert_eq!(
+            TopicId(Uuid::from_u128(1)).to_string(),
+            "AAAAAAAAAAAAAAAAAAAAAQ"
+        );
         assert_eq!(TopicId::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     }
 

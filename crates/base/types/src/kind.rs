@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Kind of an error. It alone determines whether a caller retries, and the Kafka error code, HTTP status and exit code.
+/// Kind of an error. It alone determines whether a caller retries, and the Kafka error code, HTTP
+/// status and exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorKind {
@@ -39,7 +40,11 @@ impl ErrorKind {
     #[must_use]
     pub const fn is_retriable(self) -> bool {
         match self {
-            Self::NotLeader | Self::Throttled | Self::Exhausted | Self::Unavailable | Self::Timeout => true,
+            Self::NotLeader
+            | Self::Throttled
+            | Self::Exhausted
+            | Self::Unavailable
+            | Self::Timeout => true,
             Self::Invalid
             | Self::Unauthorized
             | Self::NotFound

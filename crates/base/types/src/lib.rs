@@ -13,12 +13,15 @@ mod offset;
 
 pub use causes::with_causes;
 pub use config::{
-    BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS, InvalidOffsetReset,
-    LISTENER_PREFIX, ListenerOption, OffsetReset, TLS_CONFIGS, TOPIC_CONFIGS, TopicConfig,
+    BROKER_CONFIGS, BROKER_THROTTLES, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
+    InvalidOffsetReset, LISTENER_PREFIX, ListenerOption, OffsetReset, TLS_CONFIGS, TOPIC_CONFIGS,
+    TopicConfig,
 };
 pub use decision::{Now, Ticket, Waiter};
 pub use epoch::{BrokerEpoch, ControllerEpoch, LeaderEpoch, ProducerEpoch};
 pub use folder_identity::{FolderIdentity, InvalidFolderIdentity};
-pub use id::{BrokerId, ClusterId, DirectoryId, PartitionIndex, ProducerId, TopicId, TopicPartition};
+pub use id::{
+    BrokerId, ClusterId, DirectoryId, PartitionIndex, ProducerId, TopicId, TopicPartition,
+};
 pub use kind::ErrorKind;
 pub use offset::{Offset, TimestampMs};

@@ -25,11 +25,14 @@ pub struct Register {
     pub listeners: Vec<Listener>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// Set if the controller has recently received a heartbeat from the process that is registered under this id.
+    /// Set if the controller has recently received a heartbeat from the process that is registered
+    /// under this id.
     pub predecessor_alive: bool,
-    /// Set if the broker's machine failed, so that the newest records of its logs may be missing (KIP-966).
+    /// Set if the broker's machine failed, so that the newest records of its logs may be missing
+    /// (KIP-966).
     pub lost_writes: bool,
-    /// Topics that `lost_writes` does not apply to, because the broker has synced their records before they counted.
+    /// Topics that `lost_writes` does not apply to, because the broker has synced their records
+    /// before they counted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub synced_topics: BTreeSet<TopicId>,
 }
@@ -70,13 +73,20 @@ pub struct Unregister {
 pub fn form_cluster(image: &Image, cluster_id: ClusterId) -> Result<Decision<ClusterId>, Error> {
     match image.cluster_id() {
         Some(formed) => Ok(Decision::unchanged(formed)),
-        None => Ok(Decision::new(vec![Record::Cluster { cluster_id, feature_level: FEATURE_LEVEL }], cluster_id)),
+        None => Ok(Decision::new(
+            vec![Record::Cluster {
+                cluster_id,
+                feature_level: FEATURE_LEVEL,
+            }],
+            cluster_id,
+        )),
     }
 }
 
-/// Registers a broker in the fenced state. Returns its epoch. The same incarnation gets the same epoch again. A new
-/// incarnation replaces the previous one, and the previous one's partitions get another leader or none. A fenced broker
-/// may return with a new data folder: its replicas are then neither in sync nor eligible as leaders.
+/// Registers a broker in the fenced state. Returns its epoch. The same incarnation gets the same
+/// epoch again. A new incarnation replaces the previous one, and the previous one's partitions get
+/// another leader or none. A fenced broker may return with a new data folder: its replicas are then
+/// neither in sync nor eligible as leaders.
 ///
 /// # Errors
 /// [`Error::DuplicateBroker`], [`Error::DirectoryChanged`], [`Error::InvalidRequest`].
@@ -95,12 +105,18 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
             return Ok(Decision::unchanged(previous.epoch));
         }
         if previous.incarnation != request.incarnation && request.predecessor_alive {
-            return Err(Error::DuplicateBroker { broker: request.broker });
+            return Err(Error::DuplicateBroker {
+                broker: request.broker,
+            });
         }
     }
     let epoch = BrokerEpoch(image.last_broker_epoch().0.max(0)).next();
     let is_second = previous.is_none() && image.brokers().next().is_some();
-    let mut records = if is_second { join::begin_several_nodes(image) } else { Vec::new() };
+    let mut records = if is_second {
+        join::begin_several_nodes(image)
+    } else {
+        Vec::new()
+    };
     records.push(Record::RegisterBroker(BrokerRecord {
         broker: request.broker,
         incarnation: request.incarnation,
@@ -112,14 +128,22 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
     }));
     records.extend(log_reports::forget(image, request.broker));
     let lost = |topic: &Topic| match previous {
-        Some(previous) if previous.directory != request.directory => RecordLoss::All(request.broker),
-        _ if request.lost_writes && !request.synced_topics.contains(&topic.id) => RecordLoss::Newest(request.broker),
+        Some(previous) if previous.directory != request.directory => {
+            RecordLoss::All(request.broker)
+        }
+        _ if request.lost_writes && !request.synced_topics.contains(&topic.id) => {
+            RecordLoss::Newest(request.broker)
+        }
         _ => RecordLoss::None,
     };
-    Ok(Decision::new(with_partition_changes(image, records, lost)?, epoch))
+    Ok(Decision::new(
+        with_partition_changes(image, records, lost)?,
+        epoch,
+    ))
 }
 
-/// Handles a heartbeat: unfences the broker, or fences it if the request says so. Returns whether the broker is fenced.
+/// Handles a heartbeat: unfences the broker, or fences it if the request says so. Returns whether
+/// the broker is fenced.
 ///
 /// # Errors
 /// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`].
@@ -127,8 +151,14 @@ pub fn heartbeat(image: &Image, request: Heartbeat) -> Result<Decision<bool>, Er
     let broker = check_epoch(image, request.broker, request.epoch)?;
     match (broker.fenced, request.want_fence) {
         (true, false) => {
-            let unfence = Record::UnfenceBroker { broker: request.broker, epoch: request.epoch };
-            Ok(Decision::new(with_partition_changes(image, vec![unfence], |_| RecordLoss::None)?, false))
+            let unfence = Record::UnfenceBroker {
+                broker: request.broker,
+                epoch: request.epoch,
+            };
+            Ok(Decision::new(
+                with_partition_changes(image, vec![unfence], |_| RecordLoss::None)?,
+                false,
+            ))
         }
         (false, true) => Ok(fence(image, request.broker, request.epoch)?.map(|()| true)),
         (fenced, _) => Ok(Decision::unchanged(fenced)),
@@ -143,25 +173,34 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
     if check_epoch(image, broker, epoch)?.fenced {
         return Ok(Decision::unchanged(()));
     }
-    let records = std::iter::once(Record::FenceBroker { broker, epoch }).chain(log_reports::forget(image, broker));
-    Ok(Decision::new(with_partition_changes(image, records.collect(), |_| RecordLoss::None)?, ()))
+    let records = std::iter::once(Record::FenceBroker { broker, epoch })
+        .chain(log_reports::forget(image, broker));
+    Ok(Decision::new(
+        with_partition_changes(image, records.collect(), |_| RecordLoss::None)?,
+        (),
+    ))
 }
 
-/// Removes the registration and all replicas of a broker. The broker must be fenced, so that it does not lead a
-/// partition.
+/// Removes the registration and all replicas of a broker. The broker must be fenced, so that it
+/// does not lead a partition.
 ///
 /// # Errors
-/// [`Error::UnknownBroker`], or [`Error::InvalidRequest`] if the broker is not fenced or has the only complete copy of a
-/// partition.
+/// [`Error::UnknownBroker`], or [`Error::InvalidRequest`] if the broker is not fenced or has the
+/// only complete copy of a partition.
 pub fn unregister(image: &Image, broker: BrokerId) -> Result<Decision<()>, Error> {
-    let registered = image.broker(broker).ok_or(Error::UnknownBroker { broker })?;
+    let registered = image
+        .broker(broker)
+        .ok_or(Error::UnknownBroker { broker })?;
     if !registered.fenced {
         return Err(Error::InvalidRequest {
             reason: format!("node {broker} is running; stop it before you remove it"),
         });
     }
     let mut records = replication::remove_replicas(image, broker)?;
-    records.push(Record::UnregisterBroker { broker, epoch: registered.epoch });
+    records.push(Record::UnregisterBroker {
+        broker,
+        epoch: registered.epoch,
+    });
     Ok(Decision::new(records, ()))
 }
 
@@ -169,10 +208,20 @@ pub fn unregister(image: &Image, broker: BrokerId) -> Result<Decision<()>, Error
 ///
 /// # Errors
 /// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`].
-pub fn check_epoch(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<&Arc<Broker>, Error> {
-    let registered = image.broker(broker).ok_or(Error::UnknownBroker { broker })?;
+pub fn check_epoch(
+    image: &Image,
+    broker: BrokerId,
+    epoch: BrokerEpoch,
+) -> Result<&Arc<Broker>, Error> {
+    let registered = image
+        .broker(broker)
+        .ok_or(Error::UnknownBroker { broker })?;
     if registered.epoch != epoch {
-        return Err(Error::StaleBrokerEpoch { broker, given: epoch, current: registered.epoch });
+        return Err(Error::StaleBrokerEpoch {
+            broker,
+            given: epoch,
+            current: registered.epoch,
+        });
     }
     Ok(registered)
 }
@@ -188,11 +237,19 @@ fn check_listeners(request: &Register) -> Result<(), Error> {
         return refuse(format!("the node id is {broker}; expected 0 or more"));
     }
     if request.listeners.is_empty() {
-        return refuse(format!("broker {broker} has no listener; clients could not reach it"));
+        return refuse(format!(
+            "broker {broker} has no listener; clients could not reach it"
+        ));
     }
     for (place, listener) in request.listeners.iter().enumerate() {
-        if request.listeners[..place].iter().any(|other| other.name == listener.name) {
-            return refuse(format!("broker {broker} has the listener {:?} twice", listener.name));
+        if request.listeners[..place]
+            .iter()
+            .any(|other| other.name == listener.name)
+        {
+            return refuse(format!(
+                "broker {broker} has the listener {:?} twice",
+                listener.name
+            ));
         }
     }
     Ok(())
@@ -221,7 +278,11 @@ pub(crate) mod tests {
             broker: BrokerId(id),
             incarnation: Uuid::from_u128(incarnation),
             directory: DirectoryId(Uuid::from_u128(u128::try_from(id).unwrap() + 1000)),
-            listeners: vec![Listener { name: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 }],
+            listeners: vec![Listener {
+                name: "PLAINTEXT".into(),
+                host: "127.0.0.1".into(),
+                port: 9092,
+            }],
             rack,
             predecessor_alive: false,
             lost_writes: false,
@@ -231,7 +292,11 @@ pub(crate) mod tests {
 
     pub(crate) fn unfence(image: &mut Image, id: i32) {
         let epoch = image.broker(BrokerId(id)).unwrap().epoch;
-        let beat = Heartbeat { broker: BrokerId(id), epoch, want_fence: false };
+        let beat = Heartbeat {
+            broker: BrokerId(id),
+            epoch,
+            want_fence: false,
+        };
         let decision = heartbeat(image, beat).unwrap();
         assert!(!decision.answer);
         image.replay_all(&decision.records).unwrap();

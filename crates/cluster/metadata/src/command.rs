@@ -1,10 +1,12 @@
-//! Requests to the controller as data, so that every node can forward them to the node that decides.
+//! Requests to the controller as data, so that every node can forward them to the node that
+//! decides.
 //!
-//! [`commands!`] is the table of all decisions. Requests and answers travel only between nodes and are never stored.
+//! [`commands!`] is the table of all decisions. Requests and answers travel only between nodes and
+//! are never stored.
 
 use crate::{
-    Decision, Error, Image, access, brokers, client_metrics, configs, deployments, isr, join, leaders, partitions,
-    producer_ids, quotas, replication, schemas, scram, topics,
+    Decision, Error, Image, access, brokers, client_metrics, configs, deployments, isr, join,
+    leaders, partitions, producer_ids, quotas, replication, schemas, scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -28,8 +30,8 @@ pub trait Command: Clone + Send + Sync + 'static {
     fn from_answer(answer: Answer) -> Option<Self::Answer>;
 }
 
-/// Defines [`Request`] and [`Answer`] and implements [`Command`]. Each line has the name, the type of the command, the
-/// type of its answer and the decision.
+/// Defines [`Request`] and [`Answer`] and implements [`Command`]. Each line has the name, the type
+/// of the command, the type of its answer and the decision.
 macro_rules! commands {
     ($($name:ident: $command:ty => $answer:ty = $decide:expr;)+) => {
         /// Any command, as forwarded to the controller.

@@ -5,16 +5,17 @@ use crate::record::{BrokerConfigRecord, GroupConfigRecord, TopicConfigRecord};
 use crate::topics::{TopicRef, find};
 use crate::{Decision, Error, Image, Record, leaders};
 use millstream_types::{
-    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS, InvalidOffsetReset,
-    ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,
+    BROKER_CONFIGS, BROKER_THROTTLES, BrokerId, ConfigDef, ConfigError, ConfigType, GROUP_CONFIGS,
+    InvalidOffsetReset, ListenerOption, OffsetReset, TOPIC_CONFIGS, TopicConfig,
 };
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// Group options with a default and limits on the broker, as prefix and suffix of the name. The broker options are
-/// `group.PREFIX.SUFFIX`, `group.PREFIX.min.SUFFIX` and `group.PREFIX.max.SUFFIX`.
+/// Group options with a default and limits on the broker, as prefix and suffix of the name. The
+/// broker options are `group.PREFIX.SUFFIX`, `group.PREFIX.min.SUFFIX` and
+/// `group.PREFIX.max.SUFFIX`.
 const BOUNDED_GROUP_OPTIONS: [(&str, &str); 9] = [
     ("consumer", "session.timeout.ms"),
     ("consumer", "heartbeat.interval.ms"),
@@ -94,7 +95,9 @@ pub fn incremental_alter(
     let mut seen = BTreeSet::new();
     for change in changes {
         if !seen.insert(change.name.as_str()) {
-            return Err(Error::InvalidRequest { reason: format!("the option {:?} appears twice", change.name) });
+            return Err(Error::InvalidRequest {
+                reason: format!("the option {:?} appears twice", change.name),
+            });
         }
         let definition = match (definition(resource, &change.name), &change.operation) {
             (Ok(definition), _) => definition,
@@ -106,7 +109,12 @@ pub fn incremental_alter(
             (Err(error), _) => return Err(error),
         };
         let inherited = || inherited(image, resource, definition);
-        let applied = apply(definition, after.get(&change.name).cloned(), inherited, &change.operation);
+        let applied = apply(
+            definition,
+            after.get(&change.name).cloned(),
+            inherited,
+            &change.operation,
+        );
         match applied.map_err(|error| map_broker_error(resource, &change.name, error))? {
             Some(value) => after.insert(change.name.clone(), value),
             None => after.remove(&change.name),
@@ -115,13 +123,18 @@ pub fn incremental_alter(
     decide_changes(image, resource, &before?, &after, validate_only)
 }
 
-/// Checks that append and subtract are used only for known options of type list. Kafka checks this before the resource.
+/// Checks that append and subtract are used only for known options of type list. Kafka checks this
+/// before the resource.
 ///
 /// # Errors
 /// An option is unknown or is not a list.
 pub fn check_lists(resource: &Resource, changes: &[Alter]) -> Result<(), Error> {
-    let mut of_lists =
-        changes.iter().filter(|change| matches!(change.operation, Operation::Append(_) | Operation::Subtract(_)));
+    let mut of_lists = changes.iter().filter(|change| {
+        matches!(
+            change.operation,
+            Operation::Append(_) | Operation::Subtract(_)
+        )
+    });
     of_lists.try_for_each(|change| check_is_list(definition(resource, &change.name)?))
 }
 
@@ -129,12 +142,16 @@ fn check_is_list(definition: &ConfigDef) -> Result<(), Error> {
     match definition.kind {
         ConfigType::List => Ok(()),
         _ => Err(Error::ConfigRefused {
-            reason: format!("can't append to key {} because its type is not LIST: set it instead", definition.name),
+            reason: format!(
+                "can't append to key {} because its type is not LIST: set it instead",
+                definition.name
+            ),
         }),
     }
 }
 
-/// Replaces all options of a resource. Options that are not given get their default (Kafka's AlterConfigs).
+/// Replaces all options of a resource. Options that are not given get their default (Kafka's
+/// AlterConfigs).
 ///
 /// # Errors
 /// As [`incremental_alter`].
@@ -151,21 +168,31 @@ pub fn replace(
         Ok((name.clone(), value))
     };
     let after = options.iter().map(normal).collect::<Result<_, Error>>()?;
-    let decision = decide_changes(image, resource, &current(image, resource)?, &after, validate_only)?;
-    options.keys().try_for_each(|name| check_cluster_wide(resource, name))?;
+    let decision = decide_changes(
+        image,
+        resource,
+        &current(image, resource)?,
+        &after,
+        validate_only,
+    )?;
+    options
+        .keys()
+        .try_for_each(|name| check_cluster_wide(resource, name))?;
     Ok(decision)
 }
 
-/// Rejects `min.insync.replicas` for a single broker, because it must not depend on which broker leads a partition.
-/// Callers of [`incremental_alter`] must call this themselves, because brokers make all other checks first.
+/// Rejects `min.insync.replicas` for a single broker, because it must not depend on which broker
+/// leads a partition. Callers of [`incremental_alter`] must call this themselves, because brokers
+/// make all other checks first.
 ///
 /// # Errors
 /// [`Error::ConfigRefused`].
 pub fn check_cluster_wide(resource: &Resource, name: &str) -> Result<(), Error> {
     match resource {
         Resource::Broker(Some(broker)) if name == MIN_IN_SYNC => {
-            let reason =
-                format!("{name} can't be set for broker {broker} alone: set it for all brokers, without a broker id");
+            let reason = format!(
+                "{name} can't be set for broker {broker} alone: set it for all brokers, without a broker id"
+            );
             Err(Error::ConfigRefused { reason })
         }
         _ => Ok(()),
@@ -176,18 +203,28 @@ pub fn check_cluster_wide(resource: &Resource, name: &str) -> Result<(), Error> 
 ///
 /// # Errors
 /// [`Error::InvalidConfig`] or [`Error::ConfigRefused`].
-pub fn check_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Result<TopicConfig, Error> {
+pub fn check_topic(
+    image: &Image,
+    overrides: &BTreeMap<String, String>,
+) -> Result<TopicConfig, Error> {
     let config = image.topic_config(overrides)?;
-    let refuse = |reason: &str| Err(Error::ConfigRefused { reason: reason.to_owned() });
+    let refuse = |reason: &str| {
+        Err(Error::ConfigRefused {
+            reason: reason.to_owned(),
+        })
+    };
     if config.remote_storage_enable && config.compact {
-        return refuse("remote.storage.enable can't be true for a compacted topic; set cleanup.policy to delete");
+        return refuse(
+            "remote.storage.enable can't be true for a compacted topic; set cleanup.policy to delete",
+        );
     }
     if config.remote_storage_enable && exceeds(config.local_retention_ms, config.retention_ms) {
         return refuse(
             "local.retention.ms is longer than retention.ms; the local retention can't exceed the total one",
         );
     }
-    if config.remote_storage_enable && exceeds(config.local_retention_bytes, config.retention_bytes) {
+    if config.remote_storage_enable && exceeds(config.local_retention_bytes, config.retention_bytes)
+    {
         return refuse(
             "local.retention.bytes is larger than retention.bytes; the local retention can't exceed the total one",
         );
@@ -196,10 +233,14 @@ pub fn check_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Resul
     let differs = |local, whole| local != -2 && local != whole;
     let is_read_only = config.remote_storage_enable && config.remote_log_copy_disable;
     if is_read_only && differs(config.local_retention_ms, config.retention_ms) {
-        return refuse("with remote.log.copy.disable, local.retention.ms must equal retention.ms, or be -2");
+        return refuse(
+            "with remote.log.copy.disable, local.retention.ms must equal retention.ms, or be -2",
+        );
     }
     if is_read_only && differs(config.local_retention_bytes, config.retention_bytes) {
-        return refuse("with remote.log.copy.disable, local.retention.bytes must equal retention.bytes, or be -2");
+        return refuse(
+            "with remote.log.copy.disable, local.retention.bytes must equal retention.bytes, or be -2",
+        );
     }
     if config.min_compaction_lag_ms > config.max_compaction_lag_ms {
         return refuse("min.compaction.lag.ms is longer than max.compaction.lag.ms");
@@ -207,10 +248,15 @@ pub fn check_topic(image: &Image, overrides: &BTreeMap<String, String>) -> Resul
     Ok(config)
 }
 
-/// Rejects a change that disables remote storage, unless it explicitly allows the deletion of the remote data
-/// (KIP-950).
-fn check_disabling_remote_storage(before: &BTreeMap<String, String>, after: &TopicConfig) -> Result<(), Error> {
-    let was_on = before.get("remote.storage.enable").is_some_and(|value| value == "true");
+/// Rejects a change that disables remote storage, unless it explicitly allows the deletion of the
+/// remote data (KIP-950).
+fn check_disabling_remote_storage(
+    before: &BTreeMap<String, String>,
+    after: &TopicConfig,
+) -> Result<(), Error> {
+    let was_on = before
+        .get("remote.storage.enable")
+        .is_some_and(|value| value == "true");
     if was_on && !after.remote_storage_enable && !after.remote_log_delete_on_disable {
         let reason = "turning remote.storage.enable off deletes the data in the object store: also set remote.log.delete.on.disable=true, \
                       or leave it on and set remote.log.copy.disable=true to keep the data readable"
@@ -220,12 +266,17 @@ fn check_disabling_remote_storage(before: &BTreeMap<String, String>, after: &Top
     Ok(())
 }
 
-/// Rejects a change by which retention or compaction would delete the state in an internal topic. Groups would lose
-/// their offsets, and deployments would write their outputs again.
+/// Rejects a change by which retention or compaction would delete the state in an internal topic.
+/// Groups would lose their offsets, and deployments would write their outputs again.
 fn check_keeps_state(topic: &str, before: &TopicConfig, after: &TopicConfig) -> Result<(), Error> {
-    let has_state = matches!(topic, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
-        || (topic.starts_with("__millstream_") && topic != crate::access::AUDIT_TOPIC);
-    let expires = |config: &TopicConfig| config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0);
+    let has_state = matches!(
+        topic,
+        "__consumer_offsets" | "__transaction_state" | "__share_group_state"
+    ) || (topic.starts_with("__millstream_")
+        && topic != crate::access::AUDIT_TOPIC);
+    let expires = |config: &TopicConfig| {
+        config.delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
+    };
     if has_state && ((expires(after) && !expires(before)) || (after.compact && !before.compact)) {
         let reason = format!(
             "topic {topic:?} stores the node's internal state, which this change would delete: keep its cleanup.policy and retention"
@@ -244,7 +295,12 @@ fn allowed(image: &Image, kind: &str, part: &str) -> RangeInclusive<i64> {
     let limit = |which: &str| {
         let name = format!("group.{kind}.{which}.{part}");
         let default = broker_definition(&name).map_or("", |definition| definition.default);
-        number(image.static_configs().get(&name).map_or(default, String::as_str))
+        number(
+            image
+                .static_configs()
+                .get(&name)
+                .map_or(default, String::as_str),
+        )
     };
     limit("min")..=limit("max")
 }
@@ -252,21 +308,27 @@ fn allowed(image: &Image, kind: &str, part: &str) -> RangeInclusive<i64> {
 /// Checks that a broker's defaults for groups are within its own limits.
 fn check_broker(image: &Image, options: &BTreeMap<String, String>) -> Result<(), Error> {
     for (kind, part) in BOUNDED_GROUP_OPTIONS {
-        let (name, allowed) = (format!("group.{kind}.{part}"), allowed(image, kind, part));
-        if let Some(value) = options.get(&name).filter(|value| !allowed.contains(&number(value))) {
+        let name = format!("group.{kind}.{part}");
+        let allowed = allowed(image, kind, part);
+        if let Some(value) = options
+            .get(&name)
+            .filter(|value| !allowed.contains(&number(value)))
+        {
             let (min, max) = allowed.into_inner();
-            let reason = format!("{name}={value} is outside of the broker's limits for groups, {min} to {max}");
+            let reason = format!(
+                "{name}={value} is outside of the broker's limits for groups, {min} to {max}"
+            );
             return Err(Error::InvalidRequest { reason });
         }
     }
     Ok(())
 }
 
-/// Checks the retention defaults for topics after a change of broker options: the local retention must not exceed the
-/// total one. [`check_topic`] checks topics with their own remote storage options.
+/// Checks the retention defaults for topics after a change of broker options: the local retention
+/// must not exceed the total one. [`check_topic`] checks topics with their own remote storage
+/// options.
 fn check_local_defaults(image: &Image, changes: &[Record]) -> Result<(), Error> {
-    let affects_retention =
-        |change: &Record| matches!(change, Record::BrokerConfig(change) if change.name.contains("retention"));
+    let affects_retention = |change: &Record| matches!(change, Record::BrokerConfig(change) if change.name.contains("retention"));
     if !changes.iter().any(affects_retention) {
         return Ok(());
     }
@@ -275,55 +337,88 @@ fn check_local_defaults(image: &Image, changes: &[Record]) -> Result<(), Error> 
     let config = next.topic_config(&BTreeMap::new())?;
     for (what, local, whole) in [
         ("ms", config.local_retention_ms, config.retention_ms),
-        ("bytes", config.local_retention_bytes, config.retention_bytes),
+        (
+            "bytes",
+            config.local_retention_bytes,
+            config.retention_bytes,
+        ),
     ] {
         if exceeds(local, whole) {
-            let reason = format!("log.local.retention.{what} ({local}) is more than log.retention.{what} ({whole})");
+            let reason = format!(
+                "log.local.retention.{what} ({local}) is more than log.retention.{what} ({whole})"
+            );
             return Err(Error::InvalidRequest { reason });
         }
     }
     Ok(())
 }
 
-/// Checks the options of a group: they must be within the broker's limits, and the session timeout must be longer than
-/// the heartbeat interval.
+/// Checks the options of a group: they must be within the broker's limits, and the session timeout
+/// must be longer than the heartbeat interval.
 fn check_group(image: &Image, options: &BTreeMap<String, String>) -> Result<(), Error> {
     let of = |name: &str| {
-        let definition = GROUP_CONFIGS.iter().find(|definition| definition.name == name);
-        definition
-            .map_or(0, |definition| number(options.get(name).map_or(image.group_default(definition), String::as_str)))
+        let definition = GROUP_CONFIGS
+            .iter()
+            .find(|definition| definition.name == name);
+        definition.map_or(0, |definition| {
+            number(
+                options
+                    .get(name)
+                    .map_or(image.group_default(definition), String::as_str),
+            )
+        })
     };
     for (kind, part) in BOUNDED_GROUP_OPTIONS {
-        let (name, allowed) = (&format!("{kind}.{part}"), allowed(image, kind, part));
+        let name = &format!("{kind}.{part}");
+        let allowed = allowed(image, kind, part);
         if options.contains_key(name) && !allowed.contains(&of(name)) {
             let (min, max) = allowed.into_inner();
-            let reason = format!("{name}={} is outside of the broker's limits for groups, {min} to {max}", of(name));
+            let reason = format!(
+                "{name}={} is outside of the broker's limits for groups, {min} to {max}",
+                of(name)
+            );
             return Err(Error::ConfigRefused { reason });
         }
     }
     for kind in ["consumer", "share"] {
-        let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
+        let session = format!("{kind}.session.timeout.ms");
+        let heartbeat = format!("{kind}.heartbeat.interval.ms");
         if !options.is_empty() && of(&session) <= of(&heartbeat) {
-            let reason = format!("{session} ({}) must be longer than {heartbeat} ({})", of(&session), of(&heartbeat));
+            let reason = format!(
+                "{session} ({}) must be longer than {heartbeat} ({})",
+                of(&session),
+                of(&heartbeat)
+            );
             return Err(Error::ConfigRefused { reason });
         }
     }
-    let reset = options.get(OFFSET_RESET).map_or(Ok(OffsetReset::Latest), |text| text.parse());
+    let reset = options
+        .get(OFFSET_RESET)
+        .map_or(Ok(OffsetReset::Latest), |text| text.parse());
     reset
         .map(drop)
-        .map_err(|error: InvalidOffsetReset| Error::ConfigRefused { reason: format!("{OFFSET_RESET}: {error}") })
+        .map_err(|error: InvalidOffsetReset| Error::ConfigRefused {
+            reason: format!("{OFFSET_RESET}: {error}"),
+        })
 }
 
 /// Definition of a broker option, including defaults for topics and listener options.
 #[must_use]
 pub fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
-    let own = BROKER_CONFIGS.iter().chain(BROKER_THROTTLES).find(|definition| definition.name == name);
-    own.or_else(|| TOPIC_CONFIGS.iter().find(|definition| definition.synonym == Some(name)))
-        .or_else(|| ListenerOption::parse(name).map(|option| option.definition))
+    let own = BROKER_CONFIGS
+        .iter()
+        .chain(BROKER_THROTTLES)
+        .find(|definition| definition.name == name);
+    own.or_else(|| {
+        TOPIC_CONFIGS
+            .iter()
+            .find(|definition| definition.synonym == Some(name))
+    })
+    .or_else(|| ListenerOption::parse(name).map(|option| option.definition))
 }
 
-/// Returns whether the local limit exceeds the total one. A local limit of -2 means the same as the total, and a
-/// negative total means no limit.
+/// Returns whether the local limit exceeds the total one. A local limit of -2 means the same as the
+/// total, and a negative total means no limit.
 const fn exceeds(local: i64, whole: i64) -> bool {
     local != -2 && whole >= 0 && (local == -1 || local > whole)
 }
@@ -331,22 +426,29 @@ const fn exceeds(local: i64, whole: i64) -> bool {
 fn definition(resource: &Resource, name: &str) -> Result<&'static ConfigDef, Error> {
     match resource {
         Resource::Topic(_) => Ok(TopicConfig::definition(name)?),
-        Resource::Broker(_) => {
-            Ok(broker_definition(name).ok_or_else(|| ConfigError::Unknown { name: name.to_owned() })?)
-        }
+        Resource::Broker(_) => Ok(broker_definition(name).ok_or_else(|| ConfigError::Unknown {
+            name: name.to_owned(),
+        })?),
         Resource::Group(_) => {
-            let found = GROUP_CONFIGS.iter().find(|definition| definition.name == name);
-            Ok(found.ok_or_else(|| ConfigError::UnknownOf { resource: "group".into(), name: name.to_owned() })?)
+            let found = GROUP_CONFIGS
+                .iter()
+                .find(|definition| definition.name == name);
+            Ok(found.ok_or_else(|| ConfigError::UnknownOf {
+                resource: "group".into(),
+                name: name.to_owned(),
+            })?)
         }
     }
 }
 
-/// For an option out of range, Kafka returns INVALID_REQUEST if it belongs to a broker, and INVALID_CONFIG if it
-/// belongs to a topic.
+/// For an option out of range, Kafka returns INVALID_REQUEST if it belongs to a broker, and
+/// INVALID_CONFIG if it belongs to a topic.
 fn map_broker_error(resource: &Resource, option: &str, error: Error) -> Error {
     match (resource, error) {
         (Resource::Broker(_), Error::InvalidConfig(error @ ConfigError::Value { .. })) => {
-            Error::InvalidRequest { reason: error.with_name(option).to_string() }
+            Error::InvalidRequest {
+                reason: error.with_name(option).to_string(),
+            }
         }
         (_, error) => error,
     }
@@ -358,13 +460,17 @@ fn current(image: &Image, resource: &Resource) -> Result<BTreeMap<String, String
         Resource::Broker(Some(broker)) if image.broker(*broker).is_none() => {
             Err(Error::UnknownBroker { broker: *broker })
         }
-        Resource::Broker(broker) => {
-            Ok(image.broker_config(*broker).map(|options| (**options).clone()).unwrap_or_default())
-        }
-        Resource::Group(group) if group.is_empty() => {
-            Err(Error::InvalidRequest { reason: "group name can't be empty".to_owned() })
-        }
-        Resource::Group(group) => Ok(image.group_config(group).map(|options| (**options).clone()).unwrap_or_default()),
+        Resource::Broker(broker) => Ok(image
+            .broker_config(*broker)
+            .map(|options| (**options).clone())
+            .unwrap_or_default()),
+        Resource::Group(group) if group.is_empty() => Err(Error::InvalidRequest {
+            reason: "group name can't be empty".to_owned(),
+        }),
+        Resource::Group(group) => Ok(image
+            .group_config(group)
+            .map(|options| (**options).clone())
+            .unwrap_or_default()),
     }
 }
 
@@ -374,7 +480,9 @@ fn inherited(image: &Image, resource: &Resource, definition: &ConfigDef) -> Stri
         Resource::Topic(_) => image.topic_default(definition),
         Resource::Broker(_) => {
             let options = image.broker_config(None);
-            options.and_then(|options| options.get(definition.name)).map(|value| Cow::Borrowed(value.as_str()))
+            options
+                .and_then(|options| options.get(definition.name))
+                .map(|value| Cow::Borrowed(value.as_str()))
         }
         Resource::Group(_) => Some(Cow::Borrowed(image.group_default(definition))),
     };
@@ -406,27 +514,41 @@ fn apply(
             check_is_list(definition)?;
             let stored = set.unwrap_or_else(inherited);
             let removed = items(removed);
-            items(&stored).into_iter().filter(|item| !removed.contains(item)).collect::<Vec<_>>().join(",")
+            items(&stored)
+                .into_iter()
+                .filter(|item| !removed.contains(item))
+                .collect::<Vec<_>>()
+                .join(",")
         }
     };
     Ok(Some(definition.normalize(&value)?))
 }
 
-/// Splits a list like Kafka: empty items at the end are dropped. Other empty items make the value invalid.
+/// Splits a list like Kafka: empty items at the end are dropped. Other empty items make the value
+/// invalid.
 fn appended(list: &str) -> Vec<&str> {
     let named = list.trim_end_matches(',');
-    if named.is_empty() && !list.is_empty() { Vec::new() } else { named.split(',').map(str::trim).collect() }
+    if named.is_empty() && !list.is_empty() {
+        Vec::new()
+    } else {
+        named.split(',').map(str::trim).collect()
+    }
 }
 
 fn items(list: &str) -> Vec<&str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .collect()
 }
 
-/// Changes of partitions that follow from new options: a lower `min.insync.replicas` lets the high watermark move again,
-/// and `unclean.leader.election.enable` gives a leader to partitions without one.
+/// Changes of partitions that follow from new options: a lower `min.insync.replicas` lets the high
+/// watermark move again, and `unclean.leader.election.enable` gives a leader to partitions without
+/// one.
 fn partition_changes(image: &Image, changes: &[Record]) -> Result<Vec<Record>, Error> {
     let affects_replicas = |change: &Record| match change {
-        Record::TopicConfig(TopicConfigRecord { name, .. }) | Record::BrokerConfig(BrokerConfigRecord { name, .. }) => {
+        Record::TopicConfig(TopicConfigRecord { name, .. })
+        | Record::BrokerConfig(BrokerConfigRecord { name, .. }) => {
             name == MIN_IN_SYNC || name == UNCLEAN_ELECTION
         }
         _ => false,
@@ -456,23 +578,44 @@ fn decide_changes(
         Resource::Group(_) => check_group(image, after)?,
         Resource::Broker(_) => check_broker(image, after)?,
     }
-    let unset = before.keys().filter(|name| !after.contains_key(*name)).map(|name| (name.clone(), None));
-    let changed = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
+    let unset = before
+        .keys()
+        .filter(|name| !after.contains_key(*name))
+        .map(|name| (name.clone(), None));
+    let changed = after
+        .iter()
+        .filter(|(name, value)| before.get(*name) != Some(value));
     let set = changed.map(|(name, value)| (name.clone(), Some(value.clone())));
     let changes = unset.chain(set);
     let mut records: Vec<Record> = match resource {
         Resource::Topic(topic) => {
             let topic = find(image, topic)?.id;
-            changes.map(|(name, value)| Record::TopicConfig(TopicConfigRecord { topic, name, value })).collect()
+            changes
+                .map(|(name, value)| Record::TopicConfig(TopicConfigRecord { topic, name, value }))
+                .collect()
         }
         Resource::Broker(broker) => {
             let broker = *broker;
-            changes.map(|(name, value)| Record::BrokerConfig(BrokerConfigRecord { broker, name, value })).collect()
+            changes
+                .map(|(name, value)| {
+                    Record::BrokerConfig(BrokerConfigRecord {
+                        broker,
+                        name,
+                        value,
+                    })
+                })
+                .collect()
         }
         Resource::Group(group) => {
             let group = || group.clone();
             changes
-                .map(|(name, value)| Record::GroupConfig(GroupConfigRecord { group: group(), name, value }))
+                .map(|(name, value)| {
+                    Record::GroupConfig(GroupConfigRecord {
+                        group: group(),
+                        name,
+                        value,
+                    })
+                })
                 .collect()
         }
     };
@@ -481,5 +624,9 @@ fn decide_changes(
     }
     let partitions = partition_changes(image, &records)?;
     records.extend(partitions);
-    Ok(if validate_only { Decision::unchanged(()) } else { Decision::new(records, ()) })
+    Ok(if validate_only {
+        Decision::unchanged(())
+    } else {
+        Decision::new(records, ())
+    })
 }

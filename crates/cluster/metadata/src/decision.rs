@@ -19,11 +19,17 @@ impl<T> Decision<T> {
     /// Creates a decision without records.
     #[must_use]
     pub const fn unchanged(answer: T) -> Self {
-        Self { records: Vec::new(), answer }
+        Self {
+            records: Vec::new(),
+            answer,
+        }
     }
 
     /// Maps the answer and keeps the records.
     pub fn map<U>(self, answer: impl FnOnce(T) -> U) -> Decision<U> {
-        Decision { records: self.records, answer: answer(self.answer) }
+        Decision {
+            records: self.records,
+            answer: answer(self.answer),
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Storage of deployments. This module only checks generations. The content belongs to the kind of deployment.
+//! Storage of deployments. This module only checks generations. The content belongs to the kind of
+//! deployment.
 
 use crate::record::DeploymentRecord;
 use crate::{Decision, Error, Image, Record};
@@ -21,29 +22,46 @@ pub struct Delete {
     pub name: String,
 }
 
-/// Stores a deployment. A new deploy must have the stored generation + 1, or 1 if there is none. A change of state
-/// (pause, resume, restart) must have the stored generation.
+/// Stores a deployment. A new deploy must have the stored generation + 1, or 1 if there is none. A
+/// change of state (pause, resume, restart) must have the stored generation.
 ///
 /// # Errors
-/// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty kind or name or a
-/// value larger than [`VALUE_LEN_MAX`].
+/// [`Error::DeploymentConflict`] after a concurrent deploy, [`Error::InvalidRequest`] for an empty
+/// kind or name or a value larger than [`VALUE_LEN_MAX`].
 pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Error> {
     if record.kind.is_empty() || record.name.is_empty() {
-        return Err(Error::InvalidRequest { reason: "a deployment must have a kind and a name".into() });
+        return Err(Error::InvalidRequest {
+            reason: "a deployment must have a kind and a name".into(),
+        });
     }
     let len = record.value.to_string().len();
     if len > VALUE_LEN_MAX {
-        let reason = format!("{} {:?} has {len} bytes; at most {VALUE_LEN_MAX} are allowed", record.kind, record.name);
+        let reason = format!(
+            "{} {:?} has {len} bytes; at most {VALUE_LEN_MAX} are allowed",
+            record.kind, record.name
+        );
         return Err(Error::InvalidRequest { reason });
     }
     let stored = image.deployment(&record.kind, &record.name);
     let generation = stored.map_or(0, |stored| stored.generation);
     let is_next = record.generation.checked_sub(1) == Some(generation);
     if !is_next && (stored.is_none() || record.generation != generation) {
-        let DeploymentRecord { kind, name, generation: given, .. } = record;
-        return Err(Error::DeploymentConflict { kind, name, stored: generation, given });
+        let DeploymentRecord {
+            kind,
+            name,
+            generation: given,
+            ..
+        } = record;
+        return Err(Error::DeploymentConflict {
+            kind,
+            name,
+            stored: generation,
+            given,
+        });
     }
-    if stored.is_some_and(|stored| stored.generation == record.generation && stored.value == record.value) {
+    if stored.is_some_and(|stored| {
+        stored.generation == record.generation && stored.value == record.value
+    }) {
         return Ok(Decision::unchanged(()));
     }
     Ok(Decision::new(vec![Record::Deployment(record)], ()))
@@ -54,9 +72,13 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
 /// # Errors
 /// [`Error::UnknownDeployment`].
 pub fn delete(image: &Image, kind: &str, name: &str) -> Result<Decision<()>, Error> {
-    let (kind, name) = (kind.to_owned(), name.to_owned());
+    let kind = kind.to_owned();
+    let name = name.to_owned();
     if image.deployment(&kind, &name).is_none() {
         return Err(Error::UnknownDeployment { kind, name });
     }
-    Ok(Decision::new(vec![Record::RemoveDeployment { kind, name }], ()))
+    Ok(Decision::new(
+        vec![Record::RemoveDeployment { kind, name }],
+        (),
+    ))
 }

@@ -1,11 +1,13 @@
 //! Next state of one partition: in-sync replicas, eligible leader replicas and leader.
 //!
-//! The rules are those of Kafka's `PartitionChangeBuilder` with eligible leader replicas (KIP-966), with these
-//! differences: the home broker is preferred as leader, and the last in-sync replica stays in the list while it is
-//! fenced, so that the list is empty only after that replica has lost records.
+//! The rules are those of Kafka's `PartitionChangeBuilder` with eligible leader replicas (KIP-966),
+//! with these differences: the home broker is preferred as leader, and the last in-sync replica
+//! stays in the list while it is fenced, so that the list is empty only after that replica has lost
+//! records.
 //!
-//! A replica that leaves the in-sync replicas has all committed records at that moment. It stays eligible as long as
-//! the high watermark does not move, which is while fewer replicas than `min.insync.replicas` are in sync.
+//! A replica that leaves the in-sync replicas has all committed records at that moment. It stays
+//! eligible as long as the high watermark does not move, which is while fewer replicas than
+//! `min.insync.replicas` are in sync.
 
 use crate::record::{EligibleLeaders, LogReport, PartitionChange};
 use crate::{Image, Partition, Record, Topic, log_reports};
@@ -50,10 +52,16 @@ pub(crate) struct Election<'a> {
 
 impl<'a> Election<'a> {
     pub(crate) const fn new(image: &'a Image, home: BrokerId) -> Self {
-        Self { image, home, lost: RecordLoss::None, unclean: false }
+        Self {
+            image,
+            home,
+            lost: RecordLoss::None,
+            unclean: false,
+        }
     }
 
-    /// Returns the next state of a partition that now has the in-sync replicas `isr`, without fenced ones.
+    /// Returns the next state of a partition that now has the in-sync replicas `isr`, without
+    /// fenced ones.
     pub(crate) fn next(
         &self,
         topic: &Topic,
@@ -61,17 +69,37 @@ impl<'a> Election<'a> {
         replicas: Vec<BrokerId>,
         isr: Vec<BrokerId>,
     ) -> Partition {
-        let offline = current.offline.iter().copied().filter(|one| replicas.contains(one)).collect();
+        let offline = current
+            .offline
+            .iter()
+            .copied()
+            .filter(|one| replicas.contains(one))
+            .collect();
         let adding = current.adding_after(&replicas, &isr);
-        let mut next = Partition { replicas, isr, offline, adding, ..current.clone() };
+        let mut next = Partition {
+            replicas,
+            isr,
+            offline,
+            adding,
+            ..current.clone()
+        };
         let required = topic.min_isr(&next);
-        // Offline replicas stay as far as the minimum needs them. Otherwise the high watermark would stop, and reads with it.
-        if next.isr.iter().filter(|one| !next.offline.contains(one)).count() >= required {
+        // Offline replicas stay as far as the minimum needs them. Otherwise the high watermark
+        // would stop, and reads with it.
+        if next
+            .isr
+            .iter()
+            .filter(|one| !next.offline.contains(one))
+            .count()
+            >= required
+        {
             next.isr.retain(|one| !next.offline.contains(one));
         }
         let former = current.isr.iter().chain(&current.elr).copied();
         let has_left = |one: &BrokerId| next.replicas.contains(one) && !next.isr.contains(one);
-        next.elr = former.filter(|one| has_left(one) && !self.lost.affects(*one)).collect();
+        next.elr = former
+            .filter(|one| has_left(one) && !self.lost.affects(*one))
+            .collect();
         if next.isr.is_empty() {
             self.keep_last_isr_member(current, &mut next);
         }
@@ -93,26 +121,38 @@ impl<'a> Election<'a> {
         next
     }
 
-    /// Keeps one eligible replica in sync, although it is fenced: only such a replica may lead later.
+    /// Keeps one eligible replica in sync, although it is fenced: only such a replica may lead
+    /// later.
     fn keep_last_isr_member(&self, current: &Partition, next: &mut Partition) {
         if !next.elr.is_empty() {
             next.isr = vec![next.elr.remove(0)];
         } else if let Some(complete) = log_reports::most_complete(next) {
             next.isr = vec![complete];
         } else if !matches!(self.lost, RecordLoss::All(_)) || next.replicas.len() == 1 {
-            // The replica that lost its newest records stays the candidate until another one reports a longer log.
-            next.isr = current.isr.iter().copied().filter(|one| next.replicas.contains(one)).take(1).collect();
+            // The replica that lost its newest records stays the candidate until another one
+            // reports a longer log.
+            next.isr = current
+                .isr
+                .iter()
+                .copied()
+                .filter(|one| next.replicas.contains(one))
+                .take(1)
+                .collect();
         } else if next.log_reports.is_empty() {
             next.log_reports.push(LogReport::LOST_DISK);
         }
     }
 
-    /// Elects an in-sync replica, or else an eligible one. If the topic allows unclean elections, any running replica is the last resort.
+    /// Elects an in-sync replica, or else an eligible one. If the topic allows unclean elections,
+    /// any running replica is the last resort.
     fn elect(&self, topic: &Topic, next: &mut Partition) {
         let mut by_preference = [&[self.home, next.leader], &next.replicas[..]].concat();
         by_preference.sort_by_key(|one| next.offline.contains(one));
         let first = |pool: &[BrokerId]| {
-            by_preference.iter().copied().find(|one| pool.contains(one) && self.image.is_alive(*one))
+            by_preference
+                .iter()
+                .copied()
+                .find(|one| pool.contains(one) && self.image.is_alive(*one))
         };
         let running = log_reports::longest_running(self.image, next);
         next.leader = if let Some(leader) = first(&next.isr) {
@@ -123,7 +163,9 @@ impl<'a> Election<'a> {
             next.elr.append(&mut next.isr);
             next.isr = vec![leader];
             leader
-        } else if let Some(leader) = running.filter(|_| self.unclean || topic.config.unclean_leader_election_enable) {
+        } else if let Some(leader) =
+            running.filter(|_| self.unclean || topic.config.unclean_leader_election_enable)
+        {
             // The new leader truncates the others, so nobody else has its records.
             next.isr = vec![leader];
             next.elr.clear();
@@ -135,7 +177,12 @@ impl<'a> Election<'a> {
 }
 
 /// Records that change a partition from `now` to `next`.
-pub(crate) fn changes(topic: &Topic, index: PartitionIndex, current: &Partition, next: Partition) -> Vec<Record> {
+pub(crate) fn changes(
+    topic: &Topic,
+    index: PartitionIndex,
+    current: &Partition,
+    next: Partition,
+) -> Vec<Record> {
     if next == *current {
         return Vec::new();
     }
@@ -143,7 +190,8 @@ pub(crate) fn changes(topic: &Topic, index: PartitionIndex, current: &Partition,
         topic: topic.id,
         partition: index,
         partition_epoch: next.partition_epoch,
-        leader: (next.leader_epoch != current.leader_epoch).then_some((next.leader, next.leader_epoch)),
+        leader: (next.leader_epoch != current.leader_epoch)
+            .then_some((next.leader, next.leader_epoch)),
         isr: (next.isr != current.isr).then_some(next.isr),
         replicas: (next.replicas != current.replicas).then_some(next.replicas),
     });
@@ -167,5 +215,10 @@ pub(crate) fn changes(topic: &Topic, index: PartitionIndex, current: &Partition,
         partition: index,
         replicas: next.adding,
     });
-    std::iter::once(change).chain(eligible).chain(reports).chain(offline).chain(adding).collect()
+    std::iter::once(change)
+        .chain(eligible)
+        .chain(reports)
+        .chain(offline)
+        .chain(adding)
+        .collect()
 }

@@ -1,6 +1,9 @@
-//! Errors of decisions. They are detailed enough to map to the error codes of Kafka and of the schema registry.
+//! Errors of decisions. They are detailed enough to map to the error codes of Kafka and of the
+//! schema registry.
 
-use millstream_types::{BrokerEpoch, BrokerId, ConfigError, DirectoryId, ErrorKind, PartitionIndex, TopicId};
+use millstream_types::{
+    BrokerEpoch, BrokerId, ConfigError, DirectoryId, ErrorKind, PartitionIndex, TopicId,
+};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -26,7 +29,10 @@ pub enum Error {
     UnknownTopicId { id: TopicId },
     /// Kafka's UNKNOWN_TOPIC_OR_PARTITION.
     #[error("the topic {topic:?} has no partition {partition}")]
-    UnknownPartition { topic: String, partition: PartitionIndex },
+    UnknownPartition {
+        topic: String,
+        partition: PartitionIndex,
+    },
     /// Kafka's INVALID_PARTITIONS.
     #[error("{reason} (topic {topic:?})")]
     InvalidPartitions { topic: String, reason: String },
@@ -39,7 +45,8 @@ pub enum Error {
     /// Kafka's INVALID_CONFIG.
     #[error(transparent)]
     InvalidConfig(#[from] ConfigError),
-    /// Kafka's INVALID_CONFIG: options that contradict each other, or an operation that the option does not support.
+    /// Kafka's INVALID_CONFIG: options that contradict each other, or an operation that the option
+    /// does not support.
     #[error("{reason}")]
     ConfigRefused { reason: String },
     /// Kafka's INVALID_REQUEST.
@@ -49,31 +56,51 @@ pub enum Error {
     #[error("{reason} (user {user:?})")]
     UnacceptableCredential { user: String, reason: String },
     /// Kafka's UNSUPPORTED_SASL_MECHANISM.
-    #[error("unknown SCRAM mechanism {number}: expected 1 for SCRAM-SHA-256 or 2 for SCRAM-SHA-512")]
+    #[error(
+        "unknown SCRAM mechanism {number}: expected 1 for SCRAM-SHA-256 or 2 for SCRAM-SHA-512"
+    )]
     UnknownScram { number: i8 },
     /// Kafka's RESOURCE_NOT_FOUND.
-    #[error("attempt to delete a user credential that does not exist: user {user:?} has none for {mechanism}")]
-    UnknownCredential { user: String, mechanism: Cow<'static, str> },
+    #[error(
+        "attempt to delete a user credential that does not exist: user {user:?} has none for {mechanism}"
+    )]
+    UnknownCredential {
+        user: String,
+        mechanism: Cow<'static, str>,
+    },
     /// Kafka's DUPLICATE_RESOURCE.
     #[error("a user credential cannot be altered twice in the same request: user {user:?}")]
     CredentialTwice { user: String },
     /// Kafka's THROTTLING_QUOTA_EXCEEDED.
     #[error("the client has used up its quota {quota}: try again in {wait_ms} ms")]
-    QuotaExceeded { quota: Cow<'static, str>, wait_ms: u64 },
+    QuotaExceeded {
+        quota: Cow<'static, str>,
+        wait_ms: u64,
+    },
     /// Kafka's BROKER_ID_NOT_REGISTERED.
     #[error("broker ID {broker} is not currently registered")]
     UnknownBroker { broker: BrokerId },
     /// Kafka's STALE_BROKER_EPOCH.
     #[error("broker {broker} has epoch {current}; {given} is stale: register again")]
-    StaleBrokerEpoch { broker: BrokerId, given: BrokerEpoch, current: BrokerEpoch },
+    StaleBrokerEpoch {
+        broker: BrokerId,
+        given: BrokerEpoch,
+        current: BrokerEpoch,
+    },
     /// Kafka's DUPLICATE_BROKER_REGISTRATION.
-    #[error("another running process is registered as broker {broker}; stop it, or use another node id for this one")]
+    #[error(
+        "another running process is registered as broker {broker}; stop it, or use another node id for this one"
+    )]
     DuplicateBroker { broker: BrokerId },
     /// The broker returned with a different data folder than the one it was registered with.
     #[error(
         "broker {broker} was registered with the data folder {stored}, but now has {given}; restore the original folder, or unregister the broker first"
     )]
-    DirectoryChanged { broker: BrokerId, stored: DirectoryId, given: DirectoryId },
+    DirectoryChanged {
+        broker: BrokerId,
+        stored: DirectoryId,
+        given: DirectoryId,
+    },
     /// A joining node has the cluster address of a broker that is not fenced.
     #[error(
         "node {broker} runs with the cluster address {address} already; set cluster.listener to an address that only this node has and that the others can reach"
@@ -86,7 +113,12 @@ pub enum Error {
     #[error(
         "{kind} {name:?} is at generation {stored}; a change must have generation {stored} or the next, not {given}: read it again and retry"
     )]
-    DeploymentConflict { kind: String, name: String, stored: u32, given: u32 },
+    DeploymentConflict {
+        kind: String,
+        name: String,
+        stored: u32,
+        given: u32,
+    },
     #[error("{kind} {name:?} does not exist")]
     UnknownDeployment { kind: String, name: String },
     /// The registry's 40401.
@@ -99,7 +131,9 @@ pub enum Error {
     #[error("schema {id} not found")]
     UnknownSchema { id: i32 },
     /// The registry's 40404.
-    #[error("the subject {subject:?} is soft-deleted already; delete it with permanent=true to remove it permanently")]
+    #[error(
+        "the subject {subject:?} is soft-deleted already; delete it with permanent=true to remove it permanently"
+    )]
     SubjectSoftDeleted { subject: String },
     /// The registry's 40405.
     #[error("the subject {subject:?} is not soft-deleted; delete it first without permanent=true")]
@@ -110,7 +144,9 @@ pub enum Error {
     )]
     SchemaVersionSoftDeleted { subject: String, version: i32 },
     /// The registry's 40407.
-    #[error("version {version} of {subject:?} is not soft-deleted; delete it first without permanent=true")]
+    #[error(
+        "version {version} of {subject:?} is not soft-deleted; delete it first without permanent=true"
+    )]
     SchemaVersionNotSoftDeleted { subject: String, version: i32 },
     /// The registry's 40408.
     #[error("the subject {subject:?} has no compatibility level of its own")]
@@ -123,14 +159,23 @@ pub enum Error {
     InvalidCompatibility { level: String, expected: String },
     /// The registry's 42206.
     #[error("version {version} of {subject:?} is referenced by {by}; delete that first")]
-    SchemaReferenced { subject: String, version: i32, by: String },
+    SchemaReferenced {
+        subject: String,
+        version: i32,
+        by: String,
+    },
     /// The subject got a new version between the compatibility check and the registration.
     #[error(
         "the subject {subject:?} changed meanwhile: its latest version is {latest:?}; check compatibility again and retry"
     )]
-    SubjectChanged { subject: String, latest: Option<i32> },
+    SubjectChanged {
+        subject: String,
+        latest: Option<i32>,
+    },
     /// A newer version of Millstream wrote the record.
-    #[error("a metadata record {tag:?} was written by a newer version of Millstream ({reason}); start that version")]
+    #[error(
+        "a metadata record {tag:?} was written by a newer version of Millstream ({reason}); start that version"
+    )]
     NewerRecord { tag: String, reason: String },
     /// The content is not a valid record.
     #[error("a metadata record can't be read: {reason}")]
@@ -181,7 +226,9 @@ impl Error {
             Self::StaleBrokerEpoch { .. } => ErrorKind::Fenced,
             Self::QuotaExceeded { .. } => ErrorKind::Throttled,
             Self::IdsExhausted { .. } => ErrorKind::Exhausted,
-            Self::NewerRecord { .. } | Self::CorruptRecord { .. } | Self::Contradiction { .. } => ErrorKind::Corrupt,
+            Self::NewerRecord { .. } | Self::CorruptRecord { .. } | Self::Contradiction { .. } => {
+                ErrorKind::Corrupt
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The image: the state that results from all committed records. Readers share immutable clones, which have most of
-//! their memory in common.
+//! The image: the state that results from all committed records. Readers share immutable clones,
+//! which have most of their memory in common.
 
 mod replay;
 mod snapshot;
@@ -10,8 +10,8 @@ use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaTy
 use crate::{Error, Map, Pages};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch, PartitionIndex, ProducerId,
-    TopicConfig, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch,
+    PartitionIndex, ProducerId, TopicConfig, TopicId, TopicPartition,
 };
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -31,7 +31,8 @@ pub struct Image {
     nodes: Map<BrokerId, DirectoryId>,
     /// Options by broker. The key `None` holds the options of all brokers.
     broker_configs: Map<Option<BrokerId>, Arc<BTreeMap<String, String>>>,
-    /// Node that holds this image, because its own options affect the image. Not part of records or snapshots.
+    /// Node that holds this image, because its own options affect the image. Not part of records or
+    /// snapshots.
     node: Option<BrokerId>,
     /// Options by group.
     group_configs: Map<Arc<str>, Arc<BTreeMap<String, String>>>,
@@ -115,8 +116,8 @@ pub struct Topic {
     pub fixed_replication: bool,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
-    /// Effective options. In order of precedence: topic, this broker, all brokers, startup options of this node,
-    /// defaults.
+    /// Effective options. In order of precedence: topic, this broker, all brokers, startup options
+    /// of this node, defaults.
     pub config: Arc<TopicConfig>,
 }
 
@@ -142,10 +143,11 @@ pub struct Partition {
     pub partition_epoch: i32,
     /// Replicas. The first one is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// In-sync replicas, which have all acknowledged records. Empty after the last one has lost records.
+    /// In-sync replicas, which have all acknowledged records. Empty after the last one has lost
+    /// records.
     pub isr: Vec<BrokerId>,
-    /// Eligible leader replicas (KIP-966). They are not in sync but have all committed records, because the leader must
-    /// not move the high watermark while this list is not empty.
+    /// Eligible leader replicas (KIP-966). They are not in sync but have all committed records,
+    /// because the leader must not move the high watermark while this list is not empty.
     pub elr: Vec<BrokerId>,
     /// Logs of the replicas, collected while the partition has no leader.
     pub log_reports: Vec<LogReport>,
@@ -219,7 +221,10 @@ impl Subject {
 
     /// Versions that are not deleted, in order.
     pub fn live(&self) -> impl DoubleEndedIterator<Item = (i32, SchemaVersion)> {
-        self.versions.iter().filter(|(_, version)| !version.deleted).map(|(number, version)| (*number, *version))
+        self.versions
+            .iter()
+            .filter(|(_, version)| !version.deleted)
+            .map(|(number, version)| (*number, *version))
     }
 }
 
@@ -276,8 +281,9 @@ impl Image {
         self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Broker that leads every partition that it is in sync for, and that runs coordinators, tasks and SQL. The only
-    /// broker of a cluster is its home. [`BrokerId::NONE`] before the first registration.
+    /// Broker that leads every partition that it is in sync for, and that runs coordinators, tasks
+    /// and SQL. The only broker of a cluster is its home. [`BrokerId::NONE`] before the first
+    /// registration.
     #[must_use]
     pub fn home(&self) -> BrokerId {
         match self.brokers.keys().next() {
@@ -294,7 +300,10 @@ impl Image {
 
     /// Options that are set for one broker, or for all brokers (`None`).
     #[must_use]
-    pub fn broker_config(&self, broker: Option<BrokerId>) -> Option<&Arc<BTreeMap<String, String>>> {
+    pub fn broker_config(
+        &self,
+        broker: Option<BrokerId>,
+    ) -> Option<&Arc<BTreeMap<String, String>>> {
         self.broker_configs.get(&broker)
     }
 
@@ -337,7 +346,9 @@ impl Image {
     /// Default of a group option on this node.
     #[must_use]
     pub fn group_default<'a>(&'a self, definition: &'a ConfigDef) -> &'a str {
-        let given = definition.synonym.and_then(|name| self.static_configs.get(name));
+        let given = definition
+            .synonym
+            .and_then(|name| self.static_configs.get(name));
         given.map_or(definition.default, String::as_str)
     }
 
@@ -371,11 +382,16 @@ impl Image {
         self.node
     }
 
-    /// Returns the image for a node that was started with these options. Recomputes the topics' options.
+    /// Returns the image for a node that was started with these options. Recomputes the topics'
+    /// options.
     ///
     /// # Errors
     /// [`Error::InvalidConfig`] for the first invalid value.
-    pub fn on_node(mut self, node: Option<BrokerId>, options: Arc<BTreeMap<String, String>>) -> Result<Self, Error> {
+    pub fn on_node(
+        mut self,
+        node: Option<BrokerId>,
+        options: Arc<BTreeMap<String, String>>,
+    ) -> Result<Self, Error> {
         self.node = node;
         self.static_configs = options;
         self.resolve_topics()?;
@@ -426,7 +442,10 @@ impl Image {
 
     #[must_use]
     pub fn deployment(&self, kind: &str, name: &str) -> Option<&Arc<Deployment>> {
-        self.deployments.get(&DeploymentKey { kind: kind.to_owned(), name: name.to_owned() })
+        self.deployments.get(&DeploymentKey {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        })
     }
 
     /// Deployments by kind and name.
@@ -477,35 +496,55 @@ impl Image {
         self.subject_compatibility.get(subject).map(String::as_str)
     }
 
-    /// Effective options of a topic with these overrides, in the order of precedence of [`Topic::config`].
+    /// Effective options of a topic with these overrides, in the order of precedence of
+    /// [`Topic::config`].
     ///
     /// # Errors
     /// [`Error::InvalidConfig`] for the first unknown name or invalid value.
     pub fn topic_config(&self, overrides: &BTreeMap<String, String>) -> Result<TopicConfig, Error> {
-        let inherited = |def: &ConfigDef| Some((def.name.to_owned(), self.topic_default(def)?.into_owned()));
-        let mut merged: BTreeMap<String, String> =
-            millstream_types::TOPIC_CONFIGS.iter().filter_map(inherited).collect();
-        merged.extend(overrides.iter().map(|(name, value)| (name.clone(), value.clone())));
+        let inherited =
+            |def: &ConfigDef| Some((def.name.to_owned(), self.topic_default(def)?.into_owned()));
+        let mut merged: BTreeMap<String, String> = millstream_types::TOPIC_CONFIGS
+            .iter()
+            .filter_map(inherited)
+            .collect();
+        merged.extend(
+            overrides
+                .iter()
+                .map(|(name, value)| (name.clone(), value.clone())),
+        );
         Ok(TopicConfig::parse(&merged)?)
     }
 }
 
 impl Image {
-    /// Value that replaces the default of an option for topics that do not set it. Uses the first of the corresponding
-    /// broker options that is set at all: for this broker, for all brokers, or at the start of this node.
+    /// Value that replaces the default of an option for topics that do not set it. Uses the first
+    /// of the corresponding broker options that is set at all: for this broker, for all brokers, or
+    /// at the start of this node.
     #[must_use]
     pub fn topic_default(&self, definition: &ConfigDef) -> Option<Cow<'_, str>> {
         definition.inherited().find_map(|(name, units)| {
-            let own = self.node.and_then(|node| self.broker_config(Some(node))).and_then(|options| options.get(name));
-            let cluster = || self.broker_config(None).and_then(|options| options.get(name));
-            let set = own.or_else(cluster).or_else(|| self.static_configs.get(name))?;
-            // The value was validated when it was set. A negative value means no limit, so it is not converted between
-            // units.
-            let coarse = if units == 1 { None } else { set.trim().parse::<i64>().ok().filter(|number| *number >= 0) };
-            Some(
-                coarse
-                    .map_or(Cow::Borrowed(set.as_str()), |number| Cow::Owned(number.saturating_mul(units).to_string())),
-            )
+            let own = self
+                .node
+                .and_then(|node| self.broker_config(Some(node)))
+                .and_then(|options| options.get(name));
+            let cluster = || {
+                self.broker_config(None)
+                    .and_then(|options| options.get(name))
+            };
+            let set = own
+                .or_else(cluster)
+                .or_else(|| self.static_configs.get(name))?;
+            // The value was validated when it was set. A negative value means no limit, so it is
+            // not converted between units.
+            let coarse = if units == 1 {
+                None
+            } else {
+                set.trim().parse::<i64>().ok().filter(|number| *number >= 0)
+            };
+            Some(coarse.map_or(Cow::Borrowed(set.as_str()), |number| {
+                Cow::Owned(number.saturating_mul(units).to_string())
+            }))
         })
     }
 }

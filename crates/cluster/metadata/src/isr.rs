@@ -1,4 +1,5 @@
-//! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and KIP-903).
+//! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and
+//! KIP-903).
 
 use crate::election::{Election, RecordLoss, changes};
 use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers, leaders};
@@ -24,8 +25,8 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// Partition epoch of the state that this change replaces.
     pub partition_epoch: i32,
-    /// New in-sync replicas with the broker epochs that their fetches had. A replica that restarted since may have lost
-    /// records (KIP-903). [`BrokerEpoch::NONE`] skips the check.
+    /// New in-sync replicas with the broker epochs that their fetches had. A replica that restarted
+    /// since may have lost records (KIP-903). [`BrokerEpoch::NONE`] skips the check.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
 }
 
@@ -37,12 +38,18 @@ pub enum IsrRefused {
     UnknownPartition,
     /// Kafka's FENCED_LEADER_EPOCH.
     #[error("broker {leader} leads the partition in epoch {leader_epoch}")]
-    NotLeader { leader: BrokerId, leader_epoch: LeaderEpoch },
+    NotLeader {
+        leader: BrokerId,
+        leader_epoch: LeaderEpoch,
+    },
     /// Kafka's INVALID_UPDATE_VERSION.
     #[error("the partition has epoch {current}")]
     StalePartitionEpoch { current: i32 },
-    /// Kafka's INELIGIBLE_REPLICA: the broker is fenced, has registered again since its last fetch, or its replica is offline.
-    #[error("broker {broker} can't be in sync now, because it is fenced, has restarted or has a disk fault")]
+    /// Kafka's INELIGIBLE_REPLICA: the broker is fenced, has registered again since its last fetch,
+    /// or its replica is offline.
+    #[error(
+        "broker {broker} can't be in sync now, because it is fenced, has restarted or has a disk fault"
+    )]
     Ineligible { broker: BrokerId },
     /// Kafka's INVALID_REQUEST.
     #[error("{reason}")]
@@ -52,23 +59,31 @@ pub enum IsrRefused {
 /// Result for one partition.
 pub type Outcome = (TopicPartition, Result<(), IsrRefused>);
 
-/// Changes the in-sync replicas of several partitions. The home broker becomes leader when it gets in sync. Returns one result per partition, in the order of the request.
+/// Changes the in-sync replicas of several partitions. The home broker becomes leader when it gets
+/// in sync. Returns one result per partition, in the order of the request.
 ///
 /// # Errors
-/// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`] for the sender. Other errors are part of the results.
+/// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`] for the sender. Other errors are part of
+/// the results.
 pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outcome>>, Error> {
     brokers::check_epoch(image, request.broker, request.broker_epoch)?;
-    let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut records = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut outcomes = Vec::with_capacity(request.changes.len());
     for change in &request.changes {
         let outcome = match seen.insert(change.partition) {
             true => next(image, request.broker, change),
-            false => Err(IsrRefused::Invalid { reason: format!("{} is named twice", change.partition) }),
+            false => Err(IsrRefused::Invalid {
+                reason: format!("{} is named twice", change.partition),
+            }),
         };
         if matches!(outcome, Err(IsrRefused::Ineligible { .. })) {
             records.push(bump_partition_epoch(change));
         }
-        outcomes.push((change.partition, outcome.map(|change| records.extend(change))));
+        outcomes.push((
+            change.partition,
+            outcome.map(|change| records.extend(change)),
+        ));
     }
     // A broker that gets in sync may be a better home.
     if !leaders::has_complete_home(image) {
@@ -77,8 +92,9 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
     Ok(Decision::new(records, outcomes))
 }
 
-/// Raises the partition epoch, so that a refusal is final. The leader stops waiting for a refused replica, but an earlier
-/// attempt of the same request can still arrive after its time limit, when the broker is not fenced any more.
+/// Raises the partition epoch, so that a refusal is final. The leader stops waiting for a refused
+/// replica, but an earlier attempt of the same request can still arrive after its time limit, when
+/// the broker is not fenced any more.
 fn bump_partition_epoch(change: &IsrChange) -> Record {
     Record::PartitionChange(PartitionChange {
         topic: change.partition.topic,
@@ -91,31 +107,54 @@ fn bump_partition_epoch(change: &IsrChange) -> Record {
 }
 
 fn next(image: &Image, sender: BrokerId, change: &IsrChange) -> Result<Vec<Record>, IsrRefused> {
-    let topic = image.topic(change.partition.topic).ok_or(IsrRefused::UnknownPartition)?;
-    let current = topic.partition(change.partition.partition).ok_or(IsrRefused::UnknownPartition)?;
+    let topic = image
+        .topic(change.partition.topic)
+        .ok_or(IsrRefused::UnknownPartition)?;
+    let current = topic
+        .partition(change.partition.partition)
+        .ok_or(IsrRefused::UnknownPartition)?;
     check(image, current, sender, change)?;
     let isr: Vec<BrokerId> = change.isr.iter().map(|(broker, _)| *broker).collect();
-    let next = Election::new(image, image.home()).next(topic, current, current.replicas.clone(), isr);
+    let next =
+        Election::new(image, image.home()).next(topic, current, current.replicas.clone(), isr);
     Ok(changes(topic, change.partition.partition, current, next))
 }
 
 /// Checks a change in the order of Kafka's `ReplicationControlManager.validateAlterPartitionData`.
-fn check(image: &Image, partition: &Partition, sender: BrokerId, change: &IsrChange) -> Result<(), IsrRefused> {
+fn check(
+    image: &Image,
+    partition: &Partition,
+    sender: BrokerId,
+    change: &IsrChange,
+) -> Result<(), IsrRefused> {
     if partition.leader != sender || partition.leader_epoch != change.leader_epoch {
-        return Err(IsrRefused::NotLeader { leader: partition.leader, leader_epoch: partition.leader_epoch });
+        return Err(IsrRefused::NotLeader {
+            leader: partition.leader,
+            leader_epoch: partition.leader_epoch,
+        });
     }
     if partition.partition_epoch != change.partition_epoch {
-        return Err(IsrRefused::StalePartitionEpoch { current: partition.partition_epoch });
+        return Err(IsrRefused::StalePartitionEpoch {
+            current: partition.partition_epoch,
+        });
     }
     let refuse = |reason: String| Err(IsrRefused::Invalid { reason });
     for (place, (broker, epoch)) in change.isr.iter().enumerate() {
         if !partition.replicas.contains(broker) {
-            return refuse(format!("broker {broker} has no replica of {}", change.partition));
+            return refuse(format!(
+                "broker {broker} has no replica of {}",
+                change.partition
+            ));
         }
         if change.isr[..place].iter().any(|(other, _)| other == broker) {
-            return refuse(format!("broker {broker} occurs twice in the in-sync replicas of {}", change.partition));
+            return refuse(format!(
+                "broker {broker} occurs twice in the in-sync replicas of {}",
+                change.partition
+            ));
         }
-        let registered = image.broker(*broker).filter(|registered| !registered.fenced);
+        let registered = image
+            .broker(*broker)
+            .filter(|registered| !registered.fenced);
         let is_current = |current: BrokerEpoch| *epoch == BrokerEpoch::NONE || *epoch == current;
         let joins_offline = partition.offline.contains(broker) && !partition.isr.contains(broker);
         if joins_offline || !registered.is_some_and(|registered| is_current(registered.epoch)) {
@@ -123,7 +162,10 @@ fn check(image: &Image, partition: &Partition, sender: BrokerId, change: &IsrCha
         }
     }
     if !change.isr.iter().any(|(broker, _)| *broker == sender) {
-        return refuse(format!("the leader {sender} of {} must be in sync", change.partition));
+        return refuse(format!(
+            "the leader {sender} of {} must be in sync",
+            change.partition
+        ));
     }
     Ok(())
 }

@@ -5,7 +5,8 @@ use crate::{Broker, Decision, Error, Image, Record};
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
 use serde::{Deserialize, Serialize};
 
-/// Feature level of a cluster with several nodes. Versions that know only level 1 cannot read its records.
+/// Feature level of a cluster with several nodes. Versions that know only level 1 cannot read its
+/// records.
 pub const FEATURE_LEVEL_SEVERAL_NODES: i16 = 2;
 
 /// Request of a node without an id to join the cluster.
@@ -27,55 +28,87 @@ pub struct Joined {
     pub cluster_id: ClusterId,
 }
 
-/// Assigns a node id. The same data folder gets the same id again. The first join raises the feature level.
+/// Assigns a node id. The same data folder gets the same id again. The first join raises the
+/// feature level.
 ///
 /// # Errors
-/// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the requested id; [`Error::AddressInUse`].
+/// [`Error::InvalidRequest`] if the cluster is not formed, or if another node has the requested id;
+/// [`Error::AddressInUse`].
 pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
-    // The id of the first node is unknown before its registration, and would be assigned a second time.
-    let Some(cluster_id) = image.cluster_id().filter(|_| image.brokers().next().is_some()) else {
-        return Err(Error::InvalidRequest { reason: "the cluster is not formed yet; try again".into() });
+    // The id of the first node is unknown before its registration, and would be assigned a second
+    // time.
+    let Some(cluster_id) = image
+        .cluster_id()
+        .filter(|_| image.brokers().next().is_some())
+    else {
+        return Err(Error::InvalidRequest {
+            reason: "the cluster is not formed yet; try again".into(),
+        });
     };
     let joined = |node| Joined { node, cluster_id };
     check_address(image, request)?;
-    let registered = image.brokers().find(|broker| broker.directory == request.directory).map(|broker| broker.id);
-    let assigned = image.nodes().iter().find(|(_, directory)| **directory == request.directory);
+    let registered = image
+        .brokers()
+        .find(|broker| broker.directory == request.directory)
+        .map(|broker| broker.id);
+    let assigned = image
+        .nodes()
+        .iter()
+        .find(|(_, directory)| **directory == request.directory);
     if let Some(node) = assigned.map(|(node, _)| *node).or(registered) {
         if let Some(wanted) = request.node.filter(|wanted| *wanted != node) {
-            let reason =
-                format!("this data folder has joined as node {node}, not {wanted}; start it without --node-id");
+            let reason = format!(
+                "this data folder has joined as node {node}, not {wanted}; start it without --node-id"
+            );
             return Err(Error::InvalidRequest { reason });
         }
         return Ok(Decision::unchanged(joined(node)));
     }
     let node = free_id(image, request.node)?;
     let mut records = begin_several_nodes(image);
-    records.push(Record::Node { node, directory: request.directory });
+    records.push(Record::Node {
+        node,
+        directory: request.directory,
+    });
     Ok(Decision::new(records, joined(node)))
 }
 
-/// Records to write before the first record about a second node: they raise the feature level and store the home broker.
-/// Until then, the log stays readable for versions that know only single nodes.
+/// Records to write before the first record about a second node: they raise the feature level and
+/// store the home broker. Until then, the log stays readable for versions that know only single
+/// nodes.
 pub(crate) fn begin_several_nodes(image: &Image) -> Vec<Record> {
     match image.cluster_id() {
         Some(cluster_id) if image.feature_level() < FEATURE_LEVEL_SEVERAL_NODES => {
-            let level = Record::Cluster { cluster_id, feature_level: FEATURE_LEVEL_SEVERAL_NODES };
-            let home = (image.home() != BrokerId::NONE).then(|| Record::Home { broker: image.home() });
+            let level = Record::Cluster {
+                cluster_id,
+                feature_level: FEATURE_LEVEL_SEVERAL_NODES,
+            };
+            let home = (image.home() != BrokerId::NONE).then(|| Record::Home {
+                broker: image.home(),
+            });
             std::iter::once(level).chain(home).collect()
         }
         _ => Vec::new(),
     }
 }
 
-/// Returns the requested id, or the one after the highest. Ids of removed nodes are not assigned again.
+/// Returns the requested id, or the one after the highest. Ids of removed nodes are not assigned
+/// again.
 fn free_id(image: &Image, wanted: Option<BrokerId>) -> Result<BrokerId, Error> {
-    let mut used = image.brokers().map(|broker| broker.id).chain(image.nodes().keys().copied());
+    let mut used = image
+        .brokers()
+        .map(|broker| broker.id)
+        .chain(image.nodes().keys().copied());
     let Some(wanted) = wanted else {
         let next = used.map(|id| id.0).max().unwrap_or(0).checked_add(1);
-        return next.map(BrokerId).ok_or_else(|| Error::IdsExhausted { what: "node ids".into() });
+        return next.map(BrokerId).ok_or_else(|| Error::IdsExhausted {
+            what: "node ids".into(),
+        });
     };
     if used.any(|id| id == wanted) {
-        let reason = format!("node id {wanted} is used by another node; start without --node-id to get a free one");
+        let reason = format!(
+            "node id {wanted} is used by another node; start without --node-id to get a free one"
+        );
         return Err(Error::InvalidRequest { reason });
     }
     Ok(wanted)
@@ -83,11 +116,21 @@ fn free_id(image: &Image, wanted: Option<BrokerId>) -> Result<BrokerId, Error> {
 
 fn check_address(image: &Image, request: &Join) -> Result<(), Error> {
     let has_address = |broker: &Broker| {
-        let mut listeners = broker.listeners.iter().filter(|listener| listener.name == CLUSTER_LISTENER);
-        listeners.any(|listener| format!("{}:{}", listener.host, listener.port) == request.cluster_address)
+        let mut listeners = broker
+            .listeners
+            .iter()
+            .filter(|listener| listener.name == CLUSTER_LISTENER);
+        listeners.any(|listener| {
+            format!("{}:{}", listener.host, listener.port) == request.cluster_address
+        })
     };
-    let other =
-        image.brokers().find(|broker| !broker.fenced && broker.directory != request.directory && has_address(broker));
-    other
-        .map_or(Ok(()), |other| Err(Error::AddressInUse { broker: other.id, address: request.cluster_address.clone() }))
+    let other = image.brokers().find(|broker| {
+        !broker.fenced && broker.directory != request.directory && has_address(broker)
+    });
+    other.map_or(Ok(()), |other| {
+        Err(Error::AddressInUse {
+            broker: other.id,
+            address: request.cluster_address.clone(),
+        })
+    })
 }

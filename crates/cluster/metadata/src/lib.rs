@@ -4,8 +4,8 @@
 //! Image --decision(request)--> Decision { records, answer } --quorum commits--> Image::replay(record) on every node
 //! ```
 //!
-//! This crate contains only pure functions: no I/O, no clock and no random numbers. Random ids and the random start of
-//! replica placement are arguments.
+//! This crate contains only pure functions: no I/O, no clock and no random numbers. Random ids and
+//! the random start of replica placement are arguments.
 
 pub mod access;
 pub mod brokers;
@@ -40,7 +40,9 @@ pub mod topics;
 pub use command::{Answer, Command, Request};
 pub use decision::Decision;
 pub use error::Error;
-pub use image::{Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic};
+pub use image::{
+    Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic,
+};
 pub use isr::{AlterIsr, IsrChange, IsrRefused};
 pub use join::{Join, Joined};
 pub use log_reports::{AwaitedBrokers, ReportLogs};
@@ -50,8 +52,9 @@ pub use offline_replicas::{ReplicaHealth, ReportOffline};
 pub use pages::Pages;
 pub use record::LogReport;
 pub use record::{
-    BrokerConfigRecord, BrokerRecord, CLUSTER_LISTENER, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
-    EligibleLeaders, GroupConfigRecord, Listener, PartitionChange, PartitionRecord, Record, SchemaRecord,
-    SchemaReference, SchemaType, ScramCredentialRecord, TopicConfigRecord, TopicRecord, decode, encode,
+    BrokerConfigRecord, BrokerRecord, CLUSTER_LISTENER, ClientMetricsRecord, ClientQuotaRecord,
+    DeploymentRecord, EligibleLeaders, GroupConfigRecord, Listener, PartitionChange,
+    PartitionRecord, Record, SchemaRecord, SchemaReference, SchemaType, ScramCredentialRecord,
+    TopicConfigRecord, TopicRecord, decode, encode,
 };
 pub use replication::{AUTOMATIC, GrowReplicas, automatic_factor};

@@ -1,7 +1,7 @@
 //! A sorted persistent map: a height-balanced tree whose clones share nodes.
 //!
-//! The image is cloned at every commit, and readers hold on to old clones. Therefore a change must copy only the path
-//! to one entry, not the whole map.
+//! The image is cloned at every commit, and readers hold on to old clones. Therefore a change must
+//! copy only the path to one entry, not the whole map.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -27,7 +27,10 @@ struct Node<K, V> {
 
 impl<K, V> Clone for Map<K, V> {
     fn clone(&self) -> Self {
-        Self { root: self.root.clone(), len: self.len }
+        Self {
+            root: self.root.clone(),
+            len: self.len,
+        }
     }
 }
 
@@ -63,7 +66,9 @@ impl<K, V> Map<K, V> {
     /// Entries in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
-        let mut iter = Iter { pending: Vec::new() };
+        let mut iter = Iter {
+            pending: Vec::new(),
+        };
         iter.descend(&self.root);
         iter
     }
@@ -214,7 +219,13 @@ fn height<K, V>(link: &Link<K, V>) -> u8 {
 
 fn insert<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>, key: K, value: V) -> Option<V> {
     let Some(shared) = link else {
-        *link = Some(Arc::new(Node { key, value, height: 1, left: None, right: None }));
+        *link = Some(Arc::new(Node {
+            key,
+            value,
+            height: 1,
+            left: None,
+            right: None,
+        }));
         return None;
     };
     let node = Arc::make_mut(shared);
@@ -238,7 +249,13 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(link: &mut Link
             (None, only) | (only, None) => *link = only,
             (left, mut right) => {
                 if let Some((next_key, next_value)) = pop_first(&mut right) {
-                    *node = Node { key: next_key, value: next_value, height: 0, left, right };
+                    *node = Node {
+                        key: next_key,
+                        value: next_value,
+                        height: 0,
+                        left,
+                        right,
+                    };
                 }
             }
         },
@@ -257,12 +274,13 @@ fn pop_first<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>) -> Option<(K, V)> 
     Some(first)
 }
 
-/// Restores height and balance of the node at `link`. Its subtrees must be balanced, and their heights may differ by at
-/// most 2.
+/// Restores height and balance of the node at `link`. Its subtrees must be balanced, and their
+/// heights may differ by at most 2.
 fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
     let Some(shared) = link else { return };
     let node = Arc::make_mut(shared);
-    let (left, right) = (height(&node.left), height(&node.right));
+    let left = height(&node.left);
+    let right = height(&node.right);
     if left > right + 1 {
         if leans_right(&node.left) {
             rotate_left(&mut node.left);
@@ -279,11 +297,13 @@ fn balance<K: Clone, V: Clone>(link: &mut Link<K, V>) {
 }
 
 fn leans_right<K, V>(link: &Link<K, V>) -> bool {
-    link.as_ref().is_some_and(|node| height(&node.right) > height(&node.left))
+    link.as_ref()
+        .is_some_and(|node| height(&node.right) > height(&node.left))
 }
 
 fn leans_left<K, V>(link: &Link<K, V>) -> bool {
-    link.as_ref().is_some_and(|node| height(&node.left) > height(&node.right))
+    link.as_ref()
+        .is_some_and(|node| height(&node.left) > height(&node.right))
 }
 
 fn update_height<K, V>(node: &mut Node<K, V>) {
@@ -328,8 +348,12 @@ mod tests {
 
     fn check_balance<K, V>(link: &Link<K, V>) -> u8 {
         let Some(node) = link else { return 0 };
-        let (left, right) = (check_balance(&node.left), check_balance(&node.right));
-        assert!(left.abs_diff(right) <= 1, "a node's sides differ by more than one level");
+        let left = check_balance(&node.left);
+        let right = check_balance(&node.right);
+        assert!(
+            left.abs_diff(right) <= 1,
+            "a node's sides differ by more than one level"
+        );
         assert_eq!(node.height, 1 + left.max(right));
         node.height
     }
@@ -337,7 +361,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_map_matches_a_btree_map(steps in prop::collection::vec((any::<bool>(), 0u8..64, any::<u16>()), 0..300)) {
-            let (mut map, mut model) = (Map::default(), BTreeMap::new());
+            let mut map = Map::default();
+            let mut model = BTreeMap::new();
             for (put, key, value) in steps {
                 let before = (map.clone(), model.clone());
                 if put {

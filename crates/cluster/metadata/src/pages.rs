@@ -1,7 +1,7 @@
 //! A list in pages that its clones share.
 //!
-//! The image is cloned at every commit. A change of one partition copies one page and the list of pages, not all
-//! partitions of the topic.
+//! The image is cloned at every commit. A change of one partition copies one page and the list of
+//! pages, not all partitions of the topic.
 
 use std::fmt;
 use std::ops::Index;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 /// Items per page. For 10,000 items, a change copies this many items and 157 pointers.
 const PAGE_LEN: usize = 64;
 
-/// A list that grows at its end. An item that a clone has not changed, on a page without changes, has the same address in
-/// both lists.
+/// A list that grows at its end. An item that a clone has not changed, on a page without changes,
+/// has the same address in both lists.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pages<T> {
     /// No page is empty, and all but the last one are full.
@@ -33,7 +33,9 @@ impl<T: fmt::Debug> fmt::Debug for Pages<T> {
 impl<T> Pages<T> {
     #[must_use]
     pub fn len(&self) -> usize {
-        self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE_LEN + last.len())
+        self.pages
+            .last()
+            .map_or(0, |last| (self.pages.len() - 1) * PAGE_LEN + last.len())
     }
 
     #[must_use]
@@ -53,7 +55,10 @@ impl<T> Pages<T> {
 
     #[must_use]
     pub fn iter(&self) -> Iter<'_, T> {
-        Iter { list: self, indexes: 0..self.len() }
+        Iter {
+            list: self,
+            indexes: 0..self.len(),
+        }
     }
 }
 
@@ -133,7 +138,10 @@ mod tests {
         let mut after = before.clone();
         *after.get_mut(5_000).unwrap() = 0;
         assert_eq!((before[5_000], after[5_000]), (5_000, 0));
-        let copied = before.iter().zip(&after).filter(|(old, new)| !std::ptr::eq(*old, *new));
+        let copied = before
+            .iter()
+            .zip(&after)
+            .filter(|(old, new)| !std::ptr::eq(*old, *new));
         assert_eq!(copied.count(), PAGE_LEN);
     }
 }

@@ -26,7 +26,12 @@ pub struct Grow {
 /// The topic is unknown, the count is invalid, or the count does not match the assignment.
 pub fn added(image: &Image, request: &Grow) -> Result<i32, Error> {
     let topic = find(image, &request.topic)?;
-    let refuse = |reason: String| Err(Error::InvalidPartitions { topic: topic.name.to_string(), reason });
+    let refuse = |reason: String| {
+        Err(Error::InvalidPartitions {
+            topic: topic.name.to_string(),
+            reason,
+        })
+    };
     let current = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let added = request.count.saturating_sub(current);
     if request.count == current {
@@ -39,12 +44,17 @@ pub fn added(image: &Image, request: &Grow) -> Result<i32, Error> {
         ));
     }
     if added > PARTITIONS_MAX {
-        return refuse(format!("{added} partitions at once are too many; add at most {PARTITIONS_MAX}"));
+        return refuse(format!(
+            "{added} partitions at once are too many; add at most {PARTITIONS_MAX}"
+        ));
     }
     match &request.assignments {
         Some(assignments) if i32::try_from(assignments.len()) != Ok(added) => {
-            let reason =
-                format!("{added} partitions are added to {:?}, but {} are assigned", topic.name, assignments.len());
+            let reason = format!(
+                "{added} partitions are added to {:?}, but {} are assigned",
+                topic.name,
+                assignments.len()
+            );
             Err(Error::InvalidReplicaAssignment { reason })
         }
         _ => Ok(added),
@@ -59,9 +69,16 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
     let added = added(image, request)?;
     let topic = find(image, &request.topic)?;
     let current = request.count - added;
-    let factor = topic.partitions.first().map_or(1, |partition| partition.replicas.len());
+    let factor = topic
+        .partitions
+        .first()
+        .map_or(1, |partition| partition.replicas.len());
     let placements = match &request.assignments {
-        None => Placer::new(image, i16::try_from(factor).unwrap_or(i16::MAX))?.place(current, added, request.draw)?,
+        None => Placer::new(image, i16::try_from(factor).unwrap_or(i16::MAX))?.place(
+            current,
+            added,
+            request.draw,
+        )?,
         Some(assignments) => assignments
             .iter()
             .map(|replicas| check_replicas(image, &topic.name, replicas, factor))
@@ -70,5 +87,8 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
     if request.validate_only {
         return Ok(Decision::unchanged(request.count));
     }
-    Ok(Decision::new(partition_records(topic.id, current, placements).collect(), request.count))
+    Ok(Decision::new(
+        partition_records(topic.id, current, placements).collect(),
+        request.count,
+    ))
 }

@@ -1,9 +1,10 @@
 //! Placement of new replicas, first across racks and then across brokers, with a random start.
 //!
-//! The algorithm is KRaft's striped placer. Partitions rotate through the racks and through the brokers of each rack,
-//! so that leaders and replicas are spread evenly. Fenced brokers get replicas only if there are not enough others, and
-//! are never the leader. The home broker gets a replica of every partition and leads it. The next home broker also needs
-//! every partition, so placement does not rotate if the cluster has a home broker and more than three brokers.
+//! The algorithm is KRaft's striped placer. Partitions rotate through the racks and through the
+//! brokers of each rack, so that leaders and replicas are spread evenly. Fenced brokers get
+//! replicas only if there are not enough others, and are never the leader. The home broker gets a
+//! replica of every partition and leads it. The next home broker also needs every partition, so
+//! placement does not rotate if the cluster has a home broker and more than three brokers.
 
 use crate::replication::REPLICAS;
 use crate::{Error, Image};
@@ -34,7 +35,10 @@ impl Placer {
     pub(crate) fn new(image: &Image, replication_factor: i16) -> Result<Self, Error> {
         let brokers = image.brokers().count();
         let refuse = |reason: String| Err(Error::InvalidReplicationFactor { reason });
-        let Some(factor) = usize::try_from(replication_factor).ok().filter(|factor| *factor > 0) else {
+        let Some(factor) = usize::try_from(replication_factor)
+            .ok()
+            .filter(|factor| *factor > 0)
+        else {
             return refuse(format!(
                 "replication factor must be larger than 0, or -1 to use the default value; it is {replication_factor}"
             ));
@@ -46,37 +50,64 @@ impl Placer {
         }
         let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
         for broker in image.brokers().filter(|broker| !broker.fenced) {
-            racks.entry(broker.rack.as_deref()).or_default().push(broker.id);
+            racks
+                .entry(broker.rack.as_deref())
+                .or_default()
+                .push(broker.id);
         }
         if racks.is_empty() {
             return refuse("all brokers are currently fenced; wait until one is ready".into());
         }
-        let fenced = image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
+        let fenced = image
+            .brokers()
+            .filter(|broker| broker.fenced)
+            .map(|broker| broker.id)
+            .collect();
         let home = Some(image.home()).filter(|home| image.is_alive(*home));
         let rotates = home.is_none() || brokers <= REPLICAS;
-        Ok(Self { alive: racks.into_values().collect(), fenced, home, replication_factor: factor, rotates })
+        Ok(Self {
+            alive: racks.into_values().collect(),
+            fenced,
+            home,
+            replication_factor: factor,
+            rotates,
+        })
     }
 
     /// Places partitions `first..first + count`. `draw` selects the start.
     pub(crate) fn place(&self, first: i32, count: i32, draw: u64) -> Result<Vec<Placement>, Error> {
-        let start = |partition: i32| if self.rotates { wrapping_start(draw, partition) } else { 0 };
-        (first..first.saturating_add(count)).map(|partition| self.place_one(start(partition))).collect()
+        let start = |partition: i32| {
+            if self.rotates {
+                wrapping_start(draw, partition)
+            } else {
+                0
+            }
+        };
+        (first..first.saturating_add(count))
+            .map(|partition| self.place_one(start(partition)))
+            .collect()
     }
 
     fn place_one(&self, start: usize) -> Result<Placement, Error> {
         let racks = self.alive.len();
         let largest = self.alive.iter().map(Vec::len).max().unwrap_or(0);
-        // Take one broker of each rack in turn, then the next broker of each. The position within the racks advances
-        // after each round over all racks.
+        // Take one broker of each rack in turn, then the next broker of each. The position within
+        // the racks advances after each round over all racks.
         let walk = (0..largest).flat_map(|depth| (0..racks).map(move |step| (depth, step)));
         let alive = walk.filter_map(|(depth, step)| {
             let rack = &self.alive[(start + step) % racks];
             (depth < rack.len()).then(|| rack[(start / racks + depth) % rack.len()])
         });
         let others = alive.filter(|broker| Some(*broker) != self.home);
-        let isr: Vec<BrokerId> = self.home.into_iter().chain(others).take(self.replication_factor).collect();
+        let isr: Vec<BrokerId> = self
+            .home
+            .into_iter()
+            .chain(others)
+            .take(self.replication_factor)
+            .collect();
         let missing = self.replication_factor - isr.len();
-        let spare = (0..self.fenced.len()).map(|step| self.fenced[(start + step) % self.fenced.len()]);
+        let spare =
+            (0..self.fenced.len()).map(|step| self.fenced[(start + step) % self.fenced.len()]);
         let replicas: Vec<BrokerId> = isr.iter().copied().chain(spare.take(missing)).collect();
         Ok(Placement { replicas, isr })
     }
@@ -98,18 +129,35 @@ mod tests {
         let image = cluster(&[(1, None, false), (2, None, false), (3, None, false)]);
         let placed = Placer::new(&image, 2).unwrap().place(0, 300, 7).unwrap();
         for broker in 1..=3 {
-            assert_eq!(placed.iter().filter(|placement| placement.replicas[0] == BrokerId(broker)).count(), 100);
+            assert_eq!(
+                placed
+                    .iter()
+                    .filter(|placement| placement.replicas[0] == BrokerId(broker))
+                    .count(),
+                100
+            );
         }
-        assert!(placed.iter().all(|placement| placement.replicas[0] != placement.replicas[1]));
+        assert!(
+            placed
+                .iter()
+                .all(|placement| placement.replicas[0] != placement.replicas[1])
+        );
     }
 
     #[test]
     fn replicas_of_one_partition_are_in_different_racks() {
-        let image =
-            cluster(&[(1, Some("a"), false), (2, Some("a"), false), (3, Some("b"), false), (4, Some("c"), false)]);
+        let image = cluster(&[
+            (1, Some("a"), false),
+            (2, Some("a"), false),
+            (3, Some("b"), false),
+            (4, Some("c"), false),
+        ]);
         for placement in Placer::new(&image, 3).unwrap().place(0, 12, 0).unwrap() {
-            let racks: BTreeSet<_> =
-                placement.replicas.iter().map(|id| image.broker(*id).unwrap().rack.clone()).collect();
+            let racks: BTreeSet<_> = placement
+                .replicas
+                .iter()
+                .map(|id| image.broker(*id).unwrap().rack.clone())
+                .collect();
             assert_eq!(racks.len(), 3);
         }
     }
@@ -130,9 +178,18 @@ mod tests {
     fn more_replicas_than_brokers_are_refused() {
         let image = cluster(&[(1, None, false)]);
         for factor in [0, -1, 2] {
-            assert!(matches!(Placer::new(&image, factor), Err(Error::InvalidReplicationFactor { .. })), "{factor}");
+            assert!(
+                matches!(
+                    Placer::new(&image, factor),
+                    Err(Error::InvalidReplicationFactor { .. })
+                ),
+                "{factor}"
+            );
         }
         let fenced = cluster(&[(1, None, true)]);
-        assert!(matches!(Placer::new(&fenced, 1), Err(Error::InvalidReplicationFactor { .. })));
+        assert!(matches!(
+            Placer::new(&fenced, 1),
+            Err(Error::InvalidReplicationFactor { .. })
+        ));
     }
 }

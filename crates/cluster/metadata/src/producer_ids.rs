@@ -1,4 +1,5 @@
-//! Allocation of producer ids in blocks, so that a broker needs only one request to the controller for many producers.
+//! Allocation of producer ids in blocks, so that a broker needs only one request to the controller
+//! for many producers.
 
 use crate::{Decision, Error, Image, Record};
 use millstream_types::{BrokerEpoch, BrokerId, ProducerId};
@@ -19,10 +20,23 @@ pub struct AllocateBlock {
 /// Allocates a block of unique producer ids to a broker.
 ///
 /// # Errors
-/// [`Error::UnknownBroker`], [`Error::StaleBrokerEpoch`], or [`Error::IdsExhausted`] after 2^63 ids.
-pub fn allocate_block(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Decision<Range<i64>>, Error> {
+/// [`Error::UnknownBroker`], [`Error::StaleBrokerEpoch`], or [`Error::IdsExhausted`] after 2^63
+/// ids.
+pub fn allocate_block(
+    image: &Image,
+    broker: BrokerId,
+    epoch: BrokerEpoch,
+) -> Result<Decision<Range<i64>>, Error> {
     crate::brokers::check_epoch(image, broker, epoch)?;
     let first = image.next_producer_id().0;
-    let next = first.checked_add(BLOCK_LEN).ok_or(Error::IdsExhausted { what: "producer ids".into() })?;
-    Ok(Decision::new(vec![Record::ProducerIdBlock { broker, next: ProducerId(next) }], first..next))
+    let next = first.checked_add(BLOCK_LEN).ok_or(Error::IdsExhausted {
+        what: "producer ids".into(),
+    })?;
+    Ok(Decision::new(
+        vec![Record::ProducerIdBlock {
+            broker,
+            next: ProducerId(next),
+        }],
+        first..next,
+    ))
 }

@@ -1,4 +1,5 @@
-//! Client quotas by Kafka's rules (KIP-546): limits for users, client ids and IP addresses, and their precedence.
+//! Client quotas by Kafka's rules (KIP-546): limits for users, client ids and IP addresses, and
+//! their precedence.
 
 use crate::record::ClientQuotaRecord;
 use crate::{Decision, Error, Image, Record};
@@ -17,10 +18,19 @@ pub const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 /// New connections per second.
 pub const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
-const CLIENT_QUOTAS: [&str; 4] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
+const CLIENT_QUOTAS: [&str; 4] = [
+    PRODUCER_BYTE_RATE,
+    CONSUMER_BYTE_RATE,
+    REQUEST_PERCENTAGE,
+    CONTROLLER_MUTATION_RATE,
+];
 const IP_QUOTAS: [&str; 1] = [CONNECTION_CREATION_RATE];
 /// Quotas that must be whole numbers.
-const INTEGER_QUOTAS: [&str; 3] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, CONNECTION_CREATION_RATE];
+const INTEGER_QUOTAS: [&str; 3] = [
+    PRODUCER_BYTE_RATE,
+    CONSUMER_BYTE_RATE,
+    CONNECTION_CREATION_RATE,
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EntityKind {
@@ -39,7 +49,9 @@ impl EntityKind {
     /// Parses Kafka's name of the entity type.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        [Self::ClientId, Self::Ip, Self::User].into_iter().find(|kind| kind.name() == name)
+        [Self::ClientId, Self::Ip, Self::User]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 
     /// Kafka's name of the entity type.
@@ -68,18 +80,29 @@ pub struct AlterQuotas {
     pub validate_only: bool,
 }
 
-/// Stores limits as bits. JSON has no NaN and no infinity: they would become `None`, which removes the quota.
+/// Stores limits as bits. JSON has no NaN and no infinity: they would become `None`, which removes
+/// the quota.
 mod limits {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(limits: &[(String, Option<f64>)], to: S) -> Result<S::Ok, S::Error> {
-        let bits = limits.iter().map(|(name, limit)| (name, limit.map(f64::to_bits)));
+    pub(super) fn serialize<S: Serializer>(
+        limits: &[(String, Option<f64>)],
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let bits = limits
+            .iter()
+            .map(|(name, limit)| (name, limit.map(f64::to_bits)));
         bits.collect::<Vec<_>>().serialize(to)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(String, Option<f64>)>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Vec<(String, Option<f64>)>, D::Error> {
         let bits = Vec::<(String, Option<u64>)>::deserialize(from)?;
-        Ok(bits.into_iter().map(|(name, limit)| (name, limit.map(f64::from_bits))).collect())
+        Ok(bits
+            .into_iter()
+            .map(|(name, limit)| (name, limit.map(f64::from_bits)))
+            .collect())
     }
 }
 
@@ -107,7 +130,9 @@ pub fn alter(
     let mut seen = BTreeSet::new();
     for (key, value) in changes {
         if !seen.insert(key) {
-            return Err(refused(format!("the quota {key} appears twice for one entity")));
+            return Err(refused(format!(
+                "the quota {key} appears twice for one entity"
+            )));
         }
         if let Some(value) = value {
             check(&entity, key, *value)?;
@@ -117,9 +142,15 @@ pub fn alter(
         return Ok(Decision::unchanged(()));
     }
     let before = image.client_quota(&entity);
-    let changed = changes.iter().filter(|(key, value)| before.and_then(|limits| limits.get(key)) != value.as_ref());
+    let changed = changes
+        .iter()
+        .filter(|(key, value)| before.and_then(|limits| limits.get(key)) != value.as_ref());
     let records = changed.map(|(key, value)| {
-        Record::ClientQuota(ClientQuotaRecord { entity: entity.clone(), key: key.clone(), value: *value })
+        Record::ClientQuota(ClientQuotaRecord {
+            entity: entity.clone(),
+            key: key.clone(),
+            value: *value,
+        })
     });
     Ok(Decision::new(records.collect(), ()))
 }
@@ -130,8 +161,10 @@ pub fn limit(image: &Image, user: &str, client_id: &str, key: &str) -> Option<Li
     if image.client_quotas().is_empty() {
         return None;
     }
-    let (user, client) = (Some(user.to_owned()), Some(client_id.to_owned()));
-    let (any, none) = (Some(None), None);
+    let user = Some(user.to_owned());
+    let client = Some(client_id.to_owned());
+    let any = Some(None);
+    let none = None;
     let by_exactness = [
         (Some(user.clone()), Some(client.clone())),
         (Some(user.clone()), any.clone()),
@@ -143,25 +176,42 @@ pub fn limit(image: &Image, user: &str, client_id: &str, key: &str) -> Option<Li
         (none, any),
     ];
     by_exactness.into_iter().find_map(|(user, client)| {
-        let (per_user, per_client) = (user.is_some(), client.is_some());
+        let per_user = user.is_some();
+        let per_client = client.is_some();
         let user = user.map(|user| (EntityKind::User, user));
-        let entity: Entity = user.into_iter().chain(client.map(|client| (EntityKind::ClientId, client))).collect();
+        let entity: Entity = user
+            .into_iter()
+            .chain(client.map(|client| (EntityKind::ClientId, client)))
+            .collect();
         let value = *image.client_quota(&entity)?.get(key)?;
-        Some(Limit { value, per_user, per_client })
+        Some(Limit {
+            value,
+            per_user,
+            per_client,
+        })
     })
 }
 
 fn entity(parts: &BTreeMap<String, Option<String>>) -> Result<Entity, Error> {
     if parts.is_empty() {
-        return Err(refused("the entity of a quota is empty; set a user, a client-id or an ip".to_owned()));
+        return Err(refused(
+            "the entity of a quota is empty; set a user, a client-id or an ip".to_owned(),
+        ));
     }
     let mut entity = Entity::new();
     for (kind, name) in parts {
-        let unknown = || refused(format!("unhandled client quota entity type: {kind}; expected user, client-id or ip"));
+        let unknown = || {
+            refused(format!(
+                "unhandled client quota entity type: {kind}; expected user, client-id or ip"
+            ))
+        };
         let kind = EntityKind::named(kind).ok_or_else(unknown)?;
         match name.as_deref() {
             Some("") => {
-                return Err(refused(format!("the {} of a quota is empty; omit the name for the default", kind.name())));
+                return Err(refused(format!(
+                    "the {} of a quota is empty; omit the name for the default",
+                    kind.name()
+                )));
             }
             Some(ip) if kind == EntityKind::Ip && ip.parse::<IpAddr>().is_err() => {
                 return Err(refused(format!("{ip} is not a valid IP address")));
@@ -170,13 +220,19 @@ fn entity(parts: &BTreeMap<String, Option<String>>) -> Result<Entity, Error> {
         };
     }
     if entity.contains_key(&EntityKind::Ip) && entity.len() > 1 {
-        return Err(refused("an ip can't be combined with a user or a client-id in one quota entity".to_owned()));
+        return Err(refused(
+            "an ip can't be combined with a user or a client-id in one quota entity".to_owned(),
+        ));
     }
     Ok(entity)
 }
 
 fn check(entity: &Entity, key: &str, value: f64) -> Result<(), Error> {
-    let known: &[&str] = if entity.contains_key(&EntityKind::Ip) { &IP_QUOTAS } else { &CLIENT_QUOTAS };
+    let known: &[&str] = if entity.contains_key(&EntityKind::Ip) {
+        &IP_QUOTAS
+    } else {
+        &CLIENT_QUOTAS
+    };
     if !known.contains(&key) {
         return Err(refused(format!(
             "invalid configuration key {key}; expected one of {} for such an entity",
@@ -184,16 +240,29 @@ fn check(entity: &Entity, key: &str, value: f64) -> Result<(), Error> {
         )));
     }
     if !value.is_finite() || value <= 0.0 {
-        return Err(refused(format!("quota {key} must be greater than 0; it is {value}")));
+        return Err(refused(format!(
+            "quota {key} must be greater than 0; it is {value}"
+        )));
     }
-    #[expect(clippy::cast_precision_loss, reason = "the limit is compared with the nearest double")]
-    let largest = if key == CONNECTION_CREATION_RATE { f64::from(i32::MAX) } else { i64::MAX as f64 };
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "the limit is compared with the nearest double"
+    )]
+    let largest = if key == CONNECTION_CREATION_RATE {
+        f64::from(i32::MAX)
+    } else {
+        i64::MAX as f64
+    };
     let is_whole = INTEGER_QUOTAS.contains(&key);
     if is_whole && value > largest {
-        return Err(refused(format!("{key} is {value}; expected at most {largest}")));
+        return Err(refused(format!(
+            "{key} is {value}; expected at most {largest}"
+        )));
     }
     if is_whole && value.fract().abs() > 1e-6 {
-        return Err(refused(format!("{key} cannot be a fractional value; it is {value}")));
+        return Err(refused(format!(
+            "{key} cannot be a fractional value; it is {value}"
+        )));
     }
     Ok(())
 }

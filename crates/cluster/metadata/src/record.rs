@@ -1,16 +1,17 @@
-//! Records of the metadata log. They state facts, not commands, so that different versions replay them identically.
+//! Records of the metadata log. They state facts, not commands, so that different versions replay
+//! them identically.
 //!
-//! Stored as JSON, each under a tag with name and version (`"topic.1"`). Tags are stored: never reuse or rename one. If
-//! the fields of a record change, the record gets a new tag with the next version, and the old one stays readable.
-//! Unknown tags and fields are errors.
+//! Stored as JSON, each under a tag with name and version (`"topic.1"`). Tags are stored: never
+//! reuse or rename one. If the fields of a record change, the record gets a new tag with the next
+//! version, and the old one stays readable. Unknown tags and fields are errors.
 
 use crate::Error;
 use crate::access::{Acl, Role, Token};
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerId,
-    TopicId,
+    BrokerEpoch, BrokerId, ClusterId, ControllerEpoch, DirectoryId, LeaderEpoch, Offset,
+    PartitionIndex, ProducerId, TopicId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,7 +31,8 @@ pub enum Record {
     /// Start of a controller's term.
     #[serde(rename = "controller.1")]
     Controller { epoch: ControllerEpoch },
-    /// Last assigned numbers. Only in snapshots, because the records that contained the numbers may be gone.
+    /// Last assigned numbers. Only in snapshots, because the records that contained the numbers may
+    /// be gone.
     #[serde(rename = "counters.1")]
     Counters {
         /// Last assigned broker epoch.
@@ -43,13 +45,22 @@ pub enum Record {
     RegisterBroker(BrokerRecord),
     /// The broker must not lead partitions or serve reads.
     #[serde(rename = "fence-broker.1")]
-    FenceBroker { broker: BrokerId, epoch: BrokerEpoch },
+    FenceBroker {
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    },
     /// The broker may lead partitions again.
     #[serde(rename = "unfence-broker.1")]
-    UnfenceBroker { broker: BrokerId, epoch: BrokerEpoch },
+    UnfenceBroker {
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    },
     /// The registration of the broker is removed.
     #[serde(rename = "unregister-broker.1")]
-    UnregisterBroker { broker: BrokerId, epoch: BrokerEpoch },
+    UnregisterBroker {
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    },
     /// A new topic. Records for its partitions follow.
     #[serde(rename = "topic.1")]
     Topic(TopicRecord),
@@ -64,13 +75,25 @@ pub enum Record {
     EligibleLeaders(EligibleLeaders),
     /// Replaces the reports of a partition whose last eligible replica has lost records.
     #[serde(rename = "log-reports.1")]
-    LogReports { topic: TopicId, partition: PartitionIndex, reports: Vec<LogReport> },
+    LogReports {
+        topic: TopicId,
+        partition: PartitionIndex,
+        reports: Vec<LogReport>,
+    },
     /// Replaces the replicas of a partition that take no writes because of their disks.
     #[serde(rename = "offline-replicas.1")]
-    OfflineReplicas { topic: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId> },
+    OfflineReplicas {
+        topic: TopicId,
+        partition: PartitionIndex,
+        replicas: Vec<BrokerId>,
+    },
     /// Replaces the replicas that were added to a partition and have not been in sync yet.
     #[serde(rename = "adding-replicas.1")]
-    AddingReplicas { topic: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId> },
+    AddingReplicas {
+        topic: TopicId,
+        partition: PartitionIndex,
+        replicas: Vec<BrokerId>,
+    },
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },
@@ -79,7 +102,10 @@ pub enum Record {
     Home { broker: BrokerId },
     /// Node id that the cluster assigned to a data folder.
     #[serde(rename = "node.1")]
-    Node { node: BrokerId, directory: DirectoryId },
+    Node {
+        node: BrokerId,
+        directory: DirectoryId,
+    },
     /// Sets or unsets a topic option.
     #[serde(rename = "topic-config.1")]
     TopicConfig(TopicConfigRecord),
@@ -154,7 +180,8 @@ pub enum Record {
     SchemaDeleted {
         subject: String,
         version: i32,
-        /// Set for a permanent deletion. After a soft deletion, the schema can still be found by id.
+        /// Set for a permanent deletion. After a soft deletion, the schema can still be found by
+        /// id.
         permanent: bool,
     },
 }
@@ -219,8 +246,8 @@ pub struct PartitionRecord {
     pub isr: Vec<BrokerId>,
 }
 
-/// Change of a partition. Absent fields stay unchanged. Epochs are part of the record and are not computed during
-/// replay.
+/// Change of a partition. Absent fields stay unchanged. Epochs are part of the record and are not
+/// computed during replay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PartitionChange {
@@ -250,17 +277,19 @@ pub struct LogReport {
     pub high_watermark: Offset,
     /// Set if files of the log were deleted or cut.
     pub has_lost_records: bool,
-    /// The newest leader epochs that have records, oldest first, each with its first offset in this log. If the list is complete,
-    /// it begins at the log start offset.
+    /// The newest leader epochs that have records, oldest first, each with its first offset in this
+    /// log. If the list is complete, it begins at the log start offset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl LogReport {
-    /// Maximum length of [`LogReport::epochs`]. The high watermark reveals a log that ends even earlier.
+    /// Maximum length of [`LogReport::epochs`]. The high watermark reveals a log that ends even
+    /// earlier.
     pub const EPOCHS_MAX: usize = 16;
 
-    /// Stands for the log of a last eligible replica whose disk is gone. Any record may have been committed there.
+    /// Stands for the log of a last eligible replica whose disk is gone. Any record may have been
+    /// committed there.
     pub(crate) const LOST_DISK: Self = Self {
         broker: BrokerId::NONE,
         last_epoch: LeaderEpoch::NONE,
@@ -396,13 +425,15 @@ pub struct SchemaRecord {
 /// Encodes records that are committed together.
 #[must_use]
 pub fn encode(records: &[Record]) -> Vec<u8> {
-    serde_json::to_vec(records).expect("records are maps with text keys, which JSON can always hold")
+    serde_json::to_vec(records)
+        .expect("records are maps with text keys, which JSON can always hold")
 }
 
 /// Decodes the output of [`encode`].
 ///
 /// # Errors
-/// [`Error::NewerRecord`] for an unknown tag or field, [`Error::CorruptRecord`] for any other problem.
+/// [`Error::NewerRecord`] for an unknown tag or field, [`Error::CorruptRecord`] for any other
+/// problem.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Record>, Error> {
     serde_json::from_slice(bytes).map_err(|error| {
         let reason = error.to_string();
@@ -419,6 +450,8 @@ fn unknown_tag(bytes: &[u8]) -> Option<String> {
     let mut single = tagged.into_iter().flatten();
     single.find_map(|(tag, body)| {
         let record = serde_json::Value::Object(serde_json::Map::from_iter([(tag.clone(), body)]));
-        serde_json::from_value::<Record>(record).is_err().then_some(tag)
+        serde_json::from_value::<Record>(record)
+            .is_err()
+            .then_some(tag)
     })
 }

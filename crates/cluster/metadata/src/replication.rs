@@ -1,4 +1,5 @@
-//! Replicas of existing partitions: growth to the automatic replication factor, and removal of a broker.
+//! Replicas of existing partitions: growth to the automatic replication factor, and removal of a
+//! broker.
 
 use crate::election::{Election, changes};
 use crate::topics::PARTITIONS_MAX;
@@ -8,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Replication factor in requests that leave the number of replicas to the cluster: [`automatic_factor`].
+/// Replication factor in requests that leave the number of replicas to the cluster:
+/// [`automatic_factor`].
 pub const AUTOMATIC: i16 = -1;
 /// Replicas per partition if there are enough brokers.
 pub(crate) const REPLICAS: usize = 3;
 
-/// Request to add replicas to partitions of topics with an automatic replication factor. The controller sends it to
-/// itself after brokers were added. Returns the number of changed partitions, which is limited per request: repeat it
-/// until the answer is 0.
+/// Request to add replicas to partitions of topics with an automatic replication factor. The
+/// controller sends it to itself after brokers were added. Returns the number of changed
+/// partitions, which is limited per request: repeat it until the answer is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrowReplicas;
 
@@ -25,24 +27,35 @@ pub fn automatic_factor(image: &Image) -> usize {
     image.brokers().count().clamp(1, REPLICAS)
 }
 
-/// Adds replicas to topics whose replication factor is automatic. The home broker gets one even beyond that factor,
-/// because tasks and queries reach only the partitions that it leads.
+/// Adds replicas to topics whose replication factor is automatic. The home broker gets one even
+/// beyond that factor, because tasks and queries reach only the partitions that it leads.
 ///
 /// # Errors
 /// None. The function returns a `Result` for consistency with the other decisions.
 pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
     let factor = automatic_factor(image);
-    let (mut load, mut records, mut count) = (Load::new(image), Vec::new(), 0);
+    let mut load = Load::new(image);
+    let mut records = Vec::new();
+    let mut count = 0;
     let election = Election::new(image, image.home());
-    let all = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| partitions_of(topic));
+    let all = image
+        .topics()
+        .filter(|topic| !topic.fixed_replication)
+        .flat_map(|topic| partitions_of(topic));
     let home = Some(image.home()).filter(|home| image.is_alive(*home));
-    let needs_more =
-        |replicas: &[BrokerId]| replicas.len() < factor || home.is_some_and(|home| !replicas.contains(&home));
+    let needs_more = |replicas: &[BrokerId]| {
+        replicas.len() < factor || home.is_some_and(|home| !replicas.contains(&home))
+    };
     let small = all.filter(|(_, _, current)| needs_more(&current.replicas));
     for (topic, index, current) in small {
         let mut replicas = current.replicas.clone();
         while needs_more(&replicas) && load.add_replica(&mut replicas) {}
-        let change = changes(topic, index, current, election.next(topic, current, replicas, current.isr.clone()));
+        let change = changes(
+            topic,
+            index,
+            current,
+            election.next(topic, current, replicas, current.isr.clone()),
+        );
         count += usize::from(!change.is_empty());
         records.extend(change);
         if count == usize::try_from(PARTITIONS_MAX).unwrap_or(usize::MAX) {
@@ -52,12 +65,14 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
     Ok(Decision::new(records, count))
 }
 
-/// Removes a fenced broker from all partitions. Another running broker takes over each of its replicas, if there is one.
+/// Removes a fenced broker from all partitions. Another running broker takes over each of its
+/// replicas, if there is one.
 ///
 /// # Errors
 /// [`Error::InvalidRequest`] if only this broker has all committed records of a partition.
 pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Record>, Error> {
-    let (mut load, mut records) = (Load::new(image), Vec::new());
+    let mut load = Load::new(image);
+    let mut records = Vec::new();
     let election = Election::new(image, image.home());
     for (topic, index, current) in image.topics().flat_map(|topic| partitions_of(topic)) {
         if !current.replicas.contains(&broker) {
@@ -71,16 +86,28 @@ pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Rec
             );
             return Err(Error::InvalidRequest { reason });
         }
-        let without = |list: &[BrokerId]| list.iter().copied().filter(|one| *one != broker).collect::<Vec<_>>();
+        let without = |list: &[BrokerId]| {
+            list.iter()
+                .copied()
+                .filter(|one| *one != broker)
+                .collect::<Vec<_>>()
+        };
         let mut replicas = without(&current.replicas);
         load.add_replica(&mut replicas);
-        records.extend(changes(topic, index, current, election.next(topic, current, replicas, without(&current.isr))));
+        records.extend(changes(
+            topic,
+            index,
+            current,
+            election.next(topic, current, replicas, without(&current.isr)),
+        ));
     }
     Ok(records)
 }
 
 fn partitions_of(topic: &Topic) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
-    topic.partitions().map(move |(index, partition)| (topic, index, partition))
+    topic
+        .partitions()
+        .map(move |(index, partition)| (topic, index, partition))
 }
 
 /// Number of replicas on each running broker.
@@ -92,8 +119,13 @@ struct Load<'a> {
 impl<'a> Load<'a> {
     fn new(image: &'a Image) -> Self {
         let running = image.brokers().filter(|broker| !broker.fenced);
-        let mut replicas: BTreeMap<BrokerId, usize> = running.map(|broker| (broker.id, 0)).collect();
-        for broker in image.topics().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas) {
+        let mut replicas: BTreeMap<BrokerId, usize> =
+            running.map(|broker| (broker.id, 0)).collect();
+        for broker in image
+            .topics()
+            .flat_map(|topic| &topic.partitions)
+            .flat_map(|partition| &partition.replicas)
+        {
             if let Some(count) = replicas.get_mut(broker) {
                 *count += 1;
             }
@@ -101,15 +133,31 @@ impl<'a> Load<'a> {
         Self { image, replicas }
     }
 
-    /// Adds a running broker to the replicas of a partition: the home broker first, then one in a new rack, then the one
-    /// with the most replicas, so that it can become the home broker. Returns whether there was one.
+    /// Adds a running broker to the replicas of a partition: the home broker first, then one in a
+    /// new rack, then the one with the most replicas, so that it can become the home broker.
+    /// Returns whether there was one.
     fn add_replica(&mut self, replicas: &mut Vec<BrokerId>) -> bool {
-        let rack = |broker: BrokerId| self.image.broker(broker).and_then(|broker| broker.rack.as_deref());
-        let is_new_rack = |broker: BrokerId| replicas.iter().all(|other| rack(*other) != rack(broker));
-        let spare = self.replicas.iter().filter(|(broker, _)| !replicas.contains(broker));
-        let next = spare
-            .min_by_key(|(broker, count)| (**broker != self.image.home(), !is_new_rack(**broker), Reverse(**count)));
-        let Some(next) = next.map(|(broker, _)| *broker) else { return false };
+        let rack = |broker: BrokerId| {
+            self.image
+                .broker(broker)
+                .and_then(|broker| broker.rack.as_deref())
+        };
+        let is_new_rack =
+            |broker: BrokerId| replicas.iter().all(|other| rack(*other) != rack(broker));
+        let spare = self
+            .replicas
+            .iter()
+            .filter(|(broker, _)| !replicas.contains(broker));
+        let next = spare.min_by_key(|(broker, count)| {
+            (
+                **broker != self.image.home(),
+                !is_new_rack(**broker),
+                Reverse(**count),
+            )
+        });
+        let Some(next) = next.map(|(broker, _)| *broker) else {
+            return false;
+        };
         replicas.push(next);
         *self.replicas.entry(next).or_default() += 1;
         true

@@ -39,11 +39,16 @@ pub struct AlterCredentials {
 /// Result for one user.
 pub type Outcome = (String, Result<(), Error>);
 
-/// Deletes and sets credentials. Applies all valid changes in one decision. Returns one result per user.
+/// Deletes and sets credentials. Applies all valid changes in one decision. Returns one result per
+/// user.
 ///
 /// # Errors
 /// None: errors are part of the results.
-pub fn alter(image: &Image, deletions: &[Deletion], upsertions: &[Upsertion]) -> Result<Decision<Vec<Outcome>>, Error> {
+pub fn alter(
+    image: &Image,
+    deletions: &[Deletion],
+    upsertions: &[Upsertion],
+) -> Result<Decision<Vec<Outcome>>, Error> {
     let mut outcomes: BTreeMap<&str, Result<Record, Error>> = BTreeMap::new();
     let wishes = deletions
         .iter()
@@ -51,7 +56,9 @@ pub fn alter(image: &Image, deletions: &[Deletion], upsertions: &[Upsertion]) ->
         .chain(upsertions.iter().map(|wish| (&*wish.user, upsert(wish))));
     for (user, outcome) in wishes {
         // A user with an earlier error keeps that error.
-        let twice = || Error::CredentialTwice { user: user.to_owned() };
+        let twice = || Error::CredentialTwice {
+            user: user.to_owned(),
+        };
         outcomes
             .entry(user)
             .and_modify(|before| {
@@ -62,38 +69,67 @@ pub fn alter(image: &Image, deletions: &[Deletion], upsertions: &[Upsertion]) ->
             .or_insert(outcome);
     }
     let changes = || outcomes.values().flatten();
-    let records = changes().cloned().chain(changes().flat_map(|change| revocations(image, change))).collect();
-    let answer = outcomes.into_iter().map(|(user, outcome)| (user.to_owned(), outcome.map(|_| ())));
+    let records = changes()
+        .cloned()
+        .chain(changes().flat_map(|change| revocations(image, change)))
+        .collect();
+    let answer = outcomes
+        .into_iter()
+        .map(|(user, outcome)| (user.to_owned(), outcome.map(|_| ())));
     Ok(Decision::new(records, answer.collect()))
 }
 
 fn delete(image: &Image, wish: &Deletion) -> Result<Record, Error> {
-    let (user, mechanism) = (wish.user.clone(), mechanism(&wish.user, wish.mechanism)?);
+    let user = wish.user.clone();
+    let mechanism = mechanism(&wish.user, wish.mechanism)?;
     if image.scram_credential(&user, mechanism).is_none() {
-        return Err(Error::UnknownCredential { user, mechanism: mechanism.name().into() });
+        return Err(Error::UnknownCredential {
+            user,
+            mechanism: mechanism.name().into(),
+        });
     }
     Ok(Record::RemoveUserScramCredential { user, mechanism })
 }
 
 fn upsert(wish: &Upsertion) -> Result<Record, Error> {
-    let (user, mechanism) = (wish.user.clone(), mechanism(&wish.user, wish.mechanism)?);
+    let user = wish.user.clone();
+    let mechanism = mechanism(&wish.user, wish.mechanism)?;
     let allowed = Credential::ITERATIONS_MIN..=Credential::ITERATIONS_MAX;
-    let iterations = u32::try_from(wish.iterations).ok().and_then(NonZeroU32::new);
+    let iterations = u32::try_from(wish.iterations)
+        .ok()
+        .and_then(NonZeroU32::new);
     let Some(iterations) = iterations.filter(|iterations| allowed.contains(iterations)) else {
-        let (min, max) = (allowed.start(), allowed.end());
+        let min = allowed.start();
+        let max = allowed.end();
         let is_more = u32::try_from(wish.iterations).is_ok_and(|iterations| iterations > max.get());
-        let what = if is_more { "too many iterations" } else { "too few iterations" };
+        let what = if is_more {
+            "too many iterations"
+        } else {
+            "too few iterations"
+        };
         let reason = format!("{what}: {}, expected {min} to {max}", wish.iterations);
         return Err(Error::UnacceptableCredential { user, reason });
     };
-    let credential = Credential::from_salted_password(mechanism, &wish.salted_password, wish.salt.clone(), iterations);
-    Ok(Record::UserScramCredential(ScramCredentialRecord { user, mechanism, credential }))
+    let credential = Credential::from_salted_password(
+        mechanism,
+        &wish.salted_password,
+        wish.salt.clone(),
+        iterations,
+    );
+    Ok(Record::UserScramCredential(ScramCredentialRecord {
+        user,
+        mechanism,
+        credential,
+    }))
 }
 
 fn mechanism(user: &str, number: i8) -> Result<Scram, Error> {
     if user.is_empty() {
         let reason = "username must not be empty".to_owned();
-        return Err(Error::UnacceptableCredential { user: String::new(), reason });
+        return Err(Error::UnacceptableCredential {
+            user: String::new(),
+            reason,
+        });
     }
     Scram::from_number(number).ok_or(Error::UnknownScram { number })
 }

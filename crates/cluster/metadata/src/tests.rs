@@ -36,7 +36,11 @@ fn create(name: &str, id: u128) -> Create {
     Create {
         name: name.into(),
         id: TopicId(Uuid::from_u128(id)),
-        layout: Layout::Counts { partitions: 3, replication_factor: 1, draw: 5 },
+        layout: Layout::Counts {
+            partitions: 3,
+            replication_factor: 1,
+            draw: 5,
+        },
         configs: BTreeMap::new(),
         validate_only: false,
     }

@@ -10,11 +10,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum length of a topic name. With the partition index added, it still fits into a folder name.
+/// Maximum length of a topic name. With the partition index added, it still fits into a folder
+/// name.
 pub const NAME_LEN_MAX: usize = 249;
 /// Kafka's name of the metadata log. Nobody can create a topic with this name.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Maximum number of partitions that one decision may create, because they form one entry of the metadata log.
+/// Maximum number of partitions that one decision may create, because they form one entry of the
+/// metadata log.
 pub const PARTITIONS_MAX: i32 = 10_000;
 
 /// Request to create a topic.
@@ -94,7 +96,12 @@ pub struct Deleted {
 /// # Errors
 /// [`Error::InvalidTopicName`] with the violated rule.
 pub fn check_name(name: &str) -> Result<(), Error> {
-    let refuse = |reason: String| Err(Error::InvalidTopicName { name: name.to_owned(), reason });
+    let refuse = |reason: String| {
+        Err(Error::InvalidTopicName {
+            name: name.to_owned(),
+            reason,
+        })
+    };
     if name.is_empty() {
         return refuse("the empty string is not allowed".into());
     }
@@ -102,9 +109,14 @@ pub fn check_name(name: &str) -> Result<(), Error> {
         return refuse(format!("'{name}' is not allowed"));
     }
     if name.len() > NAME_LEN_MAX {
-        return refuse(format!("the length of {name:?} is longer than the max allowed length {NAME_LEN_MAX}"));
+        return refuse(format!(
+            "the length of {name:?} is longer than the max allowed length {NAME_LEN_MAX}"
+        ));
     }
-    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')) {
+    if !name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
+    {
         return refuse(format!(
             "{name:?} contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         ));
@@ -123,13 +135,19 @@ pub fn check_new(
 ) -> Result<BTreeMap<String, String>, Error> {
     check_name(name)?;
     if name == METADATA_TOPIC {
-        let reason = format!("{METADATA_TOPIC} is the name of the quorum's log: choose another one");
+        let reason =
+            format!("{METADATA_TOPIC} is the name of the quorum's log: choose another one");
         return Err(Error::InvalidRequest { reason });
     }
     if let Some(existing) = image.topic_colliding(name) {
         return Err(match *existing.name == *name {
-            true => Error::TopicExists { name: name.to_owned() },
-            false => Error::TopicNameCollision { name: name.to_owned(), existing: existing.name.to_string() },
+            true => Error::TopicExists {
+                name: name.to_owned(),
+            },
+            false => Error::TopicNameCollision {
+                name: name.to_owned(),
+                existing: existing.name.to_string(),
+            },
         });
     }
     let overrides = TopicConfig::normalize(&overrides(options)?)?;
@@ -142,8 +160,13 @@ pub fn check_new(
 /// # Errors
 /// Those of [`create`].
 pub fn ensure(image: &Image, request: &Create) -> Result<Decision<Created>, Error> {
-    let Some(topic) = image.topic_named(&request.name) else { return create(image, request) };
-    let replication_factor = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
+    let Some(topic) = image.topic_named(&request.name) else {
+        return create(image, request);
+    };
+    let replication_factor = topic
+        .partitions
+        .first()
+        .map_or(0, |partition| partition.replicas.len());
     Ok(Decision::unchanged(Created {
         id: topic.id,
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
@@ -158,10 +181,14 @@ pub fn ensure(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
 pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Error> {
     let overrides = check_new(image, &request.name, &request.configs)?;
     if image.topic(request.id).is_some() || request.id == TopicId::ZERO {
-        return Err(Error::InvalidRequest { reason: format!("the topic id {} is taken or reserved", request.id) });
+        return Err(Error::InvalidRequest {
+            reason: format!("the topic id {} is taken or reserved", request.id),
+        });
     }
     let placements = place(image, request)?;
-    let replication_factor = placements.first().map_or(0, |placement| placement.replicas.len());
+    let replication_factor = placements
+        .first()
+        .map_or(0, |placement| placement.replicas.len());
     let created = Created {
         id: request.id,
         partitions: i32::try_from(placements.len()).unwrap_or(i32::MAX),
@@ -170,20 +197,42 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     if request.validate_only {
         return Ok(Decision::unchanged(created));
     }
-    let topic = Record::Topic(TopicRecord { id: request.id, name: request.name.clone() });
-    let is_automatic = matches!(request.layout, Layout::Counts { replication_factor: AUTOMATIC, .. });
-    // A single node writes no such record, so that older versions can read its log. Its topics grow with the cluster.
+    let topic = Record::Topic(TopicRecord {
+        id: request.id,
+        name: request.name.clone(),
+    });
+    let is_automatic = matches!(
+        request.layout,
+        Layout::Counts {
+            replication_factor: AUTOMATIC,
+            ..
+        }
+    );
+    // A single node writes no such record, so that older versions can read its log. Its topics grow
+    // with the cluster.
     let is_fixed = !is_automatic && image.feature_level() >= FEATURE_LEVEL_SEVERAL_NODES;
     let fixed = is_fixed.then_some(Record::FixedReplication { topic: request.id });
-    let configs = overrides
-        .into_iter()
-        .map(|(name, value)| Record::TopicConfig(TopicConfigRecord { topic: request.id, name, value: Some(value) }));
+    let configs = overrides.into_iter().map(|(name, value)| {
+        Record::TopicConfig(TopicConfigRecord {
+            topic: request.id,
+            name,
+            value: Some(value),
+        })
+    });
     let partitions = partition_records(request.id, 0, placements);
-    Ok(Decision::new(std::iter::once(topic).chain(fixed).chain(configs).chain(partitions).collect(), created))
+    Ok(Decision::new(
+        std::iter::once(topic)
+            .chain(fixed)
+            .chain(configs)
+            .chain(partitions)
+            .collect(),
+        created,
+    ))
 }
 
-/// Creates a topic from its copy in remote storage. Each partition starts with a leader epoch that is at least the
-/// newest one in its copy, because remote storage refuses uploads with an older epoch.
+/// Creates a topic from its copy in remote storage. Each partition starts with a leader epoch that
+/// is at least the newest one in its copy, because remote storage refuses uploads with an older
+/// epoch.
 ///
 /// # Errors
 /// Those of [`create`].
@@ -191,9 +240,14 @@ pub fn recover(image: &Image, request: &Recover) -> Result<Decision<Created>, Er
     let mut decision = create(image, &request.create)?;
     for record in &mut decision.records {
         if let Record::Partition(partition) = record {
-            let copied = request.leader_epochs.iter().filter(|(index, _)| *index == partition.partition);
+            let copied = request
+                .leader_epochs
+                .iter()
+                .filter(|(index, _)| *index == partition.partition);
             let newest = copied.map(|(_, epoch)| *epoch).max();
-            partition.leader_epoch = newest.map_or(partition.leader_epoch, |epoch| epoch.max(partition.leader_epoch));
+            partition.leader_epoch = newest.map_or(partition.leader_epoch, |epoch| {
+                epoch.max(partition.leader_epoch)
+            });
         }
     }
     Ok(decision)
@@ -205,7 +259,10 @@ pub fn recover(image: &Image, request: &Recover) -> Result<Decision<Created>, Er
 /// [`Error::UnknownTopic`] or [`Error::UnknownTopicId`].
 pub fn delete(image: &Image, topic: &TopicRef) -> Result<Decision<Arc<Topic>>, Error> {
     let topic = find(image, topic)?;
-    Ok(Decision::new(vec![Record::RemoveTopic { topic: topic.id }], topic.clone()))
+    Ok(Decision::new(
+        vec![Record::RemoveTopic { topic: topic.id }],
+        topic.clone(),
+    ))
 }
 
 /// Looks up the topic of a request.
@@ -214,35 +271,51 @@ pub fn delete(image: &Image, topic: &TopicRef) -> Result<Decision<Arc<Topic>>, E
 /// [`Error::UnknownTopic`] or [`Error::UnknownTopicId`].
 pub fn find<'a>(image: &'a Image, topic: &TopicRef) -> Result<&'a Arc<Topic>, Error> {
     match topic {
-        TopicRef::Name(name) => image.topic_named(name).ok_or_else(|| Error::UnknownTopic { name: name.clone() }),
+        TopicRef::Name(name) => image
+            .topic_named(name)
+            .ok_or_else(|| Error::UnknownTopic { name: name.clone() }),
         TopicRef::Id(id) => image.topic(*id).ok_or(Error::UnknownTopicId { id: *id }),
     }
 }
 
-fn overrides(options: &BTreeMap<String, Option<String>>) -> Result<BTreeMap<String, String>, Error> {
+fn overrides(
+    options: &BTreeMap<String, Option<String>>,
+) -> Result<BTreeMap<String, String>, Error> {
     let present = |(name, value): (&String, &Option<String>)| match value {
         Some(value) => Ok((name.clone(), value.clone())),
-        None => Err(Error::ConfigRefused { reason: format!("{name} has no value; set one or omit the option") }),
+        None => Err(Error::ConfigRefused {
+            reason: format!("{name} has no value; set one or omit the option"),
+        }),
     };
     options.iter().map(present).collect()
 }
 
 fn place(image: &Image, request: &Create) -> Result<Vec<Placement>, Error> {
     match &request.layout {
-        Layout::Counts { partitions, replication_factor, draw } => {
+        Layout::Counts {
+            partitions,
+            replication_factor,
+            draw,
+        } => {
             let replication_factor = match *replication_factor {
                 AUTOMATIC => i16::try_from(automatic_factor(image)).unwrap_or(i16::MAX),
                 factor => factor,
             };
-            // Like Kafka, report an invalid replication factor first, and one that needs more brokers last.
+            // Like Kafka, report an invalid replication factor first, and one that needs more
+            // brokers last.
             if replication_factor > 0 && !(1..=PARTITIONS_MAX).contains(partitions) {
                 let reason = match partitions {
                     ..=0 => format!(
                         "number of partitions was set to an invalid non-positive value: {partitions}, expected 1 to {PARTITIONS_MAX}"
                     ),
-                    _ => format!("{partitions} partitions are too many; expected 1 to {PARTITIONS_MAX}"),
+                    _ => format!(
+                        "{partitions} partitions are too many; expected 1 to {PARTITIONS_MAX}"
+                    ),
                 };
-                return Err(Error::InvalidPartitions { topic: request.name.clone(), reason });
+                return Err(Error::InvalidPartitions {
+                    topic: request.name.clone(),
+                    reason,
+                });
             }
             Placer::new(image, replication_factor)?.place(0, *partitions, *draw)
         }
@@ -250,19 +323,30 @@ fn place(image: &Image, request: &Create) -> Result<Vec<Placement>, Error> {
     }
 }
 
-fn assigned(image: &Image, topic: &str, assignment: &BTreeMap<i32, Vec<BrokerId>>) -> Result<Vec<Placement>, Error> {
+fn assigned(
+    image: &Image,
+    topic: &str,
+    assignment: &BTreeMap<i32, Vec<BrokerId>>,
+) -> Result<Vec<Placement>, Error> {
     let count = i32::try_from(assignment.len()).unwrap_or(i32::MAX);
     if !(1..=PARTITIONS_MAX).contains(&count) {
         let reason = format!("{count} partitions are assigned; expected 1 to {PARTITIONS_MAX}");
-        return Err(Error::InvalidPartitions { topic: topic.to_owned(), reason });
+        return Err(Error::InvalidPartitions {
+            topic: topic.to_owned(),
+            reason,
+        });
     }
     if !assignment.keys().copied().eq(0..count) {
-        let reason =
-            format!("partitions should be a consecutive 0-based integer sequence, and those of {topic:?} are not");
+        let reason = format!(
+            "partitions should be a consecutive 0-based integer sequence, and those of {topic:?} are not"
+        );
         return Err(Error::InvalidReplicaAssignment { reason });
     }
     let factor = assignment.values().next().map_or(0, Vec::len);
-    assignment.values().map(|replicas| check_replicas(image, topic, replicas, factor)).collect()
+    assignment
+        .values()
+        .map(|replicas| check_replicas(image, topic, replicas, factor))
+        .collect()
 }
 
 /// Checks the assigned replicas of a partition. There must be `factor` of them.
@@ -286,16 +370,28 @@ pub(crate) fn check_replicas(
             "the manual partition assignment includes the same broker more than once (topic {topic:?})"
         ));
     }
-    if let Some(unknown) = distinct.iter().find(|broker| image.broker(**broker).is_none()) {
+    if let Some(unknown) = distinct
+        .iter()
+        .find(|broker| image.broker(**broker).is_none())
+    {
         return refuse(format!(
             "the manual partition assignment includes broker {unknown}, but no such broker is registered (topic {topic:?})"
         ));
     }
-    let isr: Vec<BrokerId> = replicas.iter().copied().filter(|broker| image.is_alive(*broker)).collect();
+    let isr: Vec<BrokerId> = replicas
+        .iter()
+        .copied()
+        .filter(|broker| image.is_alive(*broker))
+        .collect();
     if isr.is_empty() {
-        return refuse(format!("a partition of {topic:?} is assigned to fenced brokers only"));
+        return refuse(format!(
+            "a partition of {topic:?} is assigned to fenced brokers only"
+        ));
     }
-    Ok(Placement { replicas: replicas.to_vec(), isr })
+    Ok(Placement {
+        replicas: replicas.to_vec(),
+        isr,
+    })
 }
 
 /// Records of new partitions, starting at index `first`. The first in-sync replica is the leader.
@@ -304,15 +400,17 @@ pub(crate) fn partition_records(
     first: i32,
     placements: Vec<Placement>,
 ) -> impl Iterator<Item = Record> {
-    (first..).zip(placements).map(move |(partition, placement)| {
-        Record::Partition(PartitionRecord {
-            topic,
-            partition: PartitionIndex(partition),
-            leader: placement.isr.first().copied().unwrap_or(BrokerId::NONE),
-            leader_epoch: LeaderEpoch::FIRST,
-            partition_epoch: 0,
-            replicas: placement.replicas,
-            isr: placement.isr,
+    (first..)
+        .zip(placements)
+        .map(move |(partition, placement)| {
+            Record::Partition(PartitionRecord {
+                topic,
+                partition: PartitionIndex(partition),
+                leader: placement.isr.first().copied().unwrap_or(BrokerId::NONE),
+                leader_epoch: LeaderEpoch::FIRST,
+                partition_epoch: 0,
+                replicas: placement.replicas,
+                isr: placement.isr,
+            })
         })
-    })
 }

@@ -1,9 +1,15 @@
-//! Replication of one partition as a model: the controller's decisions and the state machine of replicas run over logs
-//! that are lists of epochs. Brokers crash, are fenced by mistake, lose their newest records and see metadata late.
+//! Replication of one partition as a model: the controller's decisions and the state machine of
+//! replicas run over logs that are lists of epochs. Brokers crash, are fenced by mistake, lose
+//! their newest records and see metadata late.
 //!
-//! After every event, all replicas must agree on the records below their high watermarks, and every replica that may be
-//! elected must have them.
-#![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "tests and what they share")]
+//! After every event, all replicas must agree on the records below their high watermarks, and every
+//! replica that may be elected must have them.
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "tests and what they share"
+)]
 
 #[path = "simulation/node.rs"]
 mod node;
@@ -17,13 +23,17 @@ use simulation::{Event, Faults};
 
 /// Random histories. The environment variable `REPLICATION_HISTORIES` sets another number.
 const HISTORIES: u64 = 3_000;
-/// Crashes in the search through all histories. The environment variable `REPLICATION_CRASHES` sets another number.
+/// Crashes in the search through all histories. The environment variable `REPLICATION_CRASHES` sets
+/// another number.
 const CRASHES: u8 = 1;
 /// `min.insync.replicas` of the controller and of the brokers.
 const MIN_ISR: [(usize, usize); 3] = [(1, 1), (2, 2), (2, 1)];
 
 fn setting<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
-    #[expect(clippy::disallowed_methods, reason = "the long form of the tests runs more histories")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the long form of the tests runs more histories"
+    )]
     let given = std::env::var(name);
     given.map_or(default, |text| text.parse().unwrap())
 }
@@ -31,34 +41,83 @@ fn setting<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -
 #[test]
 fn random_histories_keep_committed_records() {
     let histories = setting("REPLICATION_HISTORIES", HISTORIES);
-    let committed: u64 =
-        (0..histories).zip(MIN_ISR.into_iter().cycle()).map(|(seed, min_isr)| run(seed, min_isr)).sum();
+    let committed: u64 = (0..histories)
+        .zip(MIN_ISR.into_iter().cycle())
+        .map(|(seed, min_isr)| run(seed, min_isr))
+        .sum();
     println!("{histories} histories, {committed} committed records");
-    assert!(committed > histories / 3, "too few records were committed: the model hardly moves");
+    assert!(
+        committed > histories / 3,
+        "too few records were committed: the model hardly moves"
+    );
 }
 
 /// A broker that is fenced by mistake counts as a crash.
 #[test]
 fn all_histories_with_crashes_keep_two_records() {
-    let faults = Faults { records: 2, crashes: setting("REPLICATION_CRASHES", CRASHES), ..Faults::default() };
+    let faults = Faults {
+        records: 2,
+        crashes: setting("REPLICATION_CRASHES", CRASHES),
+        ..Faults::default()
+    };
     for min_isr in [(1, 1), (2, 2)] {
-        assert!(explore(min_isr, faults, &[]) > 2_000, "the model hardly moves");
+        assert!(
+            explore(min_isr, faults, &[]) > 2_000,
+            "the model hardly moves"
+        );
     }
 }
 
 #[test]
 fn all_histories_after_a_late_isr_request_keep_a_record() {
     use Event::{Apply, DelayIsr, Fence, Fetch, RequestIsr, Unfence};
-    let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), RequestIsr(0), DelayIsr(0), Fence(2)];
-    explore((1, 1), Faults { records: 1, crashes: 2, delays: 1, ..Faults::default() }, &prefix);
+    let prefix = [
+        Fence(2),
+        Unfence(2),
+        Apply(0),
+        Fetch(2),
+        RequestIsr(0),
+        DelayIsr(0),
+        Fence(2),
+    ];
+    explore(
+        (1, 1),
+        Faults {
+            records: 1,
+            crashes: 2,
+            delays: 1,
+            ..Faults::default()
+        },
+        &prefix,
+    );
 }
 
 #[test]
 fn all_histories_after_a_power_failure_of_a_joining_replica_keep_a_record() {
     use Event::{Apply, Fence, Fetch, PowerFailure, Produce, RequestIsr, Unfence};
-    let committed = [Fence(2), Unfence(2), Apply(0), Produce(0), Fetch(1), Fetch(1)];
-    let prefix = [&committed[..], &[Fetch(2), Fetch(2), RequestIsr(0), PowerFailure(2)]].concat();
-    explore((2, 2), Faults { records: 1, crashes: 1, power_failures: 1, ..Faults::default() }, &prefix);
+    let committed = [
+        Fence(2),
+        Unfence(2),
+        Apply(0),
+        Produce(0),
+        Fetch(1),
+        Fetch(1),
+    ];
+    let prefix = [
+        &committed[..],
+        &[Fetch(2), Fetch(2), RequestIsr(0), PowerFailure(2)],
+    ]
+    .concat();
+    explore(
+        (2, 2),
+        Faults {
+            records: 1,
+            crashes: 1,
+            power_failures: 1,
+            ..Faults::default()
+        },
+        &prefix,
+    );
 }
 
 #[test]
@@ -66,17 +125,36 @@ fn all_histories_with_a_disk_fault_during_an_isr_request_keep_a_record() {
     use Event::{Apply, Fence, Fetch, RequestIsr, Unfence};
     let prefix = [Fence(2), Unfence(2), Apply(0), Fetch(2), RequestIsr(0)];
     for min_isr in [(1, 1), (2, 2)] {
-        explore(min_isr, Faults { records: 1, crashes: 1, disk_changes: 1, ..Faults::default() }, &prefix);
+        explore(
+            min_isr,
+            Faults {
+                records: 1,
+                crashes: 1,
+                disk_changes: 1,
+                ..Faults::default()
+            },
+            &prefix,
+        );
     }
 }
 
-/// Broker 2 has a record of a later epoch that it never committed. Broker 3 has a committed record that broker 2 lacks.
+/// Broker 2 has a record of a later epoch that it never committed. Broker 3 has a committed record
+/// that broker 2 lacks.
 #[test]
 fn a_longer_log_of_a_later_epoch_does_not_replace_committed_records() {
     use Event::{Apply, Fence, Fetch, Produce};
     let first_writes = [Produce(0), Fetch(2), Fence(0)];
     let second_writes = [Apply(1), Produce(1), Produce(1), Fence(1)];
     let third_commits = [Apply(2), Fence(2)];
-    let faults = Faults { records: 3, crashes: 3, reports: 3, ..Faults::default() };
-    explore((1, 1), faults, &[&first_writes[..], &second_writes, &third_commits].concat());
+    let faults = Faults {
+        records: 3,
+        crashes: 3,
+        reports: 3,
+        ..Faults::default()
+    };
+    explore(
+        (1, 1),
+        faults,
+        &[&first_writes[..], &second_writes, &third_commits].concat(),
+    );
 }

@@ -1,4 +1,5 @@
-//! Client side of one connection that carries calls. Requests do not wait for each other, and responses come in any order.
+//! Client side of one connection that carries calls. Requests do not wait for each other, and
+//! responses come in any order.
 
 use crate::frames::{self, Frame, QUEUE_MAX};
 use crate::{Error, Stream};
@@ -29,7 +30,10 @@ impl Calls {
     pub fn start(stream: Stream, address: &str, tasks: &Tasks) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         let pending = Arc::new(PendingCalls(Mutex::new(Some(HashMap::new()))));
-        let ends = ConnectionGuard { pending: pending.clone(), address: address.to_owned() };
+        let ends = ConnectionGuard {
+            pending: pending.clone(),
+            address: address.to_owned(),
+        };
         tasks.spawn_until_stopped("calls to a node", async move {
             let (from, to) = tokio::io::split(stream);
             let ended = tokio::select! {
@@ -40,7 +44,12 @@ impl Calls {
                 tracing::debug!(address = ends.address, %error, "connection to a node ended");
             }
         });
-        Arc::new(Self { address: address.to_owned(), next_id: AtomicU32::new(0), requests, pending })
+        Arc::new(Self {
+            address: address.to_owned(),
+            next_id: AtomicU32::new(0),
+            requests,
+            pending,
+        })
     }
 
     pub fn is_open(&self) -> bool {
@@ -48,19 +57,35 @@ impl Calls {
     }
 
     pub async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, Error> {
-        let ended =
-            || Error::Unreachable { address: self.address.clone(), reason: "the connection has ended".to_owned() };
+        let ended = || Error::Unreachable {
+            address: self.address.clone(),
+            reason: "the connection has ended".to_owned(),
+        };
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        self.pending.0.lock().as_mut().ok_or_else(ended)?.insert(id, answer);
-        let _forget = PendingCallGuard { id, pending: &self.pending };
-        self.requests.send(Frame::request(id, api, body)).await.map_err(|_| ended())?;
+        self.pending
+            .0
+            .lock()
+            .as_mut()
+            .ok_or_else(ended)?
+            .insert(id, answer);
+        let _forget = PendingCallGuard {
+            id,
+            pending: &self.pending,
+        };
+        self.requests
+            .send(Frame::request(id, api, body))
+            .await
+            .map_err(|_| ended())?;
         answered.await.unwrap_or_else(|_| Err(lost(&self.address)))
     }
 }
 
 fn lost(address: &str) -> Error {
-    Error::Lost { address: address.to_owned(), reason: "the connection ended before the response".to_owned() }
+    Error::Lost {
+        address: address.to_owned(),
+        reason: "the connection ended before the response".to_owned(),
+    }
 }
 
 /// Removes a call that its caller no longer waits for.
@@ -100,8 +125,13 @@ impl PendingCalls {
             if frame.len() < 5 {
                 return Err(io::Error::other("a response is shorter than its fields"));
             }
-            let (id, status) = (frame.get_u32(), frame.get_u8());
-            let answer = self.0.lock().as_mut().and_then(|pending| pending.remove(&id));
+            let id = frame.get_u32();
+            let status = frame.get_u8();
+            let answer = self
+                .0
+                .lock()
+                .as_mut()
+                .and_then(|pending| pending.remove(&id));
             // Without an entry, the caller has given up.
             if let Some(answer) = answer {
                 let _ = answer.send(match status {

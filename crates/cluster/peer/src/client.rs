@@ -39,7 +39,8 @@ impl Lane {
     }
 }
 
-/// The open connection of one address and lane. The lock is held while connecting, so that calls share one attempt.
+/// The open connection of one address and lane. The lock is held while connecting, so that calls
+/// share one attempt.
 type Slot = Arc<tokio::sync::Mutex<Option<Arc<Calls>>>>;
 
 /// Client for other nodes. Clones share their connections.
@@ -53,14 +54,22 @@ pub struct Client {
 impl Client {
     #[must_use]
     pub fn new(runtime: &Runtime, identity: Identity) -> Self {
-        Self { identity, tasks: runtime.tasks.clone(), slots: Arc::default() }
+        Self {
+            identity,
+            tasks: runtime.tasks.clone(),
+            slots: Arc::default(),
+        }
     }
 
-    /// Returns a client with connections of its own, for calls that must not wait for others. Its connections belong to
-    /// the tokio runtime that makes its calls.
+    /// Returns a client with connections of its own, for calls that must not wait for others. Its
+    /// connections belong to the tokio runtime that makes its calls.
     #[must_use]
     pub fn separate(&self) -> Self {
-        Self { identity: self.identity.clone(), tasks: self.tasks.clone(), slots: Arc::default() }
+        Self {
+            identity: self.identity.clone(),
+            tasks: self.tasks.clone(),
+            slots: Arc::default(),
+        }
     }
 
     #[must_use]
@@ -68,19 +77,37 @@ impl Client {
         &self.identity
     }
 
-    /// Calls `api` of the node whose cluster listener has this address. Calls do not wait for each other, except while
-    /// connecting. APIs 1 to 9 have a connection of their own, and so have APIs 10 to 19.
+    /// Calls `api` of the node whose cluster listener has this address. Calls do not wait for each
+    /// other, except while connecting. APIs 1 to 9 have a connection of their own, and so have APIs
+    /// 10 to 19.
     ///
     /// # Errors
     /// Returns the other node's error, or the reason why no response came within `limit`.
-    pub async fn call(&self, address: &str, api: u16, body: Bytes, limit: Duration) -> Result<Bytes, Error> {
+    pub async fn call(
+        &self,
+        address: &str,
+        api: u16,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, Error> {
         if body.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
-            let reason = format!("the request has {} bytes, more than the {FRAME_BYTES_MAX} of a frame", body.len());
-            return Err(Error::Unreachable { address: address.to_owned(), reason });
+            let reason = format!(
+                "the request has {} bytes, more than the {FRAME_BYTES_MAX} of a frame",
+                body.len()
+            );
+            return Err(Error::Unreachable {
+                address: address.to_owned(),
+                reason,
+            });
         }
         let late = |is_connected: bool| {
-            let (address, reason) = (address.to_owned(), format!("{} ms went by", limit.as_millis()));
-            if is_connected { Error::Lost { address, reason } } else { Error::Unreachable { address, reason } }
+            let address = address.to_owned();
+            let reason = format!("{} ms went by", limit.as_millis());
+            if is_connected {
+                Error::Lost { address, reason }
+            } else {
+                Error::Unreachable { address, reason }
+            }
         };
         let mut is_connected = false;
         let called = tokio::time::timeout(limit, async {
@@ -100,7 +127,11 @@ impl Client {
         if let Some(calls) = open.as_ref().filter(|calls| calls.is_open()) {
             return Ok(calls.clone());
         }
-        let calls = Calls::start(self.open(address, Channel::Rpc).await?, address, &self.tasks);
+        let calls = Calls::start(
+            self.open(address, Channel::Rpc).await?,
+            address,
+            &self.tasks,
+        );
         *open = Some(calls.clone());
         Ok(calls)
     }
@@ -108,8 +139,11 @@ impl Client {
     fn slot(&self, address: &str, lane: Lane) -> Slot {
         let mut slots = self.slots.lock();
         if slots.len() >= CONNECTIONS_KEPT {
-            let is_used =
-                |slot: &Slot| slot.try_lock().map_or(true, |open| open.as_ref().is_some_and(|calls| calls.is_open()));
+            let is_used = |slot: &Slot| {
+                slot.try_lock().map_or(true, |open| {
+                    open.as_ref().is_some_and(|calls| calls.is_open())
+                })
+            };
             slots.retain(|_, slot| is_used(slot));
         }
         slots.entry((address.to_owned(), lane)).or_default().clone()
@@ -120,26 +154,43 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] or [`Error::Refused`].
     pub async fn open(&self, address: &str, channel: Channel) -> Result<Stream, Error> {
-        let unreachable = |reason: String| Error::Unreachable { address: address.to_owned(), reason };
+        let unreachable = |reason: String| Error::Unreachable {
+            address: address.to_owned(),
+            reason,
+        };
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
             match self.connect(address, channel, false).await? {
                 (_, Response::TlsRequired) => self.connect(address, channel, true).await,
                 connected => Ok(connected),
             }
         });
-        let connected =
-            connected.await.map_err(|_| unreachable(format!("{} ms went by", CONNECT_TIMEOUT.as_millis())))?;
+        let connected = connected
+            .await
+            .map_err(|_| unreachable(format!("{} ms went by", CONNECT_TIMEOUT.as_millis())))?;
         match connected.map_err(|error| unreachable(describe_error(&error)))? {
             (stream, Response::Accepted) => Ok(stream),
-            (_, Response::Refused(reason)) => Err(Error::Refused { address: address.to_owned(), reason }),
-            (_, Response::Itself) => Err(Error::Itself { address: address.to_owned() }),
-            (_, Response::Joining) => Err(Error::Joining { address: address.to_owned() }),
+            (_, Response::Refused(reason)) => Err(Error::Refused {
+                address: address.to_owned(),
+                reason,
+            }),
+            (_, Response::Itself) => Err(Error::Itself {
+                address: address.to_owned(),
+            }),
+            (_, Response::Joining) => Err(Error::Joining {
+                address: address.to_owned(),
+            }),
             (_, Response::TlsRequired) => Err(unreachable("it requires TLS within TLS".to_owned())),
         }
     }
 
-    /// Connects once. TLS is optional on loopback only, so that nobody in between can switch it off.
-    async fn connect(&self, address: &str, channel: Channel, with_tls: bool) -> io::Result<(Stream, Response)> {
+    /// Connects once. TLS is optional on loopback only, so that nobody in between can switch it
+    /// off.
+    async fn connect(
+        &self,
+        address: &str,
+        channel: Channel,
+        with_tls: bool,
+    ) -> io::Result<(Stream, Response)> {
         let stream = TcpStream::connect(address).await?;
         socket::configure(&stream);
         let mut stream = if with_tls || !stream.peer_addr()?.ip().to_canonical().is_loopback() {

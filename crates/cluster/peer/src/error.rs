@@ -13,7 +13,8 @@ pub enum Error {
     Itself { address: String },
     #[error("the node at {address} has not joined a cluster yet")]
     Joining { address: String },
-    /// The connection ended, or time ran out, before the response came. The other node may have handled the request.
+    /// The connection ended, or time ran out, before the response came. The other node may have
+    /// handled the request.
     #[error("no answer from the node at {address}: {reason}")]
     Lost { address: String, reason: String },
     /// The other node handled the request and answered with this error.
@@ -25,7 +26,13 @@ impl Error {
     /// Returns whether the other node certainly did not handle the request.
     #[must_use]
     pub const fn is_unsent(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::Refused { .. } | Self::Itself { .. } | Self::Joining { .. })
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::Refused { .. }
+                | Self::Itself { .. }
+                | Self::Joining { .. }
+        )
     }
 }
 

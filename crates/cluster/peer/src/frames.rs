@@ -10,7 +10,8 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::sync::mpsc;
 
-/// Maximum length of a frame. A body this large is an error of the caller, which must send it in parts.
+/// Maximum length of a frame. A body this large is an error of the caller, which must send it in
+/// parts.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Maximum length of the fields before a body.
 pub const HEAD_BYTES_MAX: usize = 6;
@@ -35,9 +36,14 @@ impl Frame {
     pub fn response(id: u32, answer: Result<Bytes, String>) -> Self {
         let (status, body) = match answer {
             Ok(body) if body.len() <= FRAME_BYTES_MAX - HEAD_BYTES_MAX => (0, body),
-            Ok(body) => {
-                (1, format!("the answer has {} bytes, more than the {FRAME_BYTES_MAX} of a frame", body.len()).into())
-            }
+            Ok(body) => (
+                1,
+                format!(
+                    "the answer has {} bytes, more than the {FRAME_BYTES_MAX} of a frame",
+                    body.len()
+                )
+                .into(),
+            ),
             Err(error) => (1, error.into()),
         };
         let mut head = BytesMut::with_capacity(9);
@@ -53,7 +59,10 @@ fn length(fields: usize, body: &Bytes) -> u32 {
 }
 
 /// Sends the frames of the queue until it is closed. Frames that wait together share a write.
-pub async fn write(stream: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Frame>) -> io::Result<()> {
+pub async fn write(
+    stream: impl AsyncWrite + Unpin,
+    mut queue: mpsc::Receiver<Frame>,
+) -> io::Result<()> {
     let mut stream = BufWriter::with_capacity(64 << 10, stream);
     while let Some(frame) = queue.recv().await {
         send(&mut stream, &frame).await?;
@@ -81,7 +90,12 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
     let mut frame = BytesMut::with_capacity(len);
     while frame.len() < len {
         let rest = len - frame.len();
-        if (&mut *stream).take(rest as u64).read_buf(&mut frame).await? == 0 {
+        if (&mut *stream)
+            .take(rest as u64)
+            .read_buf(&mut frame)
+            .await?
+            == 0
+        {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }

@@ -1,5 +1,5 @@
-//! First messages of a connection: the client names the channel and itself, and both sides prove that they know the
-//! cluster's secret.
+//! First messages of a connection: the client names the channel and itself, and both sides prove
+//! that they know the cluster's secret.
 //!
 //! ```text
 //! greeting  "MSTP" version:u8 channel:u8 instance:u128 cluster:u128 node:i32 proof:[u8; 32]
@@ -7,8 +7,9 @@
 //!           accepted: cluster:u128 node:i32 credential:[u8; 32]    refused: text    all others: nothing
 //! ```
 //!
-//! A proof is the HMAC of the role, the exporter value of the TLS session and the greeting before its proof. Without TLS
-//! the exporter value is zero, and the credential is the secret itself if the client has none.
+//! A proof is the HMAC of the role, the exporter value of the TLS session and the greeting before
+//! its proof. Without TLS the exporter value is zero, and the credential is the secret itself if
+//! the client has none.
 
 use crate::secret::SECRET_BYTES;
 use crate::tls::{self, EXPORTER_BYTES};
@@ -81,9 +82,15 @@ pub enum Response {
 }
 
 /// Greets the listener at the other end of `stream`.
-pub async fn greet(stream: &mut Stream, channel: Channel, identity: &Identity) -> io::Result<Response> {
+pub async fn greet(
+    stream: &mut Stream,
+    channel: Channel,
+    identity: &Identity,
+) -> io::Result<Response> {
     let token = identity.token();
-    let cluster = token.as_ref().map_or(ClusterId::ZERO, |token| token.cluster);
+    let cluster = token
+        .as_ref()
+        .map_or(ClusterId::ZERO, |token| token.cluster);
     let mut greeting = Vec::with_capacity(GREETING_BYTES);
     greeting.put_slice(MAGIC);
     greeting.put_u8(VERSION);
@@ -91,19 +98,30 @@ pub async fn greet(stream: &mut Stream, channel: Channel, identity: &Identity) -
     greeting.put_u128(identity.instance().as_u128());
     greeting.put_u128(cluster.0.as_u128());
     greeting.put_i32(identity.node().0);
-    let session = Session { exporter_value: exporter_value(stream)?, signed: greeting.clone() };
-    let proof = token.as_ref().map_or([0; SECRET_BYTES], |token| session.prove(&token.secret, b"client"));
+    let session = Session {
+        exporter_value: exporter_value(stream)?,
+        signed: greeting.clone(),
+    };
+    let proof = token.as_ref().map_or([0; SECRET_BYTES], |token| {
+        session.prove(&token.secret, b"client")
+    });
     greeting.put_slice(&proof);
     stream.write_all(&greeting).await?;
     stream.flush().await?;
     let (status, content) = read_response(stream).await?;
     match status {
-        ACCEPTED if content.len() == ACCEPTED_BYTES => Ok(session.accept(&content, token.as_ref(), stream, identity)),
-        REFUSED => Ok(Response::Refused(String::from_utf8_lossy(&content).into_owned())),
+        ACCEPTED if content.len() == ACCEPTED_BYTES => {
+            Ok(session.accept(&content, token.as_ref(), stream, identity))
+        }
+        REFUSED => Ok(Response::Refused(
+            String::from_utf8_lossy(&content).into_owned(),
+        )),
         TLS_REQUIRED => Ok(Response::TlsRequired),
         ITSELF => Ok(Response::Itself),
         JOINING => Ok(Response::Joining),
-        _ => Err(io::Error::other("it speaks another version of the protocol between nodes")),
+        _ => Err(io::Error::other(
+            "it speaks another version of the protocol between nodes",
+        )),
     }
 }
 
@@ -112,7 +130,9 @@ async fn read_response(stream: &mut Stream) -> io::Result<(u8, Vec<u8>)> {
     stream.read_exact(&mut head).await?;
     let len = usize::from(u16::from_be_bytes([head[5], head[6]]));
     if &head[..4] != MAGIC || len > CONTENT_BYTES_MAX {
-        return Err(io::Error::other("it does not speak the protocol between nodes"));
+        return Err(io::Error::other(
+            "it does not speak the protocol between nodes",
+        ));
     }
     let mut content = vec![0; len];
     stream.read_exact(&mut content).await?;
@@ -143,11 +163,19 @@ impl Session {
     }
 
     /// Checks the listener's proof, or learns the secret from a listener on loopback.
-    fn accept(&self, mut content: &[u8], token: Option<&Token>, stream: &Stream, identity: &Identity) -> Response {
+    fn accept(
+        &self,
+        mut content: &[u8],
+        token: Option<&Token>,
+        stream: &Stream,
+        identity: &Identity,
+    ) -> Response {
         let cluster = ClusterId(Uuid::from_u128(content.get_u128()));
         let node = BrokerId(content.get_i32());
         match (token, stream) {
-            (Some(token), _) if token.secret.verify(&self.message(b"server"), content) => Response::Accepted,
+            (Some(token), _) if token.secret.verify(&self.message(b"server"), content) => {
+                Response::Accepted
+            }
             (None, Stream::Plain(_)) => {
                 let mut secret = [0; SECRET_BYTES];
                 content.copy_to_slice(&mut secret);
@@ -177,14 +205,16 @@ pub enum Declined {
     Refused(String),
 }
 
-/// Reads the greeting of a client and responds. Returns the channel, or the reason for declining the connection.
+/// Reads the greeting of a client and responds. Returns the channel, or the reason for declining
+/// the connection.
 pub async fn receive(
     stream: &mut Stream,
     identity: &Identity,
     requirements: Requirements,
 ) -> io::Result<Result<Channel, Declined>> {
     let mut greeting = [0; GREETING_BYTES];
-    // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked alone.
+    // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked
+    // alone.
     stream.read_exact(&mut greeting[..4]).await?;
     if &greeting[..4] != MAGIC {
         return Ok(Err(Declined::Refused(
@@ -195,17 +225,35 @@ pub async fn receive(
     stream.read_exact(&mut greeting[4..]).await?;
     if requirements.needs_tls && matches!(stream, Stream::Plain(_)) {
         respond(stream, TLS_REQUIRED, &[]).await?;
-        return Ok(Err(Declined::Expected("the client will connect again with TLS".to_owned())));
+        return Ok(Err(Declined::Expected(
+            "the client will connect again with TLS".to_owned(),
+        )));
     }
-    let session = Session { exporter_value: exporter_value(stream)?, signed: greeting[..SIGNED_BYTES].to_vec() };
+    let session = Session {
+        exporter_value: exporter_value(stream)?,
+        signed: greeting[..SIGNED_BYTES].to_vec(),
+    };
     match check(&greeting, &session, stream, identity, requirements) {
         Ok((channel, content)) => {
             respond(stream, ACCEPTED, &content).await?;
             Ok(Ok(channel))
         }
         Err((status, reason)) => {
-            respond(stream, status, if status == REFUSED { reason.as_bytes() } else { &[] }).await?;
-            Ok(Err(if status == REFUSED { Declined::Refused(reason) } else { Declined::Expected(reason) }))
+            respond(
+                stream,
+                status,
+                if status == REFUSED {
+                    reason.as_bytes()
+                } else {
+                    &[]
+                },
+            )
+            .await?;
+            Ok(Err(if status == REFUSED {
+                Declined::Refused(reason)
+            } else {
+                Declined::Expected(reason)
+            }))
         }
     }
 }
@@ -217,7 +265,8 @@ async fn respond(stream: &mut Stream, status: u8, content: &[u8]) -> io::Result<
     stream.flush().await
 }
 
-/// Checks a greeting and returns its channel and the content of the response, or the status and the reason of a refusal.
+/// Checks a greeting and returns its channel and the content of the response, or the status and the
+/// reason of a refusal.
 fn check(
     greeting: &[u8; GREETING_BYTES],
     session: &Session,
@@ -226,7 +275,8 @@ fn check(
     requirements: Requirements,
 ) -> Result<(Channel, Vec<u8>), (u8, String)> {
     let mut fields = &greeting[MAGIC.len()..];
-    let (version, channel) = (fields.get_u8(), fields.get_u8());
+    let version = fields.get_u8();
+    let channel = fields.get_u8();
     let instance = Uuid::from_u128(fields.get_u128());
     let cluster = ClusterId(Uuid::from_u128(fields.get_u128()));
     let node = BrokerId(fields.get_i32());
@@ -240,7 +290,10 @@ fn check(
         return Err((ITSELF, "this node connected to itself".to_owned()));
     }
     identity.note_caller(node, cluster);
-    let Some(own) = identity.token().filter(|_| identity.node() != BrokerId::NONE) else {
+    let Some(own) = identity
+        .token()
+        .filter(|_| identity.node() != BrokerId::NONE)
+    else {
         return Err((JOINING, "this node has not joined a cluster yet".to_owned()));
     };
     let credential = if cluster == ClusterId::ZERO {
@@ -272,7 +325,11 @@ fn wrong_cluster_message(own: ClusterId, node: BrokerId, cluster: ClusterId) -> 
 }
 
 /// Returns the secret for a node without a token. Only processes on this machine get it.
-fn secret_for_new_node(own: &Token, stream: &Stream, requirements: Requirements) -> Result<[u8; SECRET_BYTES], String> {
+fn secret_for_new_node(
+    own: &Token,
+    stream: &Stream,
+    requirements: Requirements,
+) -> Result<[u8; SECRET_BYTES], String> {
     match stream {
         Stream::Plain(_) if requirements.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
         Stream::Plain(_) => Ok(*own.secret.bytes()),

@@ -29,17 +29,28 @@ impl Identity {
     /// Creates the identity of a member.
     #[must_use]
     pub fn member(node: BrokerId, token: Token) -> Self {
-        Self::new(State { node, token: Some(token) })
+        Self::new(State {
+            node,
+            token: Some(token),
+        })
     }
 
-    /// Creates the identity of a node that will join. Without a token it can join over loopback only.
+    /// Creates the identity of a node that will join. Without a token it can join over loopback
+    /// only.
     #[must_use]
     pub fn joining(token: Option<Token>) -> Self {
-        Self::new(State { node: BrokerId::NONE, token })
+        Self::new(State {
+            node: BrokerId::NONE,
+            token,
+        })
     }
 
     fn new(state: State) -> Self {
-        Self(Arc::new(Inner { instance: Uuid::new_v4(), state: RwLock::new(state), first_caller: OnceLock::new() }))
+        Self(Arc::new(Inner {
+            instance: Uuid::new_v4(),
+            state: RwLock::new(state),
+            first_caller: OnceLock::new(),
+        }))
     }
 
     /// Sets the node id that the cluster has assigned.
@@ -49,7 +60,10 @@ impl Identity {
 
     /// Makes a node that was about to join the first member of a new cluster.
     pub fn formed(&self, node: BrokerId, token: Token) {
-        *self.0.state.write() = State { node, token: Some(token) };
+        *self.0.state.write() = State {
+            node,
+            token: Some(token),
+        };
     }
 
     /// Returns the node id, or [`BrokerId::NONE`] before this node has joined.
@@ -58,14 +72,15 @@ impl Identity {
         self.0.state.read().node
     }
 
-    /// Returns the cluster's credentials. A node that joins over loopback learns them with its first connection.
+    /// Returns the cluster's credentials. A node that joins over loopback learns them with its
+    /// first connection.
     #[must_use]
     pub fn token(&self) -> Option<Token> {
         self.0.state.read().token.clone()
     }
 
-    /// Returns the cluster of the first member that has connected to this node. The caller may belong to
-    /// another cluster, so this is its unverified claim.
+    /// Returns the cluster of the first member that has connected to this node. The caller may
+    /// belong to another cluster, so this is its unverified claim.
     #[must_use]
     pub fn first_caller(&self) -> Option<ClusterId> {
         self.0.first_caller.get().copied()
@@ -78,7 +93,11 @@ impl Identity {
     }
 
     pub(crate) fn set_token(&self, cluster: ClusterId, secret: Secret) {
-        self.0.state.write().token.get_or_insert(Token { cluster, secret });
+        self.0
+            .state
+            .write()
+            .token
+            .get_or_insert(Token { cluster, secret });
     }
 
     pub(crate) fn instance(&self) -> Uuid {

@@ -37,7 +37,8 @@ pub trait Services: Send + Sync + 'static {
     /// Serves HTTP on `stream`. Must not block.
     fn http(&self, stream: Stream);
 
-    /// Serves PostgreSQL's protocol on `stream`. Must not block. A node without SQL closes the stream.
+    /// Serves PostgreSQL's protocol on `stream`. Must not block. A node without SQL closes the
+    /// stream.
     fn postgres(&self, _stream: Stream) {}
 }
 
@@ -60,7 +61,11 @@ impl Listener {
         if address.ip().is_loopback() {
             socket::disable_pacing(&socket);
         }
-        Ok(Self { address, socket, needs_token: false })
+        Ok(Self {
+            address,
+            socket,
+            needs_token: false,
+        })
     }
 
     /// Refuses nodes without a token also on loopback.
@@ -77,12 +82,38 @@ impl Listener {
     ///
     /// # Errors
     /// Returns a message if no certificate can be created.
-    pub fn serve(self, runtime: &Runtime, identity: Identity, services: Arc<dyn Services>) -> Result<(), String> {
-        let tls = if self.address.ip().to_canonical().is_loopback() { None } else { Some(tls::acceptor()?) };
-        let requirements = greeting::Requirements { needs_tls: tls.is_some(), needs_token: self.needs_token };
-        let (tasks, clock, socket) = (runtime.tasks.clone(), runtime.clock.clone(), self.socket);
-        let host = Acceptor { identity, services, tls, requirements, tasks, clock, warned: Mutex::default() };
-        runtime.tasks.spawn_until_stopped("accept nodes", async move { Arc::new(host).accept(&socket).await });
+    pub fn serve(
+        self,
+        runtime: &Runtime,
+        identity: Identity,
+        services: Arc<dyn Services>,
+    ) -> Result<(), String> {
+        let tls = if self.address.ip().to_canonical().is_loopback() {
+            None
+        } else {
+            Some(tls::acceptor()?)
+        };
+        let requirements = greeting::Requirements {
+            needs_tls: tls.is_some(),
+            needs_token: self.needs_token,
+        };
+        let tasks = runtime.tasks.clone();
+        let clock = runtime.clock.clone();
+        let socket = self.socket;
+        let host = Acceptor {
+            identity,
+            services,
+            tls,
+            requirements,
+            tasks,
+            clock,
+            warned: Mutex::default(),
+        };
+        runtime
+            .tasks
+            .spawn_until_stopped("accept nodes", async move {
+                Arc::new(host).accept(&socket).await
+            });
         Ok(())
     }
 }
@@ -102,7 +133,9 @@ impl Acceptor {
     async fn accept(self: Arc<Self>, socket: &TcpListener) {
         let strangers = Arc::new(Semaphore::new(PENDING_GREETINGS_MAX));
         loop {
-            let Ok(permit) = strangers.clone().acquire_owned().await else { return };
+            let Ok(permit) = strangers.clone().acquire_owned().await else {
+                return;
+            };
             match socket.accept().await {
                 Ok((stream, from)) => {
                     let host = self.clone();
@@ -124,10 +157,12 @@ impl Acceptor {
         }
     }
 
-    /// Logs a declined connection. Nodes retry several times a second, so a repeated refusal is a warning only at intervals.
+    /// Logs a declined connection. Nodes retry several times a second, so a repeated refusal is a
+    /// warning only at intervals.
     fn report(&self, declined: &Declined, from: SocketAddr) {
         let (Declined::Expected(reason) | Declined::Refused(reason)) = declined;
-        let (now, mut warned) = (self.clock.elapsed(), self.warned.lock());
+        let now = self.clock.elapsed();
+        let mut warned = self.warned.lock();
         warned.retain(|(_, at)| now.saturating_sub(*at) < WARNING_INTERVAL);
         let is_new = warned.len() < WARNINGS_MAX && warned.iter().all(|(known, _)| known != reason);
         if is_new && matches!(declined, Declined::Refused(_)) {
@@ -141,7 +176,9 @@ impl Acceptor {
     async fn greet(&self, stream: TcpStream) -> io::Result<Result<(Channel, Stream), Declined>> {
         socket::configure(&stream);
         let mut stream = match &self.tls {
-            Some(tls) if is_tls(&stream).await? => Stream::Tls(Box::new(tls.accept(stream).await?.into())),
+            Some(tls) if is_tls(&stream).await? => {
+                Stream::Tls(Box::new(tls.accept(stream).await?.into()))
+            }
             _ => Stream::Plain(stream),
         };
         let channel = greeting::receive(&mut stream, &self.identity, self.requirements).await?;

@@ -11,8 +11,8 @@ use std::str::FromStr;
 /// Length of a secret and of a proof.
 pub(crate) const SECRET_BYTES: usize = 32;
 
-/// Secret of a cluster. Each node proves that it knows the secret, and never sends it, except to a node that joins over
-/// loopback.
+/// Secret of a cluster. Each node proves that it knows the secret, and never sends it, except to a
+/// node that joins over loopback.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; SECRET_BYTES]);
 
@@ -24,7 +24,9 @@ impl Secret {
     pub fn generate() -> Result<Self, String> {
         let mut bytes = [0; SECRET_BYTES];
         let filled = SystemRandom::new().fill(&mut bytes);
-        filled.map(|()| Self(bytes)).map_err(|_| "the operating system has no random numbers".to_owned())
+        filled
+            .map(|()| Self(bytes))
+            .map_err(|_| "the operating system has no random numbers".to_owned())
     }
 
     pub(crate) const fn new(bytes: [u8; SECRET_BYTES]) -> Self {
@@ -59,7 +61,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Credentials of a cluster, in the text form of `--join-token`: the cluster id, a dot and the secret.
+/// Credentials of a cluster, in the text form of `--join-token`: the cluster id, a dot and the
+/// secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     pub cluster: ClusterId,
@@ -86,7 +89,10 @@ impl FromStr for Token {
         let (cluster, secret) = text.trim().split_once('.').ok_or(InvalidToken)?;
         let secret = URL_SAFE_NO_PAD.decode(secret).map_err(|_| InvalidToken)?;
         let secret = <[u8; SECRET_BYTES]>::try_from(secret).map_err(|_| InvalidToken)?;
-        Ok(Self { cluster: cluster.parse().map_err(|_| InvalidToken)?, secret: Secret(secret) })
+        Ok(Self {
+            cluster: cluster.parse().map_err(|_| InvalidToken)?,
+            secret: Secret(secret),
+        })
     }
 }
 
@@ -97,7 +103,10 @@ mod tests {
 
     #[test]
     fn a_token_round_trips_and_debug_hides_it() {
-        let token = Token { cluster: ClusterId(Uuid::from_u128(7)), secret: Secret::generate().unwrap() };
+        let token = Token {
+            cluster: ClusterId(Uuid::from_u128(7)),
+            secret: Secret::generate().unwrap(),
+        };
         let text = token.text();
         assert_eq!((text.len(), text.parse()), (66, Ok(token.clone())));
         let secret = text.split_once('.').unwrap().1;

@@ -34,13 +34,19 @@ async fn read(
     let running = Arc::new(Semaphore::new(RUNNING_MAX));
     let mut stream = BufReader::with_capacity(64 << 10, stream);
     loop {
-        let permit = running.clone().acquire_owned().await.map_err(io::Error::other)?;
+        let permit = running
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(io::Error::other)?;
         let mut frame = frames::read(&mut stream).await?;
         if frame.len() < frames::HEAD_BYTES_MAX {
             return Err(io::Error::other("a request is shorter than its fields"));
         }
-        let (id, api) = (frame.get_u32(), frame.get_u16());
-        let (services, answers) = (services.clone(), answers.clone());
+        let id = frame.get_u32();
+        let api = frame.get_u16();
+        let services = services.clone();
+        let answers = answers.clone();
         tasks.spawn_until_stopped("call of a node", async move {
             let answer = services.call(api, frame).await;
             // If the connection has ended, nobody waits for the answer.

@@ -4,13 +4,14 @@ use rustix::net::sockopt;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Time after which the kernel gives up a connection whose peer acknowledges nothing. A stopped process still
-/// acknowledges, so this finds dead machines and cut links, not slow answers.
+/// Time after which the kernel gives up a connection whose peer acknowledges nothing. A stopped
+/// process still acknowledges, so this finds dead machines and cut links, not slow answers.
 const UNREACHABLE_MS: u32 = 3_000;
 const KEEPALIVE: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Sets the socket options. Errors are ignored, because they only delay the detection of a dead peer.
+/// Sets the socket options. Errors are ignored, because they only delay the detection of a dead
+/// peer.
 pub fn configure(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, true);
@@ -20,8 +21,8 @@ pub fn configure(stream: &TcpStream) {
     let _ = sockopt::set_tcp_user_timeout(stream, UNREACHABLE_MS);
 }
 
-/// Gives the connections of a listener on loopback a congestion control without pacing timers, which cost more there than
-/// sending does. An error is ignored, because it only costs CPU time.
+/// Gives the connections of a listener on loopback a congestion control without pacing timers,
+/// which cost more there than sending does. An error is ignored, because it only costs CPU time.
 pub fn disable_pacing(listener: &TcpListener) {
     let _ = sockopt::set_tcp_congestion(listener, "reno");
 }

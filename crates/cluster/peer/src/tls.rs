@@ -1,5 +1,5 @@
-//! TLS between nodes. The certificate only carries a key: the nodes authenticate each other by the cluster's secret, see
-//! [`crate::greeting`].
+//! TLS between nodes. The certificate only carries a key: the nodes authenticate each other by the
+//! cluster's secret, see [`crate::greeting`].
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -18,11 +18,16 @@ pub const EXPORTER_BYTES: usize = 32;
 
 /// Creates a certificate for this process.
 pub fn acceptor() -> Result<TlsAcceptor, String> {
-    let certified = rcgen::generate_simple_self_signed([NAME.to_owned()]).map_err(|error| error.to_string())?;
+    let certified =
+        rcgen::generate_simple_self_signed([NAME.to_owned()]).map_err(|error| error.to_string())?;
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
     let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key))
+        .and_then(|builder| {
+            builder
+                .with_no_client_auth()
+                .with_single_cert(vec![certified.cert.der().clone()], key)
+        })
         .map_err(|error| error.to_string())?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
@@ -36,16 +41,29 @@ pub async fn connect(stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
     let name = ServerName::try_from(NAME).map_err(io::Error::other)?;
-    Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?.into())
+    Ok(TlsConnector::from(Arc::new(config))
+        .connect(name, stream)
+        .await?
+        .into())
 }
 
-/// Returns a value that only the two ends of this session know. With a third party in the middle, the ends have
-/// different sessions and thus different values.
+/// Returns a value that only the two ends of this session know. With a third party in the middle,
+/// the ends have different sessions and thus different values.
 pub fn exporter_value(stream: &TlsStream<TcpStream>) -> io::Result<[u8; EXPORTER_BYTES]> {
     let value = [0; EXPORTER_BYTES];
     let exporter_value = match stream {
-        TlsStream::Client(stream) => stream.get_ref().1.export_keying_material(value, EXPORTER_LABEL, None),
-        TlsStream::Server(stream) => stream.get_ref().1.export_keying_material(value, EXPORTER_LABEL, None),
+        TlsStream::Client(stream) => {
+            stream
+                .get_ref()
+                .1
+                .export_keying_material(value, EXPORTER_LABEL, None)
+        }
+        TlsStream::Server(stream) => {
+            stream
+                .get_ref()
+                .1
+                .export_keying_material(value, EXPORTER_LABEL, None)
+        }
     };
     exporter_value.map_err(io::Error::other)
 }
@@ -85,7 +103,12 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            certificate,
+            signature,
+            &self.0.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -4,7 +4,9 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
-use millstream_peer::{Channel, Client, Error, Identity, Listener, Secret, Services, Stream, Token};
+use millstream_peer::{
+    Channel, Client, Error, Identity, Listener, Secret, Services, Stream, Token,
+};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::{BrokerId, ClusterId};
 use std::net::SocketAddr;
@@ -44,7 +46,12 @@ impl Echo {
 impl Services for Echo {
     async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         match api {
-            WAITS => self.permits.acquire().await.map_err(|error| error.to_string())?.forget(),
+            WAITS => self
+                .permits
+                .acquire()
+                .await
+                .map_err(|error| error.to_string())?
+                .forget(),
             FAILS => return Err("it fails".to_owned()),
             _ => {}
         }
@@ -69,7 +76,10 @@ struct Node {
 }
 
 fn token(cluster: u128) -> Token {
-    Token { cluster: ClusterId(Uuid::from_u128(cluster)), secret: Secret::generate().unwrap() }
+    Token {
+        cluster: ClusterId(Uuid::from_u128(cluster)),
+        secret: Secret::generate().unwrap(),
+    }
 }
 
 impl Node {
@@ -78,12 +88,27 @@ impl Node {
     }
 
     async fn start_with(address: &str, token: Token) -> Self {
-        let (runtime, permits) = (Runtime::real(), Arc::new(Semaphore::new(0)));
+        let runtime = Runtime::real();
+        let permits = Arc::new(Semaphore::new(0));
         let listener = Listener::bind(address).await.unwrap();
         let address = format!("127.0.0.1:{}", listener.address().port());
-        let services = Echo { permits: permits.clone(), tasks: runtime.tasks.clone() };
-        listener.serve(&runtime, Identity::member(BrokerId(1), token.clone()), Arc::new(services)).unwrap();
-        Self { runtime, token, address, permits }
+        let services = Echo {
+            permits: permits.clone(),
+            tasks: runtime.tasks.clone(),
+        };
+        listener
+            .serve(
+                &runtime,
+                Identity::member(BrokerId(1), token.clone()),
+                Arc::new(services),
+            )
+            .unwrap();
+        Self {
+            runtime,
+            token,
+            address,
+            permits,
+        }
     }
 
     fn member(&self) -> Client {
@@ -96,7 +121,9 @@ fn client(identity: Identity) -> Client {
 }
 
 async fn echo(client: &Client, node: &Node) -> Result<Bytes, Error> {
-    client.call(&node.address, ECHO, Bytes::from_static(b"hi"), LIMIT).await
+    client
+        .call(&node.address, ECHO, Bytes::from_static(b"hi"), LIMIT)
+        .await
 }
 
 async fn refusal(node: &Node, identity: Identity) -> String {
@@ -113,7 +140,13 @@ async fn members_call_each_other_and_open_streams_with_and_without_tls() {
         let client = node.member();
         assert_eq!(echo(&client, &node).await.unwrap(), "hi");
         let large = Bytes::from(vec![7; 3 << 20]);
-        assert_eq!(client.call(&node.address, 10, large.clone(), LIMIT).await.unwrap(), large);
+        assert_eq!(
+            client
+                .call(&node.address, 10, large.clone(), LIMIT)
+                .await
+                .unwrap(),
+            large
+        );
         let failed = client.call(&node.address, FAILS, Bytes::new(), LIMIT).await;
         assert_eq!(failed, Err(Error::Failed("it fails".to_owned())));
         for (channel, expected) in [(Channel::Kafka, "kafka word"), (Channel::Http, "http word")] {
@@ -154,12 +187,20 @@ async fn a_wrong_secret_and_another_cluster_are_refused() {
 
 #[tokio::test]
 async fn a_node_notices_that_it_connects_to_itself() {
-    let (runtime, identity) = (Runtime::real(), Identity::member(BrokerId(1), token(7)));
+    let runtime = Runtime::real();
+    let identity = Identity::member(BrokerId(1), token(7));
     let listener = Listener::bind(LOOPBACK).await.unwrap();
     let address = listener.address().to_string();
-    let services = Echo { permits: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
-    listener.serve(&runtime, identity.clone(), Arc::new(services)).unwrap();
-    let called = client(identity).call(&address, ECHO, Bytes::new(), LIMIT).await;
+    let services = Echo {
+        permits: Arc::new(Semaphore::new(0)),
+        tasks: runtime.tasks.clone(),
+    };
+    listener
+        .serve(&runtime, identity.clone(), Arc::new(services))
+        .unwrap();
+    let called = client(identity)
+        .call(&address, ECHO, Bytes::new(), LIMIT)
+        .await;
     assert_eq!(called, Err(Error::Itself { address }));
 }
 
@@ -168,27 +209,51 @@ async fn a_joining_node_accepts_no_other() {
     let runtime = Runtime::real();
     let listener = Listener::bind(LOOPBACK).await.unwrap();
     let address = listener.address().to_string();
-    let services = Echo { permits: Arc::new(Semaphore::new(0)), tasks: runtime.tasks.clone() };
+    let services = Echo {
+        permits: Arc::new(Semaphore::new(0)),
+        tasks: runtime.tasks.clone(),
+    };
     let identity = Identity::joining(Some(token(7)));
-    listener.serve(&runtime, identity.clone(), Arc::new(services)).unwrap();
+    listener
+        .serve(&runtime, identity.clone(), Arc::new(services))
+        .unwrap();
     let newcomer = client(Identity::joining(None));
-    let early = newcomer.call(&address, ECHO, Bytes::new(), LIMIT).await.unwrap_err();
+    let early = newcomer
+        .call(&address, ECHO, Bytes::new(), LIMIT)
+        .await
+        .unwrap_err();
     assert!(matches!(&early, Error::Joining { .. }), "{early}");
     identity.joined(BrokerId(3));
-    newcomer.call(&address, ECHO, Bytes::new(), LIMIT).await.unwrap();
+    newcomer
+        .call(&address, ECHO, Bytes::new(), LIMIT)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn calls_share_a_connection_and_do_not_wait_for_a_slow_one() {
     let node = Node::start(LOOPBACK).await;
     let client = node.member();
-    let (other, address) = (client.clone(), node.address.clone());
-    let slow = tokio::time::timeout(LIMIT, other.call(&address, WAITS, Bytes::from_static(b"slow"), LIMIT));
+    let other = client.clone();
+    let address = node.address.clone();
+    let slow = tokio::time::timeout(
+        LIMIT,
+        other.call(&address, WAITS, Bytes::from_static(b"slow"), LIMIT),
+    );
     let fast = async {
         let calls = (0..2_000_u32).map(|number| {
             let body = Bytes::copy_from_slice(&number.to_be_bytes());
-            let (client, address) = (&client, &node.address);
-            async move { assert_eq!(client.call(address, ECHO, body.clone(), LIMIT).await.unwrap(), body) }
+            let client = &client;
+            let address = &node.address;
+            async move {
+                assert_eq!(
+                    client
+                        .call(address, ECHO, body.clone(), LIMIT)
+                        .await
+                        .unwrap(),
+                    body
+                )
+            }
         });
         join_all(calls).await;
         // Only now may the slow call end.
@@ -205,9 +270,15 @@ async fn a_dead_node_fails_open_calls_at_once_and_is_found_again() {
     echo(&client, &node).await.unwrap();
     let open = client.call(&node.address, WAITS, Bytes::new(), LIMIT);
     let (open, stopped) = tokio::join!(open, node.runtime.tasks.stop_and_wait(LIMIT));
-    assert!(stopped && matches!(open, Err(Error::Lost { .. })), "{open:?}");
+    assert!(
+        stopped && matches!(open, Err(Error::Lost { .. })),
+        "{open:?}"
+    );
     let gone = echo(&client, &node).await.unwrap_err();
-    assert!(gone.is_unsent() && gone.to_string().contains("nothing listens there"), "{gone}");
+    assert!(
+        gone.is_unsent() && gone.to_string().contains("nothing listens there"),
+        "{gone}"
+    );
     let again = Node::start_with(&node.address, node.token.clone()).await;
     assert_eq!(echo(&client, &again).await.unwrap(), "hi");
 }
@@ -217,7 +288,14 @@ async fn a_timeout_leaves_the_connection_open() {
     let node = Node::start(LOOPBACK).await;
     let client = node.member();
     echo(&client, &node).await.unwrap();
-    let late = client.call(&node.address, WAITS, Bytes::new(), Duration::from_millis(20)).await;
+    let late = client
+        .call(
+            &node.address,
+            WAITS,
+            Bytes::new(),
+            Duration::from_millis(20),
+        )
+        .await;
     assert!(matches!(late, Err(Error::Lost { .. })), "{late:?}");
     node.permits.add_permits(1);
     assert_eq!(echo(&client, &node).await.unwrap(), "hi");

@@ -14,7 +14,8 @@ use std::time::Duration;
 pub enum Unfence {
     /// Within `Service::start`.
     AtStart,
-    /// After the first `Handle::heartbeat` that requests it, for a broker that has to prepare something first.
+    /// After the first `Handle::heartbeat` that requests it, for a broker that has to prepare
+    /// something first.
     OnRequest,
 }
 
@@ -29,29 +30,33 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// Kafka's `broker.rack`.
     pub rack: Option<String>,
-    /// Id of the cluster that the node forms or belongs to. Without one, a new cluster gets a random id. An existing
-    /// data folder keeps its id.
+    /// Id of the cluster that the node forms or belongs to. Without one, a new cluster gets a
+    /// random id. An existing data folder keeps its id.
     pub cluster_id: Option<ClusterId>,
-    /// Directory id of a new data folder, if the node has already announced one to its cluster. Otherwise the folder gets
-    /// a random id. An existing data folder keeps its id.
+    /// Directory id of a new data folder, if the node has already announced one to its cluster.
+    /// Otherwise the folder gets a random id. An existing data folder keeps its id.
     pub directory: Option<DirectoryId>,
-    /// Boot id of the machine. After a power failure it has changed, and the newest writes may be missing.
+    /// Boot id of the machine. After a power failure it has changed, and the newest writes may be
+    /// missing.
     pub boot_id: Option<String>,
-    /// Addresses of cluster listeners. The node contacts them to find the controller while it knows no controller.
+    /// Addresses of cluster listeners. The node contacts them to find the controller while it knows
+    /// no controller.
     pub seeds: Vec<String>,
-    /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster adds it.
+    /// Forms a cluster of one node at the first start. Otherwise the node waits until a cluster
+    /// adds it.
     pub form: bool,
     /// Set if the cluster listener has a fixed address.
     pub may_have_members: bool,
     /// Calls that have arrived while the quorum starts.
     pub early_calls: EarlyCalls,
     pub unfence: Unfence,
-    /// Validated options of this broker. Topic defaults among them apply to topics that do not set their own value.
+    /// Validated options of this broker. Topic defaults among them apply to topics that do not set
+    /// their own value.
     pub static_configs: BTreeMap<String, String>,
     /// Calls to the other members.
     pub peers: Arc<dyn Peers>,
-    /// Number of log entries between two snapshots. A higher value makes fewer snapshots and a longer replay at
-    /// startup.
+    /// Number of log entries between two snapshots. A higher value makes fewer snapshots and a
+    /// longer replay at startup.
     pub snapshot_entries: u64,
     /// Number of entries to keep in the log after a snapshot, for followers that lag slightly.
     pub kept_entries: u64,
@@ -59,8 +64,8 @@ pub struct Config {
     pub segment_bytes_max: u64,
     /// Time that a decision waits for the election of a controller.
     pub leader_wait: Duration,
-    /// Time without heartbeats after which the controller fences a broker. If the broker's process has
-    /// ended, the controller notices that earlier.
+    /// Time without heartbeats after which the controller fences a broker. If the broker's process
+    /// has ended, the controller notices that earlier.
     pub session_timeout: Duration,
 }
 
@@ -91,8 +96,8 @@ impl Config {
         }
     }
 
-    /// Returns whether anything outside the data folder suggests other nodes. A folder that knows no other node may then be from
-    /// before they joined.
+    /// Returns whether anything outside the data folder suggests other nodes. A folder that knows
+    /// no other node may then be from before they joined.
     pub(crate) fn expects_members(&self) -> bool {
         self.may_have_members || !self.seeds.is_empty()
     }

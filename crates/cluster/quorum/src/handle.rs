@@ -1,4 +1,5 @@
-//! Interface of the quorum for other services: the image, decisions and the registration of this broker.
+//! Interface of the quorum for other services: the image, decisions and the registration of this
+//! broker.
 
 use crate::controller::proposals::{Controller, QueuedDecision, Wait, is_applied};
 use crate::controller::sessions::Sessions;
@@ -117,7 +118,11 @@ impl Handle {
     /// Waits until a second broker has registered. A single node needs no timers for a cluster.
     pub(crate) async fn until_several_brokers(&self) {
         // The handle keeps the sender alive.
-        let _ = self.watch().wait_for(|image| image.has_several_brokers()).await.map(drop);
+        let _ = self
+            .watch()
+            .wait_for(|image| image.has_several_brokers())
+            .await
+            .map(drop);
     }
 
     #[must_use]
@@ -145,13 +150,21 @@ impl Handle {
     /// Id of this node as a quorum member.
     #[must_use]
     pub fn replica_id(&self) -> ReplicaId {
-        ReplicaId { node: self.0.identity.node_id, directory: self.0.identity.directory }
+        ReplicaId {
+            node: self.0.identity.node_id,
+            directory: self.0.identity.directory,
+        }
     }
 
     /// Current controller as known to this node.
     #[must_use]
     pub fn controller(&self) -> Option<BrokerId> {
-        self.0.raft.metrics().borrow_watched().current_leader.map(|leader| leader.node)
+        self.0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .current_leader
+            .map(|leader| leader.node)
     }
 
     /// State of the quorum as known to this node.
@@ -182,7 +195,8 @@ impl Handle {
     /// Checks that the quorum can make decisions.
     ///
     /// # Errors
-    /// [`Error::Stopped`], [`Error::OldCopy`], [`Error::Forked`], and [`Error::DiskFull`] until there is free space.
+    /// [`Error::Stopped`], [`Error::OldCopy`], [`Error::Forked`], and [`Error::DiskFull`] until
+    /// there is free space.
     pub fn health(&self) -> Result<(), Error> {
         if *self.0.diverged.borrow() {
             return Err(self.old_copy());
@@ -193,17 +207,25 @@ impl Handle {
         if self.0.free_space.is_full() {
             return Err(self.disk_full_error());
         }
-        self.0.raft.metrics().borrow_watched().running_state.clone().map_err(|fatal| stopped(&fatal))
+        self.0
+            .raft
+            .metrics()
+            .borrow_watched()
+            .running_state
+            .clone()
+            .map_err(|fatal| stopped(&fatal))
     }
 
-    /// Makes a decision as the controller. `decide` sees all previous decisions, and its records are committed after
-    /// theirs. Returns after the records are committed and visible in [`Handle::image`].
+    /// Makes a decision as the controller. `decide` sees all previous decisions, and its records
+    /// are committed after theirs. Returns after the records are committed and visible in
+    /// [`Handle::image`].
     ///
     /// Cancel safe: the decision may still be committed afterwards.
     ///
     /// # Errors
-    /// [`Error::Refused`] from `decide` itself; [`Error::NotLeader`], [`Error::NoLeader`] and [`Error::Superseded`] if
-    /// no decision was made; [`Error::Unknown`] and [`Error::NoMajority`] if it may have been made; [`Error::Stopped`].
+    /// [`Error::Refused`] from `decide` itself; [`Error::NotLeader`], [`Error::NoLeader`] and
+    /// [`Error::Superseded`] if no decision was made; [`Error::Unknown`] and [`Error::NoMajority`]
+    /// if it may have been made; [`Error::Stopped`].
     pub async fn decide<T>(
         &self,
         decide: impl FnOnce(&Image) -> Result<Decision<T>, millstream_metadata::Error> + Send,
@@ -212,10 +234,17 @@ impl Handle {
         if shared.free_space.is_full() {
             return Err(self.disk_full_error());
         }
-        let permit = shared.proposals.reserve().await.map_err(|_| self.stopped())?;
+        let permit = shared
+            .proposals
+            .reserve()
+            .await
+            .map_err(|_| self.stopped())?;
         let term = self.wait_for_leader_term().await?;
         let committed = self.image();
-        let (answer, wait) = shared.controller.lock().decide(term, &committed, decide, permit)?;
+        let (answer, wait) = shared
+            .controller
+            .lock()
+            .decide(term, &committed, decide, permit)?;
         let applied = async {
             match wait.await.map_err(|_| self.dropped_error())? {
                 Wait::Applied(reply) => outcome_of(reply.await.map_err(|_| self.stopped())?),
@@ -239,18 +268,24 @@ impl Handle {
             let voters = self.state().voters;
             // A single voter waits for its disk only.
             if voters.len() > 1 {
-                let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                let voters = voters
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 return Error::NoMajority { waited, voters };
             }
         }
     }
 
     fn disk_full_error(&self) -> Error {
-        Error::DiskFull { path: self.0.config.data_dir.clone() }
+        Error::DiskFull {
+            path: self.0.config.data_dir.clone(),
+        }
     }
 
-    /// Tells the controller that this broker is ready to lead partitions or, with `want_fence`, that it is not. Returns
-    /// whether the broker is fenced.
+    /// Tells the controller that this broker is ready to lead partitions or, with `want_fence`,
+    /// that it is not. Returns whether the broker is fenced.
     ///
     /// # Errors
     /// As [`Handle::ask`]; [`Error::Refused`] if the broker has registered again since.
@@ -259,9 +294,14 @@ impl Handle {
         if want_fence {
             self.0.is_active.send_replace(false);
         }
-        let request = brokers::Heartbeat { broker: self.node_id(), epoch, want_fence };
+        let request = brokers::Heartbeat {
+            broker: self.node_id(),
+            epoch,
+            want_fence,
+        };
         let is_fenced = match self.ask(request).await {
-            // A change of the controller must not end the start of this node. The request is idempotent.
+            // A change of the controller must not end the start of this node. The request is
+            // idempotent.
             Err(Error::Unknown) => self.ask(request).await?,
             outcome => outcome?,
         };
@@ -280,25 +320,46 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`].
     pub async fn snapshot(&self) -> Result<(), Error> {
-        self.0.raft.trigger().snapshot().await.map_err(|error| stopped(&error))
+        self.0
+            .raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|error| stopped(&error))
     }
 
-    /// Transfers leadership to another voter, so that the cluster need not wait to detect that this node has stopped.
+    /// Transfers leadership to another voter, so that the cluster need not wait to detect that this
+    /// node has stopped.
     pub async fn transfer_leadership(&self) {
         let shared = &*self.0;
         let mut leaders = shared.raft.server_metrics();
         let next = {
             let members = leaders.borrow_watched().membership_config.clone();
-            let replication = shared.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-            let others = members.membership().voter_ids().filter(|id| *id != self.replica_id());
+            let replication = shared
+                .raft
+                .metrics()
+                .borrow_watched()
+                .replication
+                .clone()
+                .unwrap_or_default();
+            let others = members
+                .membership()
+                .voter_ids()
+                .filter(|id| *id != self.replica_id());
             others.max_by_key(|id| replication.get(id).cloned().flatten())
         };
-        let Some(next) = next.filter(|_| shared.raft.as_leader().is_ok()) else { return };
+        let Some(next) = next.filter(|_| shared.raft.as_leader().is_ok()) else {
+            return;
+        };
         if shared.raft.trigger().transfer_leader(next).await.is_err() {
             return;
         }
         let replaced = async {
-            while leaders.borrow_watched().current_leader.is_none_or(|leader| leader == self.replica_id()) {
+            while leaders
+                .borrow_watched()
+                .current_leader
+                .is_none_or(|leader| leader == self.replica_id())
+            {
                 if leaders.changed().await.is_err() {
                     return;
                 }
@@ -310,21 +371,32 @@ impl Handle {
         }
     }
 
-    /// Stops the quorum and releases the data folder. Committed decisions persist. Waiting callers get
-    /// [`Error::Stopped`].
+    /// Stops the quorum and releases the data folder. Committed decisions persist. Waiting callers
+    /// get [`Error::Stopped`].
     ///
     /// # Errors
-    /// [`Error::Disk`] if the clean end of the log could not be written. The next start then recovers as after a crash.
+    /// [`Error::Disk`] if the clean end of the log could not be written. The next start then
+    /// recovers as after a crash.
     pub async fn stop(&self) -> Result<(), Error> {
         let shared = &*self.0;
         shared.free_space.set_waits(false);
         self.transfer_leadership().await;
         if shared.raft.shutdown().await.is_err() {
-            tracing::error!("the Raft library's task panicked while it stopped; this is a bug in Millstream");
+            tracing::error!(
+                "the Raft library's task panicked while it stopped; this is a bug in Millstream"
+            );
         }
         let (done, closed) = oneshot::channel();
-        let is_sent = shared.log_commands.send(Command::Close { done }).await.is_ok();
-        let closed = if is_sent { closed.await.unwrap_or(Ok(())) } else { Ok(()) };
+        let is_sent = shared
+            .log_commands
+            .send(Command::Close { done })
+            .await
+            .is_ok();
+        let closed = if is_sent {
+            closed.await.unwrap_or(Ok(()))
+        } else {
+            Ok(())
+        };
         if !shared.tasks.stop_and_wait(STOP_TIMEOUT).await {
             tracing::warn!(limit = ?STOP_TIMEOUT, "tasks of the metadata quorum did not stop in time");
         }
@@ -336,7 +408,8 @@ impl Handle {
         })
     }
 
-    /// Waits until this node is the controller and has applied everything from earlier terms. Returns the term.
+    /// Waits until this node is the controller and has applied everything from earlier terms.
+    /// Returns the term.
     pub(crate) async fn wait_for_leader_term(&self) -> Result<u64, Error> {
         let wait = self.0.config.leader_wait;
         tokio::select! {
@@ -349,24 +422,35 @@ impl Handle {
     /// Term in which this node is the controller and has applied everything from earlier terms.
     pub(crate) fn leader_term(&self) -> Option<u64> {
         let term = self.0.raft.as_leader().ok()?.leader_id().term;
-        (term > self.0.start_state.term() && self.0.published.progress.borrow().term == term).then_some(term)
+        (term > self.0.start_state.term() && self.0.published.progress.borrow().term == term)
+            .then_some(term)
     }
 
     async fn wait_to_lead(&self) -> Result<u64, Error> {
         let shared = &*self.0;
-        let (mut metrics, mut progress) = (shared.raft.metrics(), shared.published.progress.subscribe());
+        let mut metrics = shared.raft.metrics();
+        let mut progress = shared.published.progress.subscribe();
         loop {
             self.health()?;
-            let leading = shared.raft.as_leader().map(|leader| leader.leader_id().term);
+            let leading = shared
+                .raft
+                .as_leader()
+                .map(|leader| leader.leader_id().term);
             match leading {
-                // When the first entry of a term is applied, all entries of earlier terms are applied too.
-                Ok(term) if term > shared.start_state.term() && progress.borrow_and_update().term == term => {
+                // When the first entry of a term is applied, all entries of earlier terms are
+                // applied too.
+                Ok(term)
+                    if term > shared.start_state.term()
+                        && progress.borrow_and_update().term == term =>
+                {
                     return Ok(term);
                 }
                 Ok(_) => {}
                 Err(other) => match other.leader_id {
                     Some(leader) if leader != self.replica_id() => {
-                        return Err(Error::NotLeader { leader: leader.node });
+                        return Err(Error::NotLeader {
+                            leader: leader.node,
+                        });
                     }
                     _ => {}
                 },
@@ -381,7 +465,11 @@ impl Handle {
 
     /// Returns the error of a decision that was dropped from the queue.
     fn dropped_error(&self) -> Error {
-        if self.0.proposals.is_closed() || self.health().is_err() { self.stopped() } else { Error::Superseded }
+        if self.0.proposals.is_closed() || self.health().is_err() {
+            self.stopped()
+        } else {
+            Error::Superseded
+        }
     }
 
     async fn proposals_applied(&self, term: u64, count: u64) -> Result<(), Error> {
@@ -405,21 +493,28 @@ impl Handle {
     }
 
     pub(crate) fn stopped(&self) -> Error {
-        self.health().err().unwrap_or_else(|| Error::Stopped { reason: "this node is stopping".into() })
+        self.health().err().unwrap_or_else(|| Error::Stopped {
+            reason: "this node is stopping".into(),
+        })
     }
 }
 
 fn outcome_of(answer: ClientWriteResult<TypeConfig>) -> Result<(), Error> {
     match answer {
         Ok(response) if is_applied(response.data) => Ok(()),
-        Ok(_) | Err(ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_)) => {
+        Ok(_)
+        | Err(ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_)) => {
             Err(Error::Superseded)
         }
         Err(ClientWriteError::LogEntryDiscarded(_)) => Err(Error::Unknown),
-        Err(ClientWriteError::ChangeMembershipError(error)) => Err(Error::Stopped { reason: error.to_string() }),
+        Err(ClientWriteError::ChangeMembershipError(error)) => Err(Error::Stopped {
+            reason: error.to_string(),
+        }),
     }
 }
 
 fn stopped(fatal: &openraft::errors::Fatal<TypeConfig>) -> Error {
-    Error::Stopped { reason: fatal.to_string() }
+    Error::Stopped {
+        reason: fatal.to_string(),
+    }
 }

@@ -4,8 +4,8 @@
 //! decide(f) --f on the speculative image--> records --queue--> Raft log (fsync) --commit--> state machine --> image, watch
 //! ```
 //!
-//! Commands of other nodes are forwarded to the controller: see `rpc/forward.rs`. A single node is a quorum of one. It runs
-//! the same code and elects itself immediately. Files:
+//! Commands of other nodes are forwarded to the controller: see `rpc/forward.rs`. A single node is
+//! a quorum of one. It runs the same code and elects itself immediately. Files:
 //!
 //! ```text
 //! <data>/meta.properties                     identity of the data folder (Kafka's file)

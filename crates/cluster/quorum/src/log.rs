@@ -1,4 +1,5 @@
-//! Storage of the quorum: the Raft log, its state file, snapshots, and the state machine that applies the log.
+//! Storage of the quorum: the Raft log, its state file, snapshots, and the state machine that
+//! applies the log.
 
 pub(crate) mod entry_codec;
 pub(crate) mod frame;

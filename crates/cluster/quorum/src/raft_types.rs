@@ -9,8 +9,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Id of a quorum member: a node *and its data folder*. A node that lost its disk returns as a new member, not as a
-/// voter that has forgotten its votes.
+/// Id of a quorum member: a node *and its data folder*. A node that lost its disk returns as a new
+/// member, not as a voter that has forgotten its votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId {
     pub node: BrokerId,
@@ -34,7 +34,10 @@ impl FromStr for ReplicaId {
     fn from_str(text: &str) -> Result<Self, InvalidReplicaId> {
         let parse = || {
             let (node, directory) = text.split_once('@')?;
-            Some(Self { node: BrokerId(node.parse().ok()?), directory: directory.parse().ok()? })
+            Some(Self {
+                node: BrokerId(node.parse().ok()?),
+                directory: directory.parse().ok()?,
+            })
         };
         parse().ok_or_else(|| InvalidReplicaId(text.to_owned()))
     }
@@ -49,7 +52,9 @@ impl Serialize for ReplicaId {
 
 impl<'de> Deserialize<'de> for ReplicaId {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(serde::de::Error::custom)
     }
 }
 
@@ -60,11 +65,12 @@ pub struct Peer {
     pub address: String,
 }
 
-/// Payload of a log entry: the records of one decision, and the term of the controller that made it.
+/// Payload of a log entry: the records of one decision, and the term of the controller that made
+/// it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Term of the controller. The records are valid only in an entry of the same term, because they depend on the
-    /// image of that controller.
+    /// Term of the controller. The records are valid only in an entry of the same term, because
+    /// they depend on the image of that controller.
     pub term: u64,
     /// Records, which are applied all together or not at all.
     #[serde(with = "shared")]
@@ -95,18 +101,24 @@ impl fmt::Display for Outcome {
 mod shared {
     use super::{Arc, Deserialize, Record, Serialize};
 
-    pub(super) fn serialize<S: serde::Serializer>(records: &Arc<Vec<Record>>, to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: serde::Serializer>(
+        records: &Arc<Vec<Record>>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
         records.as_ref().serialize(to)
     }
 
-    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Arc<Vec<Record>>, D::Error> {
+    pub(super) fn deserialize<'de, D: serde::Deserializer<'de>>(
+        from: D,
+    ) -> Result<Arc<Vec<Record>>, D::Error> {
         Vec::deserialize(from).map(Arc::new)
     }
 }
 
-// The library's random numbers (election timeouts) come from a seed that `Service::start` takes from the runtime's
-// random port. Its timers are tokio timers, which a simulation can pause. Its tasks run on the caller's tokio runtime
-// and end with `Raft::shutdown`. They are the only tasks that `runtime::Tasks` does not own.
+// The library's random numbers (election timeouts) come from a seed that `Service::start` takes
+// from the runtime's random port. Its timers are tokio timers, which a simulation can pause. Its
+// tasks run on the caller's tokio runtime and end with `Raft::shutdown`. They are the only tasks
+// that `runtime::Tasks` does not own.
 
 type Tokio = openraft::impls::TokioRuntime;
 
@@ -146,7 +158,10 @@ mod tests {
     impl From<u64> for ReplicaId {
         fn from(number: u64) -> Self {
             let node = BrokerId(i32::try_from(number).unwrap());
-            Self { node, directory: DirectoryId(Uuid::from_u128(u128::from(number))) }
+            Self {
+                node,
+                directory: DirectoryId(Uuid::from_u128(u128::from(number))),
+            }
         }
     }
 

@@ -32,13 +32,22 @@ use uuid::Uuid;
 const DATA: &str = "/data";
 
 fn config(data_dir: impl Into<PathBuf>) -> Config {
-    let listener = Listener { name: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 };
+    let listener = Listener {
+        name: "PLAINTEXT".into(),
+        host: "127.0.0.1".into(),
+        port: 9092,
+    };
     Config::new(data_dir.into(), BrokerId(1), vec![listener])
 }
 
-/// Runs one process of a node on `disk`. All of its tasks are gone when this returns, like after `kill -9`.
+/// Runs one process of a node on `disk`. All of its tasks are gone when this returns, like after
+/// `kill -9`.
 fn run_process<T>(seed: u64, disk: &Arc<SimDisk>, live: impl AsyncFnOnce(Runtime) -> T) -> T {
-    let tokio = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let tokio = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .unwrap();
     tokio.block_on(async { live(Runtime::simulated(seed, disk.clone())).await })
 }
 
@@ -49,7 +58,10 @@ async fn start(runtime: &Runtime) -> Handle {
 /// Error of a start that must fail.
 fn start_error(disk: &Arc<SimDisk>) -> Error {
     run_process(99, disk, async |runtime| {
-        Service::start(&runtime, config(DATA)).await.err().expect("the start must be refused")
+        Service::start(&runtime, config(DATA))
+            .await
+            .err()
+            .expect("the start must be refused")
     })
 }
 
@@ -57,7 +69,11 @@ fn topic(name: &str, id: u128) -> topics::Create {
     topics::Create {
         name: name.to_owned(),
         id: TopicId(Uuid::from_u128(id + 1)),
-        layout: topics::Layout::Counts { partitions: 2, replication_factor: 1, draw: 0 },
+        layout: topics::Layout::Counts {
+            partitions: 2,
+            replication_factor: 1,
+            draw: 0,
+        },
         configs: BTreeMap::new(),
         validate_only: false,
     }

@@ -1,5 +1,5 @@
-//! Shared parts of the tests with invalid input: a raw connection for Kafka frames, and observations of a node from
-//! outside.
+//! Shared parts of the tests with invalid input: a raw connection for Kafka frames, and
+//! observations of a node from outside.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -54,7 +54,8 @@ impl Body {
     }
 
     pub fn text(self, value: &str) -> Self {
-        self.i16(i16::try_from(value.len()).unwrap()).raw(value.as_bytes())
+        self.i16(i16::try_from(value.len()).unwrap())
+            .raw(value.as_bytes())
     }
 
     pub fn bytes(self, value: &[u8]) -> Self {
@@ -98,7 +99,13 @@ impl Answer {
 
 /// Returns the header and body of a request, without the length prefix.
 pub fn request(api: i16, version: i16, body: &Body) -> Vec<u8> {
-    Body::default().i16(api).i16(version).i32(7).text("hostile").raw(&body.0).0
+    Body::default()
+        .i16(api)
+        .i16(version)
+        .i32(7)
+        .text("hostile")
+        .raw(&body.0)
+        .0
 }
 
 /// A raw connection to the Kafka listener.
@@ -130,7 +137,9 @@ impl Connection {
 
     pub fn answer(&mut self) -> Answer {
         let mut len = [0; 4];
-        self.0.read_exact(&mut len).expect("an answer, not a closed connection");
+        self.0
+            .read_exact(&mut len)
+            .expect("an answer, not a closed connection");
         let mut frame = vec![0; u32::from_be_bytes(len) as usize];
         self.0.read_exact(&mut frame).unwrap();
         let mut answer = Answer(frame, 0);
@@ -158,13 +167,23 @@ impl Connection {
 /// Returns the resident memory of the node's process in bytes.
 pub fn resident_bytes(node: &Node) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+    let line = status
+        .lines()
+        .find(|line| line.starts_with("VmRSS:"))
+        .unwrap();
+    line.split_whitespace()
+        .nth(1)
+        .unwrap()
+        .parse::<u64>()
+        .unwrap()
+        * 1024
 }
 
 /// Parses JSON lines.
 pub fn rows(text: &str) -> Vec<Value> {
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    text.lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 /// SplitMix64. All random values of a test come from a seed.
@@ -202,9 +221,19 @@ pub fn assert_refused(node: &Node, args: &[&str], code: i32, parts: &[&str]) {
 }
 
 /// Sends a POST request and returns the status and body of the response.
-pub fn post(node: &Node, path: &str, headers: &[(&str, &str)], body: impl Into<Vec<u8>>) -> (u16, String) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut request = reqwest::Client::new().post(format!("http://{}{path}", node.http)).body(body.into());
+pub fn post(
+    node: &Node,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: impl Into<Vec<u8>>,
+) -> (u16, String) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let mut request = reqwest::Client::new()
+        .post(format!("http://{}{path}", node.http))
+        .body(body.into());
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
@@ -214,20 +243,32 @@ pub fn post(node: &Node, path: &str, headers: &[(&str, &str)], body: impl Into<V
     })
 }
 
-/// Waits until `wanted` accepts the row of a deployment, and returns the row. `command` is `functions`, `streams`,
-/// `connectors` or `rules`.
-pub fn deployment(node: &Node, command: &str, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+/// Waits until `wanted` accepts the row of a deployment, and returns the row. `command` is
+/// `functions`, `streams`, `connectors` or `rules`.
+pub fn deployment(
+    node: &Node,
+    command: &str,
+    name: &str,
+    wanted: impl Fn(&Value) -> bool,
+) -> Value {
     let mut last = Value::Null;
-    // A guest with an endless loop needs 2 s of CPU time at low priority, which takes minutes on a busy machine.
+    // A guest with an endless loop needs 2 s of CPU time at low priority, which takes minutes on a
+    // busy machine.
     for _ in 0..3_000 {
         let listed = rows(&node.ok(&[command, "list", "-o", "json"]));
-        last = listed.into_iter().find(|row| row["name"] == name).unwrap_or_default();
+        last = listed
+            .into_iter()
+            .find(|row| row["name"] == name)
+            .unwrap_or_default();
         if wanted(&last) {
             return last;
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("{command} {name} does not become what is awaited, but is {last}\nthe node's log:\n{}", node.log())
+    panic!(
+        "{command} {name} does not become what is awaited, but is {last}\nthe node's log:\n{}",
+        node.log()
+    )
 }
 
 /// Waits until a deployment has failed, and checks its error.
@@ -246,7 +287,15 @@ pub fn file(node: &Node, name: &str, content: impl AsRef<[u8]>) -> String {
 
 /// Returns a Produce request (version 8) with acks=all for one partition.
 pub fn produce(topic: &str, partition: i32, records: &[u8]) -> Body {
-    Body::default().i16(-1).i16(-1).i32(30_000).i32(1).text(topic).i32(1).i32(partition).bytes(records)
+    Body::default()
+        .i16(-1)
+        .i16(-1)
+        .i32(30_000)
+        .i32(1)
+        .text(topic)
+        .i32(1)
+        .i32(partition)
+        .bytes(records)
 }
 
 /// Returns the error code, offset and error message of a Produce response.
@@ -255,7 +304,8 @@ pub fn produced(answer: &mut Answer) -> (i16, i64, String) {
     answer.text();
     assert_eq!(answer.i32(), 1, "one partition");
     answer.i32();
-    let (code, offset) = (answer.i16(), answer.i64());
+    let code = answer.i16();
+    let offset = answer.i64();
     // Log append time and log start offset.
     let _ = (answer.i64(), answer.i64());
     for _ in 0..answer.i32() {
@@ -264,10 +314,12 @@ pub fn produced(answer: &mut Answer) -> (i16, i64, String) {
     (code, offset, answer.text())
 }
 
-/// Returns records for partition 0 with this value, in the format of the client programs. Their timestamp is the
-/// current time, because retention deletes old records.
+/// Returns records for partition 0 with this value, in the format of the client programs. Their
+/// timestamp is the current time, because retention deletes old records.
 pub fn records(count: usize, value: &str) -> Vec<Record> {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap();
     let timestamp = u64::try_from(now.as_millis()).unwrap();
     let value = STANDARD.encode(value);
     let one = || json!({"partition": 0, "key": null, "value": value, "headers": [], "timestamp": timestamp});

@@ -1,6 +1,7 @@
-//! Sends frames with valid headers and extreme values, a part of them malformed in one place, over many parallel
-//! connections. Each must get a response, or its connection must be closed. Afterwards the node must serve the same
-//! APIs with about the same memory, and a client in the background must not be affected.
+//! Sends frames with valid headers and extreme values, a part of them malformed in one place, over
+//! many parallel connections. Each must get a response, or its connection must be closed.
+//! Afterwards the node must serve the same APIs with about the same memory, and a client in the
+//! background must not be affected.
 //!
 //! `MILLSTREAM_HOSTILE_FRAMES` sets the number of frames, `MILLSTREAM_HOSTILE_SEED` the seed.
 
@@ -18,11 +19,14 @@ const THREADS: u64 = 4;
 const REQUIRED_APIS: [i16; 7] = [api::PRODUCE, 17, 36, 76, 78, 79, 90];
 /// Maximum number of frames that a connection sends before it reads.
 const BURST_MAX: u64 = 12;
-/// Maximum memory growth after the first tenth of the frames, which fills the pools and creates the named resources.
+/// Maximum memory growth after the first tenth of the frames, which fills the pools and creates the
+/// named resources.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
+    std::env::var(name)
+        .ok()
+        .map_or(default, |text| text.parse().unwrap())
 }
 
 /// Results of the sent frames.
@@ -51,12 +55,17 @@ impl std::ops::AddAssign for FrameResults {
 /// Returns the advertised APIs with their versions.
 fn served(address: &str) -> Vec<(i16, i16)> {
     let mut stream = connect(address);
-    stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]).unwrap();
+    stream
+        .write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255])
+        .unwrap();
     let answer = read_frame(&mut stream).unwrap().expect("an answer");
     let number = |at: usize| i16::from_be_bytes([answer[at], answer[at + 1]]);
     // The list follows the correlation id, the error code and the count.
-    let apis = (10..answer.len() - 5).step_by(6).map(|at| (number(at), number(at + 2), number(at + 4)));
-    apis.flat_map(|(key, first, last)| (first..=last).map(move |version| (key, version))).collect()
+    let apis = (10..answer.len() - 5)
+        .step_by(6)
+        .map(|at| (number(at), number(at + 2), number(at + 4)));
+    apis.flat_map(|(key, first, last)| (first..=last).map(move |version| (key, version)))
+        .collect()
 }
 
 fn connect(address: &str) -> TcpStream {
@@ -71,7 +80,10 @@ fn connect(address: &str) -> TcpStream {
 fn read_frame(stream: &mut TcpStream) -> std::io::Result<Option<Vec<u8>>> {
     let mut len = [0; 4];
     let gone = |error: &std::io::Error| {
-        matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
+        matches!(
+            error.kind(),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+        )
     };
     match stream.read_exact(&mut len) {
         Err(error) if gone(&error) => return Ok(None),
@@ -87,12 +99,15 @@ fn read_frame(stream: &mut TcpStream) -> std::io::Result<Option<Vec<u8>>> {
 /// Sends several frames over a new connection and reads the responses.
 fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> FrameResults {
     let mut met = FrameResults::default();
-    let (mut bytes, mut awaited) = (Vec::new(), BTreeMap::new());
+    let mut bytes = Vec::new();
+    let mut awaited = BTreeMap::new();
     for correlation in 0..(1 + rng.next() % BURST_MAX) as i32 {
         let of = apis[(rng.next() % apis.len() as u64) as usize];
         // A malformed frame ends its connection, so it must be the last of its burst.
         let wrong = rng.next().is_multiple_of(4);
-        let Some(made) = shapes.make(of, correlation, wrong, rng) else { continue };
+        let Some(made) = shapes.make(of, correlation, wrong, rng) else {
+            continue;
+        };
         bytes.extend((made.frame.len() as u32).to_be_bytes());
         bytes.extend(&made.frame);
         met.sent += 1;
@@ -112,14 +127,20 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> 
         match read_frame(&mut stream) {
             Ok(Some(answer)) => {
                 let correlation = i32::from_be_bytes(answer[..4].try_into().unwrap());
-                let (_, made) = awaited.remove(&correlation).expect("one response for each request");
+                let (_, made) = awaited
+                    .remove(&correlation)
+                    .expect("one response for each request");
                 met.answered += 1;
                 met.wrong_answered += u64::from(!made.is_well_formed);
             }
             Ok(None) => break,
             Err(error) => {
                 let (of, made) = awaited.values().next().unwrap();
-                let hex: String = made.frame.iter().map(|byte| format!("{byte:02x}")).collect();
+                let hex: String = made
+                    .frame
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect();
                 panic!("{of:?} was neither answered nor was its connection closed: {error}\n{hex}");
             }
         }
@@ -130,14 +151,20 @@ fn burst(address: &str, shapes: &Shapes, apis: &[(i16, i16)], rng: &mut Rng) -> 
 
 /// Sends at least `count` frames from several threads.
 fn send(address: &str, count: u64, seed: u64) -> FrameResults {
-    let (shapes, apis) = (Shapes::read(), served(address));
-    let lacks = REQUIRED_APIS.iter().find(|api| !apis.iter().any(|(key, _)| key == *api));
+    let shapes = Shapes::read();
+    let apis = served(address);
+    let lacks = REQUIRED_APIS
+        .iter()
+        .find(|api| !apis.iter().any(|(key, _)| key == *api));
     assert_eq!(lacks, None, "it is not advertised, so not sent");
-    let without_shape = apis.iter().find(|of| shapes.make(**of, 0, false, &mut Rng(seed)).is_none());
+    let without_shape = apis
+        .iter()
+        .find(|of| shapes.make(**of, 0, false, &mut Rng(seed)).is_none());
     assert_eq!(without_shape, None, "it has no shape, and is not sent");
     let parts = std::thread::scope(|scope| {
         let send = |thread: u64| {
-            let (shapes, apis) = (&shapes, &apis);
+            let shapes = &shapes;
+            let apis = &apis;
             move || {
                 let mut rng = Rng(seed.wrapping_mul(THREADS).wrapping_add(thread) << 32);
                 let mut met = FrameResults::default();
@@ -147,8 +174,13 @@ fn send(address: &str, count: u64, seed: u64) -> FrameResults {
                 met
             }
         };
-        let threads: Vec<_> = (0..THREADS).map(|thread| scope.spawn(send(thread))).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
+        let threads: Vec<_> = (0..THREADS)
+            .map(|thread| scope.spawn(send(thread)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap())
+            .collect::<Vec<_>>()
     });
     let mut met = FrameResults::default();
     parts.into_iter().for_each(|part| met += part);
@@ -157,7 +189,8 @@ fn send(address: &str, count: u64, seed: u64) -> FrameResults {
 
 #[test]
 fn hostile_frames_do_not_harm_the_node() {
-    let (count, seed) = (setting("MILLSTREAM_HOSTILE_FRAMES", FRAMES), setting("MILLSTREAM_HOSTILE_SEED", SEED));
+    let count = setting("MILLSTREAM_HOSTILE_FRAMES", FRAMES);
+    let seed = setting("MILLSTREAM_HOSTILE_SEED", SEED);
     let node = Node::start(&[]);
     let advertised = served(&node.kafka);
     let mut bystander = Bystander::start(&node);
@@ -167,14 +200,26 @@ fn hostile_frames_do_not_harm_the_node() {
     bystander.wait_for_progress();
     // Group sessions expire and pools release their memory.
     let grown = || resident_bytes(&node).saturating_sub(before);
-    eventually(&format!("the node gives memory back: {} bytes more", grown()), 2 * TIMEOUT, || {
-        (grown() < GROWTH_BYTES_MAX).then_some(())
-    });
+    eventually(
+        &format!("the node gives memory back: {} bytes more", grown()),
+        2 * TIMEOUT,
+        || (grown() < GROWTH_BYTES_MAX).then_some(()),
+    );
     eprintln!("{} versions of APIs", advertised.len());
-    eprintln!("{met:?}; resident: {before} bytes after the first tenth, {} after all", resident_bytes(&node));
+    eprintln!(
+        "{met:?}; resident: {before} bytes after the first tenth, {} after all",
+        resident_bytes(&node)
+    );
     // At least half of the frames must be valid and get a response.
-    assert!(met.whole * 2 >= met.sent && met.answered * 2 >= met.sent, "{met:?}");
+    assert!(
+        met.whole * 2 >= met.sent && met.answered * 2 >= met.sent,
+        "{met:?}"
+    );
     assert!(met.closed * 20 >= met.sent, "few were refused: {met:?}");
-    assert_eq!(served(&node.kafka), advertised, "the node is there, as it was");
+    assert_eq!(
+        served(&node.kafka),
+        advertised,
+        "the node is there, as it was"
+    );
     bystander.assert_unaffected(&node);
 }

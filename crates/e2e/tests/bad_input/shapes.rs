@@ -1,5 +1,6 @@
-//! Generates requests of every API from Kafka's message shapes, with valid headers and extreme values. On demand, one
-//! place is malformed: a length, a count, a null, a tag or the end of the frame.
+//! Generates requests of every API from Kafka's message shapes, with valid headers and extreme
+//! values. On demand, one place is malformed: a length, a count, a null, a tag or the end of the
+//! frame.
 
 use crate::bad_input::harness::{Body, Rng};
 use std::collections::BTreeMap;
@@ -7,8 +8,18 @@ use std::collections::BTreeMap;
 const TABLE: &str = include_str!("../../../kafka/protocol/src/shape/kafka.shapes");
 /// Maximum number of elements in a generated array.
 const ELEMENTS_MAX: u64 = 3;
-/// Names used in requests. There are only a few, so that requests refer to the same resources and create few of them.
-const NAMES: [&str; 8] = ["hostile-0", "hostile-1", "hostile-2", "", "x", "bad name", "\u{e9}\u{4e2d}", "."];
+/// Names used in requests. There are only a few, so that requests refer to the same resources and
+/// create few of them.
+const NAMES: [&str; 8] = [
+    "hostile-0",
+    "hostile-1",
+    "hostile-2",
+    "",
+    "x",
+    "bad name",
+    "\u{e9}\u{4e2d}",
+    ".",
+];
 
 /// Inclusive range of versions.
 #[derive(Debug, Clone, Copy)]
@@ -65,14 +76,23 @@ pub struct GeneratedRequest {
 impl Shapes {
     pub fn read() -> Self {
         let mut requests = BTreeMap::new();
-        let lines: Vec<&'static str> = TABLE.lines().filter(|line| !line.starts_with('#')).collect();
+        let lines: Vec<&'static str> = TABLE
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .collect();
         let mut at = 0;
         while at < lines.len() {
             let words: Vec<&str> = lines[at].split(' ').collect();
             at += 1;
             let fields = fields(&lines, &mut at, 1);
             if let ["request", key, _, flexible] = words[..] {
-                requests.insert(key.parse().unwrap(), Message { flexible: Versions::parse(flexible), fields });
+                requests.insert(
+                    key.parse().unwrap(),
+                    Message {
+                        flexible: Versions::parse(flexible),
+                        fields,
+                    },
+                );
             }
         }
         Self(requests)
@@ -89,18 +109,31 @@ impl Shapes {
         let message = self.0.get(&api)?;
         let is_flexible = message.flexible.has(version);
         let start = rng.0;
-        let mut writer =
-            Writer { rng, api, version, is_flexible, out: Vec::new(), places: 0, wrong_at: None, is_silent: false };
+        let mut writer = Writer {
+            rng,
+            api,
+            version,
+            is_flexible,
+            out: Vec::new(),
+            places: 0,
+            wrong_at: None,
+            is_silent: false,
+        };
         writer.fields(&message.fields);
         if wrong {
-            // The request is generated again from the same random state, with one of its places malformed.
+            // The request is generated again from the same random state, with one of its places
+            // malformed.
             let at = writer.rng.next() % u64::from(writer.places.max(1));
             writer.rng.0 = start;
             (writer.wrong_at, writer.places, writer.is_silent) = (Some(at as u32), 0, false);
             writer.out.clear();
             writer.fields(&message.fields);
         }
-        let head = Body::default().i16(api).i16(version).i32(correlation).text("frames");
+        let head = Body::default()
+            .i16(api)
+            .i16(version)
+            .i32(correlation)
+            .text("frames");
         let head = if is_flexible { head.raw(&[0]) } else { head };
         let is_silent = writer.is_silent;
         let mut frame = head.raw(&writer.out).0;
@@ -108,17 +141,26 @@ impl Shapes {
             let cut = (rng.next() as usize) % (frame.len() - 10);
             frame.truncate(10 + cut);
         }
-        Some(GeneratedRequest { frame, is_well_formed: !wrong, is_silent })
+        Some(GeneratedRequest {
+            frame,
+            is_well_formed: !wrong,
+            is_silent,
+        })
     }
 }
 
 fn fields(lines: &[&'static str], at: &mut usize, depth: usize) -> Vec<Field> {
     let mut found = Vec::new();
-    while let Some(line) = lines.get(*at).filter(|line| line.len() - line.trim_start().len() == depth) {
+    while let Some(line) = lines
+        .get(*at)
+        .filter(|line| line.len() - line.trim_start().len() == depth)
+    {
         *at += 1;
         let inner = fields(lines, at, depth + 1);
         let mut words = line.trim_start().split(' ');
-        let (name, kind, versions) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap());
+        let name = words.next().unwrap();
+        let kind = words.next().unwrap();
+        let versions = words.next().unwrap();
         let element = kind.strip_prefix("[]");
         let mut field = Field {
             name,
@@ -135,7 +177,8 @@ fn fields(lines: &[&'static str], at: &mut usize, depth: usize) -> Vec<Field> {
                 ("null", versions) => field.nullable = Versions::parse(versions),
                 (_, tag) => {
                     let (number, versions) = tag.split_once('@').unwrap();
-                    (field.tag, field.tagged) = (number.parse().unwrap(), Versions::parse(versions));
+                    (field.tag, field.tagged) =
+                        (number.parse().unwrap(), Versions::parse(versions));
                 }
             }
         }
@@ -170,11 +213,21 @@ impl Writer<'_> {
         self.out.push(number as u8);
     }
 
-    /// Writes a length or count, with -1 for null. Writes another number if this is the malformed place.
+    /// Writes a length or count, with -1 for null. Writes another number if this is the malformed
+    /// place.
     fn count(&mut self, count: i32, is_wide: bool) {
         let is_wrong = self.wrong_at == Some(self.places);
         self.places += 1;
-        let wrong_counts = [-1, -2, 0, count + 1, count - 1, 1_000_000, i32::MAX, i32::MIN];
+        let wrong_counts = [
+            -1,
+            -2,
+            0,
+            count + 1,
+            count - 1,
+            1_000_000,
+            i32::MAX,
+            i32::MIN,
+        ];
         let wrong_count = wrong_counts[self.below(8) as usize];
         let announced = if is_wrong { wrong_count } else { count };
         match (self.is_flexible, is_wide) {
@@ -188,12 +241,20 @@ impl Writer<'_> {
     fn fields(&mut self, fields: &[Field]) {
         let version = self.version;
         let here = |field: &&Field| field.versions.has(version);
-        fields.iter().filter(here).filter(|field| !field.tagged.has(version)).for_each(|field| self.value(field));
+        fields
+            .iter()
+            .filter(here)
+            .filter(|field| !field.tagged.has(version))
+            .for_each(|field| self.value(field));
         if !self.is_flexible {
             return;
         }
         let mut tags = Vec::new();
-        for field in fields.iter().filter(here).filter(|field| field.tagged.has(version)) {
+        for field in fields
+            .iter()
+            .filter(here)
+            .filter(|field| field.tagged.has(version))
+        {
             if self.below(2) == 0 {
                 let before = std::mem::take(&mut self.out);
                 self.value(field);
@@ -260,8 +321,8 @@ impl Writer<'_> {
     }
 
     fn text(&mut self, name: &str) -> String {
-        // Settings of brokers and of all clients are not changed, because the client in the background must not be
-        // affected.
+        // Settings of brokers and of all clients are not changed, because the client in the
+        // background must not be affected.
         let pool: &[&str] = match name {
             "EntityName" | "User" => &["nobody"],
             "ProtocolType" => &["consumer", ""],
@@ -287,17 +348,32 @@ impl Writer<'_> {
     }
 
     fn number(&mut self, name: &str, kind: &str) -> i64 {
-        // Values that make a broker wait or create permanent resources are bounded. Other tests cover their limits.
+        // Values that make a broker wait or create permanent resources are bounded. Other tests
+        // cover their limits.
         let pool: &[i64] = match (name, kind) {
             (_, "bool") => &[0, 1],
             ("Acks", _) => &[-1, 1, 0, 2, -2],
-            ("MaxWaitMs" | "TimeoutMs" | "timeoutMs" | "RebalanceTimeoutMs", _) => &[0, 1, 50, -1, i64::MIN],
+            ("MaxWaitMs" | "TimeoutMs" | "timeoutMs" | "RebalanceTimeoutMs", _) => {
+                &[0, 1, 50, -1, i64::MIN]
+            }
             ("SessionTimeoutMs", _) => &[6_000, 0, -1, i32::MAX as i64],
             ("NumPartitions" | "Count", _) => &[1, 2, 0, -1, i32::MAX as i64],
             ("ResourceType", _) => &[2, 8, 16, 0, 99, -1],
             ("BrokerId", _) => &[7, -1, 0],
             (_, "float64") => &[0, 1, -1, i64::MAX, 0x7ff8_0000_0000_0000],
-            _ => &[0, 1, -1, 2, 1_000, 0x7fff, 0xffff, i32::MAX as i64, i32::MIN as i64, i64::MAX, i64::MIN],
+            _ => &[
+                0,
+                1,
+                -1,
+                2,
+                1_000,
+                0x7fff,
+                0xffff,
+                i32::MAX as i64,
+                i32::MIN as i64,
+                i64::MAX,
+                i64::MIN,
+            ],
         };
         let number = pool[self.below(pool.len() as u64) as usize];
         if name == "Acks" && self.api == 0 && number == 0 {

@@ -1,4 +1,5 @@
-//! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail during execution.
+//! SQL statements with syntax errors, endless nesting or unknown names, and queries that fail
+//! during execution.
 
 use crate::bad_input::harness::{assert_contains, assert_refused, file, post, rows};
 use millstream_e2e::{Bystander, Node};
@@ -9,20 +10,58 @@ fn an_invalid_statement_is_refused_with_a_reason() {
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "raw"]);
     let cases: [(&str, &[&str]); 15] = [
-        ("SELEC 1", &["can't be parsed", "found: SELEC", "Line: 1, Column: 1"]),
-        ("SELECT", &["can't be parsed", "Expected: an expression, found: EOF"]),
+        (
+            "SELEC 1",
+            &["can't be parsed", "found: SELEC", "Line: 1, Column: 1"],
+        ),
+        (
+            "SELECT",
+            &["can't be parsed", "Expected: an expression, found: EOF"],
+        ),
         ("", &["the request has no statement", "such as"]),
-        ("SELECT nope FROM raw", &["column \"nope\" does not exist in \"raw\"", "the columns are", "_value"]),
+        (
+            "SELECT nope FROM raw",
+            &[
+                "column \"nope\" does not exist in \"raw\"",
+                "the columns are",
+                "_value",
+            ],
+        ),
         ("SELECT raw.nope FROM raw", &["does not exist", "nope"]),
-        ("SELECT * FROM nope", &["topic or table \"nope\" does not exist", "the topics are", "raw"]),
+        (
+            "SELECT * FROM nope",
+            &[
+                "topic or table \"nope\" does not exist",
+                "the topics are",
+                "raw",
+            ],
+        ),
         ("SELECT nope(1)", &["nope"]),
-        ("DROP TABLE raw", &["DROP is not supported", "millstream topic delete"]),
-        ("INSERT INTO raw VALUES (1, 2)", &["2 values for 1 columns of \"raw\"", "one value per column"]),
+        (
+            "DROP TABLE raw",
+            &["DROP is not supported", "millstream topic delete"],
+        ),
+        (
+            "INSERT INTO raw VALUES (1, 2)",
+            &["2 values for 1 columns of \"raw\"", "one value per column"],
+        ),
         ("SELECT 1/0", &["division by zero"]),
-        ("SELECT CAST('x' AS INT)", &["Cannot cast string 'x'", "Int32"]),
-        ("CREATE STREAM s AS SELECT nope FROM raw", &["column \"nope\" does not exist"]),
-        ("CREATE STREAM s AS SELECT count(*) FROM raw", &["an aggregate such as count in a stream is not supported"]),
-        ("CREATE STREAM raw AS SELECT _value FROM raw", &["the topic it reads", "another topic"]),
+        (
+            "SELECT CAST('x' AS INT)",
+            &["Cannot cast string 'x'", "Int32"],
+        ),
+        (
+            "CREATE STREAM s AS SELECT nope FROM raw",
+            &["column \"nope\" does not exist"],
+        ),
+        (
+            "CREATE STREAM s AS SELECT count(*) FROM raw",
+            &["an aggregate such as count in a stream is not supported"],
+        ),
+        (
+            "CREATE STREAM raw AS SELECT _value FROM raw",
+            &["the topic it reads", "another topic"],
+        ),
         (
             "SELECT array_agg(value) FROM generate_series(1, 10000000)",
             &["64000000 bytes of memory", "sql.memory.bytes"],
@@ -33,16 +72,29 @@ fn an_invalid_statement_is_refused_with_a_reason() {
         bystander.wait_for_progress();
     }
     invalid_requests_and_files_are_refused(&node);
-    assert_eq!(rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT 1 AS n"]))[0]["n"], 1);
+    assert_eq!(
+        rows(&node.ok(&["sql", "-o", "json", "-c", "SELECT 1 AS n"]))[0]["n"],
+        1
+    );
     bystander.assert_unaffected(&node);
 }
 
 fn invalid_requests_and_files_are_refused(node: &Node) {
     let form = r#"{"query":"SELECT 1","format":"xml"}"#;
-    let (status, answer) = post(node, "/v1/sql", &[("content-type", "application/json")], form);
+    let (status, answer) = post(
+        node,
+        "/v1/sql",
+        &[("content-type", "application/json")],
+        form,
+    );
     assert_eq!(status, 400);
     assert_contains(&answer, &["unknown variant `xml`", "`csv`"]);
-    assert_refused(node, &["sql", "-f", "/nowhere.sql"], 1, &["can't read /nowhere.sql"]);
+    assert_refused(
+        node,
+        &["sql", "-f", "/nowhere.sql"],
+        1,
+        &["can't read /nowhere.sql"],
+    );
     let binary = file(node, "binary.sql", [0xff, 0xfe, 0]);
     assert_refused(node, &["sql", "-f", &binary], 1, &["binary.sql", "UTF-8"]);
     let huge = file(node, "huge.sql", "x".repeat(9 << 20));
@@ -53,8 +105,16 @@ fn invalid_requests_and_files_are_refused(node: &Node) {
 fn fails(node: &Node, statement: &str, words: &[&str]) {
     assert_refused(node, &["sql", "-c", statement], 1, words);
     let body = serde_json::json!({"query": statement}).to_string();
-    let (status, answer) = post(node, "/v1/sql", &[("content-type", "application/json")], body);
-    assert!([400, 404, 503, 504].contains(&status), "{statement}: {status} {answer}");
+    let (status, answer) = post(
+        node,
+        "/v1/sql",
+        &[("content-type", "application/json")],
+        body,
+    );
+    assert!(
+        [400, 404, 503, 504].contains(&status),
+        "{statement}: {status} {answer}"
+    );
     assert_contains(&answer, &["\"error\"", "\"kind\"", "\"message\""]);
 }
 
@@ -73,7 +133,9 @@ fn deeply_nested_statement_is_refused() {
     let mut bystander = Bystander::start(&node);
     node.ok(&["topic", "create", "raw"]);
     let n = 10_000;
-    let around = |open: &str, inner: &str, close: &str| format!("{}{inner}{}", open.repeat(n), close.repeat(n));
+    let around = |open: &str, inner: &str, close: &str| {
+        format!("{}{inner}{}", open.repeat(n), close.repeat(n))
+    };
     let statements = [
         format!("SELECT {}", around("(", "1", ")")),
         format!("SELECT {}1", "- ".repeat(n)),
@@ -86,7 +148,10 @@ fn deeply_nested_statement_is_refused() {
         format!("SELECT {}", around("CASE WHEN true THEN ", "1", " END")),
         format!("SELECT {}", around("[", "1", "]")),
         format!("SELECT * FROM {}", around("(SELECT * FROM ", "raw", ")")),
-        format!("SELECT 1 WHERE {}", around("EXISTS(SELECT 1 WHERE ", "true", ")")),
+        format!(
+            "SELECT 1 WHERE {}",
+            around("EXISTS(SELECT 1 WHERE ", "true", ")")
+        ),
         format!("SELECT 1{}", " UNION ALL SELECT 1".repeat(n)),
         format!("SELECT * FROM raw{}", " JOIN raw USING (_offset)".repeat(n)),
         format!("SELECT _value{} FROM raw", "[0]".repeat(n)),
@@ -103,12 +168,21 @@ fn deeply_nested_statement_is_refused() {
         let output = node.run(&["sql", "-f", &path]);
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "statement {index}: {error}");
-        let is_explained = error.contains("simplify it or split it") || error.contains("can't be parsed");
+        let is_explained =
+            error.contains("simplify it or split it") || error.contains("can't be parsed");
         assert!(is_explained, "statement {index}: {error}");
         bystander.wait_for_progress();
     }
-    let stream = format!("CREATE STREAM s AS SELECT {} FROM raw", around("(", "1", ")"));
-    assert_refused(&node, &["stream", "create", &stream], 1, &["nesting depth of 10000", "the limit is 64"]);
+    let stream = format!(
+        "CREATE STREAM s AS SELECT {} FROM raw",
+        around("(", "1", ")")
+    );
+    assert_refused(
+        &node,
+        &["stream", "create", &stream],
+        1,
+        &["nesting depth of 10000", "the limit is 64"],
+    );
     bystander.assert_unaffected(&node);
 }
 
@@ -121,12 +195,27 @@ fn failing_query_prints_its_rows_and_then_the_error() {
     for format in ["table", "json"] {
         let output = node.run(&["sql", "-o", format, "-c", query]);
         assert_eq!(output.status.code(), Some(1));
-        assert_contains(&String::from_utf8_lossy(&output.stderr), &["division by zero"]);
-        assert!(output.stdout.len() > 10_000, "the rows before it are printed");
-        assert!(!String::from_utf8_lossy(&output.stdout).contains("division by zero"), "and are rows only");
+        assert_contains(
+            &String::from_utf8_lossy(&output.stderr),
+            &["division by zero"],
+        );
+        assert!(
+            output.stdout.len() > 10_000,
+            "the rows before it are printed"
+        );
+        assert!(
+            !String::from_utf8_lossy(&output.stdout).contains("division by zero"),
+            "and are rows only"
+        );
     }
     // CSV cannot represent an error: the response is truncated, and the log contains the cause.
-    assert_eq!(node.run(&["sql", "-o", "csv", "-c", query]).status.code(), Some(1));
-    assert_contains(&node.log(), &["a query failed while it returned rows", "division by zero"]);
+    assert_eq!(
+        node.run(&["sql", "-o", "csv", "-c", query]).status.code(),
+        Some(1)
+    );
+    assert_contains(
+        &node.log(),
+        &["a query failed while it returned rows", "division by zero"],
+    );
     bystander.assert_unaffected(&node);
 }

@@ -1,7 +1,9 @@
-//! An object store that refuses requests: wrong credentials, throttling, or an unreachable server. Producing must still
-//! work, and offloading must resume when the store is available again.
+//! An object store that refuses requests: wrong credentials, throttling, or an unreachable server.
+//! Producing must still work, and offloading must resume when the store is available again.
 
-use crate::bad_input::harness::{TIMEOUT, assert_contains, assert_refused, deployment, records, rows};
+use crate::bad_input::harness::{
+    TIMEOUT, assert_contains, assert_refused, deployment, records, rows,
+};
 use millstream_e2e::{Bystander, Family, Node, eventually};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -29,7 +31,10 @@ impl RefusingStore {
                 std::thread::spawn(move || refuse(&stream, status, code));
             }
         });
-        Self { endpoint: format!("http://{address}"), ended }
+        Self {
+            endpoint: format!("http://{address}"),
+            ended,
+        }
     }
 }
 
@@ -45,7 +50,9 @@ impl Drop for RefusingStore {
 fn refuse(mut stream: &TcpStream, status: &str, code: &str) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
-        let (mut line, mut length, mut head) = (String::new(), 0, true);
+        let mut line = String::new();
+        let mut length = 0;
+        let mut head = true;
         while head {
             line.clear();
             if reader.read_line(&mut line).unwrap_or(0) == 0 {
@@ -71,11 +78,20 @@ fn refuse(mut stream: &TcpStream, status: &str, code: &str) {
     }
 }
 
-/// Checks all operations of a topic whose store at `endpoint` refuses requests with an error that contains `words`.
+/// Checks all operations of a topic whose store at `endpoint` refuses requests with an error that
+/// contains `words`.
 fn assert_refusal_is_harmless(endpoint: &str, words: &[&str]) {
     let endpoint_setting = format!("tier.store.endpoint={endpoint}");
-    let settings = ["tier.url=s3://cold/x", &endpoint_setting, "tier.store.allow.http=true", "tier.interval.ms=200"];
-    let keys = ["tier.store.access.key.id=me", "tier.store.secret.access.key=not-to-be-logged"];
+    let settings = [
+        "tier.url=s3://cold/x",
+        &endpoint_setting,
+        "tier.store.allow.http=true",
+        "tier.interval.ms=200",
+    ];
+    let keys = [
+        "tier.store.access.key.id=me",
+        "tier.store.secret.access.key=not-to-be-logged",
+    ];
     let node = Node::start(&[&settings[..], &keys].concat());
     let mut bystander = Bystander::start(&node);
     let config = [
@@ -88,29 +104,79 @@ fn assert_refusal_is_harmless(endpoint: &str, words: &[&str]) {
     ];
     node.ok(&[&["topic", "create", "history"][..], &config].concat());
     Family::FranzGo.produce(&node.kafka, "history", "none", &records(100, "cold"));
-    let next = ["s3://cold", "the node retries", "check that the object store is reachable and permits this"];
-    assert_refused(&node, &["tier", "offload", "history", "--drop-local"], 1, &[words, &next].concat());
+    let next = [
+        "s3://cold",
+        "the node retries",
+        "check that the object store is reachable and permits this",
+    ];
+    assert_refused(
+        &node,
+        &["tier", "offload", "history", "--drop-local"],
+        1,
+        &[words, &next].concat(),
+    );
     bystander.wait_for_progress();
     let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
-    assert_contains(status[0]["error"].as_str().unwrap(), &[words, &next].concat());
-    assert_eq!((&status[0]["segments_cold"], &status[0]["local_start"]), (&json!(0), &json!(0)), "nothing is dropped");
-    assert_refused(&node, &["tier", "recover", "absent"], 1, &[words, &next].concat());
+    assert_contains(
+        status[0]["error"].as_str().unwrap(),
+        &[words, &next].concat(),
+    );
+    assert_eq!(
+        (&status[0]["segments_cold"], &status[0]["local_start"]),
+        (&json!(0), &json!(0)),
+        "nothing is dropped"
+    );
+    assert_refused(
+        &node,
+        &["tier", "recover", "absent"],
+        1,
+        &[words, &next].concat(),
+    );
     sink_reports_the_refusal(&node, endpoint, words);
     bystander.wait_for_progress();
     // The topic itself still works.
-    assert_eq!(Family::Librdkafka.consume(&node.kafka, "history", 100).len(), 100);
+    assert_eq!(
+        Family::Librdkafka
+            .consume(&node.kafka, "history", 100)
+            .len(),
+        100
+    );
     assert!(!node.log().contains("not-to-be-logged"));
     bystander.assert_unaffected(&node);
 }
 
 fn sink_reports_the_refusal(node: &Node, endpoint: &str, words: &[&str]) {
     let at = format!("endpoint={endpoint}");
-    let sink =
-        ["connector", "create", "snk", "--type", "object-store", "--topic", "history", "--set", "url=s3://lake/p"];
-    let secret = ["--set", "access_key_id=me", "--set", "secret_access_key=not-to-be-logged"];
-    node.ok(&[&sink[..], &["--set", "format=json-lines", "--set", &at], &secret].concat());
-    let row = deployment(node, "connector", "snk", |row| row["state"] == "retrying" && row["error"].is_string());
-    assert_contains(row["error"].as_str().unwrap(), &[words, &["s3://lake", "the connector retries"]].concat());
+    let sink = [
+        "connector",
+        "create",
+        "snk",
+        "--type",
+        "object-store",
+        "--topic",
+        "history",
+        "--set",
+        "url=s3://lake/p",
+    ];
+    let secret = [
+        "--set",
+        "access_key_id=me",
+        "--set",
+        "secret_access_key=not-to-be-logged",
+    ];
+    node.ok(&[
+        &sink[..],
+        &["--set", "format=json-lines", "--set", &at],
+        &secret,
+    ]
+    .concat());
+    let row = deployment(node, "connector", "snk", |row| {
+        row["state"] == "retrying" && row["error"].is_string()
+    });
+    assert_contains(
+        row["error"].as_str().unwrap(),
+        &[words, &["s3://lake", "the connector retries"]].concat(),
+    );
 }
 
 #[test]
@@ -128,23 +194,38 @@ fn a_throttling_store_is_reported_and_harmless() {
 #[test]
 fn an_unreachable_store_is_reported_and_harmless() {
     // The listener is dropped immediately, so nothing listens on this port.
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
     assert_refusal_is_harmless(&format!("http://{address}"), &["Connection refused"]);
 }
 
 #[test]
 fn offload_resumes_when_the_folder_is_writable() {
     let folder = tempfile::tempdir().unwrap();
-    let (store, away) = (folder.path().join("store"), folder.path().join("away"));
+    let store = folder.path().join("store");
+    let away = folder.path().join("away");
     let url = format!("tier.url={}", store.display());
     let node = Node::start(&[&url, "tier.interval.ms=200"]);
     let bystander = Bystander::start(&node);
-    node.ok(&["topic", "create", "history", "--config", "remote.storage.enable=true"]);
+    node.ok(&[
+        "topic",
+        "create",
+        "history",
+        "--config",
+        "remote.storage.enable=true",
+    ]);
     Family::FranzGo.produce(&node.kafka, "history", "none", &records(100, "cold"));
     // A file replaces the folder of the store.
     let _ = std::fs::rename(&store, &away);
     std::fs::write(&store, "not a folder").unwrap();
-    assert_refused(&node, &["tier", "offload", "history"], 1, &["history", "Not a directory", "the node retries"]);
+    assert_refused(
+        &node,
+        &["tier", "offload", "history"],
+        1,
+        &["history", "Not a directory", "the node retries"],
+    );
     std::fs::remove_file(&store).unwrap();
     if std::fs::rename(&away, &store).is_err() {
         std::fs::create_dir(&store).unwrap();
@@ -152,8 +233,14 @@ fn offload_resumes_when_the_folder_is_writable() {
     node.ok(&["tier", "offload", "history", "--drop-local"]);
     eventually("the segment is cold", TIMEOUT, || {
         let status = rows(&node.ok(&["tier", "status", "history", "-o", "json"]));
-        (status[0]["segments_cold"].as_u64() > Some(0) && status[0]["error"].is_null()).then_some(())
+        (status[0]["segments_cold"].as_u64() > Some(0) && status[0]["error"].is_null())
+            .then_some(())
     });
-    assert_eq!(Family::Librdkafka.consume(&node.kafka, "history", 100).len(), 100);
+    assert_eq!(
+        Family::Librdkafka
+            .consume(&node.kafka, "history", 100)
+            .len(),
+        100
+    );
     bystander.assert_unaffected(&node);
 }

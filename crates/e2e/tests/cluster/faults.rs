@@ -1,7 +1,9 @@
-//! Four client families work while nodes are killed, paused and cut off. Their histories must be clean.
+//! Four client families work while nodes are killed, paused and cut off. Their histories must be
+//! clean.
 //!
-//! The first round hits the home node with each fault until another node has taken over. `MILLSTREAM_FAULT_ROUNDS` adds
-//! rounds with random victims and durations, drawn from `MILLSTREAM_FAULT_SEED`.
+//! The first round hits the home node with each fault until another node has taken over.
+//! `MILLSTREAM_FAULT_ROUNDS` adds rounds with random victims and durations, drawn from
+//! `MILLSTREAM_FAULT_SEED`.
 
 use crate::cluster::PATIENCE;
 use crate::cluster::history::{History, Log, PARTITIONS, position};
@@ -33,8 +35,16 @@ enum Fault {
 impl Fault {
     /// Variant 0 of each kind takes exactly the victim out of the cluster.
     fn new(kind: u64, victim: usize, variant: u64) -> Self {
-        let (next, last) = ((victim + 1) % 3, (victim + 2) % 3);
-        let from = |hosts: &[usize]| Self::Cut(hosts.iter().flat_map(|to| [(victim, *to), (*to, victim)]).collect());
+        let next = (victim + 1) % 3;
+        let last = (victim + 2) % 3;
+        let from = |hosts: &[usize]| {
+            Self::Cut(
+                hosts
+                    .iter()
+                    .flat_map(|to| [(victim, *to), (*to, victim)])
+                    .collect(),
+            )
+        };
         match (kind, variant) {
             (0, 1) => Self::Kill(vec![victim, next]),
             (0, 2) => Self::Kill(vec![victim, next, last]),
@@ -62,19 +72,27 @@ struct Testbed {
 
 #[test]
 fn histories_of_four_client_families_are_clean() {
-    let variable = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (rounds, seed) = (variable("MILLSTREAM_FAULT_ROUNDS", 0), variable("MILLSTREAM_FAULT_SEED", 1));
+    let variable =
+        |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let rounds = variable("MILLSTREAM_FAULT_ROUNDS", 0);
+    let seed = variable("MILLSTREAM_FAULT_SEED", 1);
     let mut testbed = Testbed::start();
     for step in 0..(rounds + 1) * 3 {
-        let draw = |what: &str, bound| BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step, what)) % bound;
+        let draw = |what: &str, bound| {
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step, what)) % bound
+        };
         let home = testbed.until_recovered();
         if step < 3 {
-            testbed.inject(&Fault::new(step, home, 0), |testbed| testbed.until_replaced(home));
+            testbed.inject(&Fault::new(step, home, 0), |testbed| {
+                testbed.until_replaced(home)
+            });
         } else {
             let victim = (home + [0, 0, 0, 1, 2][draw("victim", 5) as usize]) % 3;
             let duration = Duration::from_millis(draw("duration", 6_000));
             eprintln!("step {step}: the home is host {home}, the fault lasts {duration:?}");
-            testbed.inject(&Fault::new(step % 3, victim, draw("variant", 8)), |_| std::thread::sleep(duration));
+            testbed.inject(&Fault::new(step % 3, victim, draw("variant", 8)), |_| {
+                std::thread::sleep(duration)
+            });
         }
     }
     testbed.until_recovered();
@@ -83,7 +101,9 @@ fn histories_of_four_client_families_are_clean() {
 }
 
 fn addresses(port: u16) -> String {
-    [0, 1, 2].map(|host| format!("{}:{port}", address(host))).join(",")
+    [0, 1, 2]
+        .map(|host| format!("{}:{port}", address(host)))
+        .join(",")
 }
 
 /// All nodes get the same list and token, as on a container platform.
@@ -96,29 +116,62 @@ fn start_node(hosts: &Hosts, host: usize, token: &str) -> Node {
     ];
     let mut settings: Vec<&str> = settings.iter().map(String::as_str).collect();
     settings.push("allow.unauthenticated.remote=true");
-    settings.extend(["offsets.topic.num.partitions=4", "transaction.state.log.num.partitions=4"]);
+    settings.extend([
+        "offsets.topic.num.partitions=4",
+        "transaction.state.log.num.partitions=4",
+    ]);
     let runner = hosts.command(host, "env");
     let words = std::iter::once(runner.get_program()).chain(runner.get_args());
-    Node::start_with_runner(|_| words.map(|word| word.to_str().unwrap().to_owned()).collect(), &settings)
+    Node::start_with_runner(
+        |_| {
+            words
+                .map(|word| word.to_str().unwrap().to_owned())
+                .collect()
+        },
+        &settings,
+    )
 }
 
 impl Testbed {
     fn start() -> Self {
         let hosts = Hosts::create();
-        let token = run_program(Command::new(binary()).args(["cluster", "join-token", "--new"]), "");
+        let token = run_program(
+            Command::new(binary()).args(["cluster", "join-token", "--new"]),
+            "",
+        );
         let nodes = std::thread::scope(|scope| {
-            let (hosts, token) = (&hosts, token.trim());
-            [0, 1, 2].map(|host| scope.spawn(move || start_node(hosts, host, token))).map(|node| node.join().unwrap())
+            let hosts = &hosts;
+            let token = token.trim();
+            [0, 1, 2]
+                .map(|host| scope.spawn(move || start_node(hosts, host, token)))
+                .map(|node| node.join().unwrap())
         });
-        let mut testbed = Self { workloads: Vec::new(), nodes: nodes.into(), hosts };
+        let mut testbed = Self {
+            workloads: Vec::new(),
+            nodes: nodes.into(),
+            hosts,
+        };
         let home = testbed.until_recovered();
         for (family, topic) in FAMILIES {
             run_program(
-                testbed.cli(home).args(["topic", "create", topic, "--partitions", &PARTITIONS.to_string()]),
+                testbed.cli(home).args([
+                    "topic",
+                    "create",
+                    topic,
+                    "--partitions",
+                    &PARTITIONS.to_string(),
+                ]),
                 "",
             );
-            let program = family.history(testbed.hosts.command(CLIENTS, "env"), &[&addresses(9092), topic, PAUSE_MS]);
-            testbed.workloads.push(Workload { topic, program, history: History::default() });
+            let program = family.history(
+                testbed.hosts.command(CLIENTS, "env"),
+                &[&addresses(9092), topic, PAUSE_MS],
+            );
+            testbed.workloads.push(Workload {
+                topic,
+                program,
+                history: History::default(),
+            });
         }
         testbed
     }
@@ -131,10 +184,19 @@ impl Testbed {
 
     /// Returns the host of the home node and the rows of `cluster status`.
     fn status(&self, asked: usize) -> Option<(usize, Vec<Value>)> {
-        let output = self.cli(asked).args(["cluster", "status", "-o", "json"]).output().unwrap();
+        let output = self
+            .cli(asked)
+            .args(["cluster", "status", "-o", "json"])
+            .output()
+            .unwrap();
         let rows = crate::cluster::json_lines(&String::from_utf8(output.stdout).unwrap());
         let home = rows.iter().find(|row| row["home"] == true)?;
-        Some((self.nodes.iter().position(|node| home["address"] == node.kafka.as_str())?, rows))
+        Some((
+            self.nodes
+                .iter()
+                .position(|node| home["address"] == node.kafka.as_str())?,
+            rows,
+        ))
     }
 
     fn inject(&mut self, fault: &Fault, meanwhile: impl FnOnce(&Self)) {
@@ -149,7 +211,12 @@ impl Testbed {
                 meanwhile(self);
                 // A start waits for a majority.
                 std::thread::scope(|scope| {
-                    for (_, node) in self.nodes.iter_mut().enumerate().filter(|(host, _)| victims.contains(host)) {
+                    for (_, node) in self
+                        .nodes
+                        .iter_mut()
+                        .enumerate()
+                        .filter(|(host, _)| victims.contains(host))
+                    {
                         scope.spawn(move || node.restart());
                     }
                 });
@@ -160,9 +227,13 @@ impl Testbed {
                 self.nodes[*victim].signal("CONT");
             }
             Fault::Cut(links) => {
-                links.iter().for_each(|(from, to)| self.hosts.cut(*from, *to));
+                links
+                    .iter()
+                    .for_each(|(from, to)| self.hosts.cut(*from, *to));
                 meanwhile(self);
-                links.iter().for_each(|(from, to)| self.hosts.heal(*from, *to));
+                links
+                    .iter()
+                    .for_each(|(from, to)| self.hosts.heal(*from, *to));
             }
         }
     }
@@ -173,36 +244,69 @@ impl Testbed {
         });
     }
 
-    /// Waits until every client has succeeded again and all replicas are in sync. Returns the host of the home node.
+    /// Waits until every client has succeeded again and all replicas are in sync. Returns the host
+    /// of the home node.
     fn until_recovered(&mut self) -> usize {
-        let before: Vec<_> = self.workloads.iter_mut().map(|workload| workload.observe().progress()).collect();
+        let before: Vec<_> = self
+            .workloads
+            .iter_mut()
+            .map(|workload| workload.observe().progress())
+            .collect();
         for (workload, before) in self.workloads.iter_mut().zip(before) {
-            eventually(&format!("{} gets beyond {before:?}", workload.topic), PATIENCE, || {
-                workload.observe().progress().iter().zip(before).all(|(now, before)| *now > before).then_some(())
-            });
+            eventually(
+                &format!("{} gets beyond {before:?}", workload.topic),
+                PATIENCE,
+                || {
+                    workload
+                        .observe()
+                        .progress()
+                        .iter()
+                        .zip(before)
+                        .all(|(now, before)| *now > before)
+                        .then_some(())
+                },
+            );
         }
         eventually("three nodes are in sync", PATIENCE, || {
             let (home, rows) = self.status(0)?;
-            let is_fine = |row: &&Value| row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == "";
+            let is_fine = |row: &&Value| {
+                row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == ""
+            };
             (rows.iter().filter(is_fine).count() == 3).then_some(home)
         })
     }
 
     fn check_histories(&mut self) {
-        self.workloads.iter_mut().for_each(|workload| workload.program.end_input());
+        self.workloads
+            .iter_mut()
+            .for_each(|workload| workload.program.end_input());
         for workload in &mut self.workloads {
             let what = format!("{} has read all acknowledged records", workload.topic);
-            eventually(&what, PATIENCE, || workload.observe().is_complete().then_some(()));
+            eventually(&what, PATIENCE, || {
+                workload.observe().is_complete().then_some(())
+            });
         }
-        let mut reader = self.hosts.command(CLIENTS, clients_folder().join("python/bin/python").to_str().unwrap());
+        let mut reader = self.hosts.command(
+            CLIENTS,
+            clients_folder().join("python/bin/python").to_str().unwrap(),
+        );
         reader.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/history.py"));
-        reader.args(["log", &addresses(9092)]).args(FAMILIES.map(|(_, topic)| topic));
+        reader
+            .args(["log", &addresses(9092)])
+            .args(FAMILIES.map(|(_, topic)| topic));
         let lines = crate::cluster::json_lines(&run_program(&mut reader, ""));
         for Workload { topic, history, .. } in &self.workloads {
             let own = lines.iter().filter(|line| line["topic"] == *topic);
-            let log: Log = own.map(|line| (position(line), line["read"].as_str().unwrap().to_owned())).collect();
+            let log: Log = own
+                .map(|line| (position(line), line["read"].as_str().unwrap().to_owned()))
+                .collect();
             let found = history.check(&log);
-            assert!(found.is_empty(), "{topic}: {} violations: {:#?}", found.len(), &found[..found.len().min(20)]);
+            assert!(
+                found.is_empty(),
+                "{topic}: {} violations: {:#?}",
+                found.len(),
+                &found[..found.len().min(20)]
+            );
             eprintln!("{topic}: {} committed records, no violation", log.len());
         }
     }
@@ -211,10 +315,13 @@ impl Testbed {
         for (_, topic) in FAMILIES {
             for partition in 0..PARTITIONS {
                 let segment = format!("{topic}-{partition}/{:020}.log", 0);
-                let content = |host: usize| std::fs::read(self.nodes[host].data().join(&segment)).unwrap();
-                eventually(&format!("all nodes have the same {segment}"), PATIENCE, || {
-                    (content(0) == content(1) && content(1) == content(2)).then_some(())
-                });
+                let content =
+                    |host: usize| std::fs::read(self.nodes[host].data().join(&segment)).unwrap();
+                eventually(
+                    &format!("all nodes have the same {segment}"),
+                    PATIENCE,
+                    || (content(0) == content(1) && content(1) == content(2)).then_some(()),
+                );
             }
         }
     }
@@ -227,17 +334,27 @@ impl Drop for Testbed {
         }
         for (host, log) in self.nodes.iter().map(Node::log).enumerate() {
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("log of host {host}:\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
+            eprintln!(
+                "log of host {host}:\n{}",
+                lines[lines.len().saturating_sub(40)..].join("\n")
+            );
         }
         for workload in &self.workloads {
-            eprintln!("progress of {}: {:?}", workload.topic, workload.history.progress());
+            eprintln!(
+                "progress of {}: {:?}",
+                workload.topic,
+                workload.history.progress()
+            );
         }
     }
 }
 
 impl Workload {
     fn observe(&mut self) -> &History {
-        self.program.take_seen().iter().for_each(|line| self.history.add(line));
+        self.program
+            .take_seen()
+            .iter()
+            .for_each(|line| self.history.add(line));
         assert_eq!(self.history.violations.first(), None, "{}", self.topic);
         &self.history
     }

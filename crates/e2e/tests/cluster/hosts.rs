@@ -21,23 +21,37 @@ fn hardware_address(host: usize) -> String {
 impl Hosts {
     pub fn create() -> Self {
         let bridge = Network::with_free(&[]);
-        let Network::Own { user, .. } = bridge else { panic!("this test needs network namespaces: see unshare(1)") };
+        let Network::Own { user, .. } = bridge else {
+            panic!("this test needs network namespaces: see unshare(1)")
+        };
         let mut links = "link add name lan type bridge\n".to_owned();
         let mut hosts = Self(Vec::new());
         for host in 0..CLIENTS {
             let mut command = bridge.command("unshare");
-            command.args(["--net", "sh", "-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+            command
+                .args(["--net", "sh", "-c", "echo; read line"])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped());
             let mut holder = command.spawn().unwrap();
             holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
-            links += &format!("link add name port{host} type veth peer name lan netns {}\n", holder.id());
+            links += &format!(
+                "link add name port{host} type veth peer name lan netns {}\n",
+                holder.id()
+            );
             links += &format!("link set dev port{host} master lan up\n");
             hosts.0.push(Network::Own { holder, user });
         }
         hosts.0.push(bridge);
         hosts.ip(CLIENTS, &links);
         for host in 0..=CLIENTS {
-            let up = format!("link set dev lo up\nlink set dev lan address {} up", hardware_address(host));
-            hosts.ip(host, &format!("{up}\naddress add {}/24 dev lan\n", address(host)));
+            let up = format!(
+                "link set dev lo up\nlink set dev lan address {} up",
+                hardware_address(host)
+            );
+            hosts.ip(
+                host,
+                &format!("{up}\naddress add {}/24 dev lan\n", address(host)),
+            );
         }
         hosts
     }
@@ -46,7 +60,8 @@ impl Hosts {
         self.0[host].command(program)
     }
 
-    /// Drops all packets in one direction without telling the sender: they go to a hardware address that no host has.
+    /// Drops all packets in one direction without telling the sender: they go to a hardware address
+    /// that no host has.
     pub fn cut(&self, from: usize, to: usize) {
         self.route(from, to, &hardware_address(99));
     }
@@ -56,7 +71,13 @@ impl Hosts {
     }
 
     fn route(&self, from: usize, to: usize, hardware: &str) {
-        self.ip(from, &format!("neighbour replace {} lladdr {hardware} dev lan nud permanent\n", address(to)));
+        self.ip(
+            from,
+            &format!(
+                "neighbour replace {} lladdr {hardware} dev lan nud permanent\n",
+                address(to)
+            ),
+        );
     }
 
     fn ip(&self, host: usize, lines: &str) {

@@ -7,9 +7,13 @@ use std::process::Command;
 
 #[test]
 fn a_synced_topic_continues_when_two_of_three_machines_return() {
-    let mut cluster = Cluster { nodes: vec![start_machine(&[])] };
+    let mut cluster = Cluster {
+        nodes: vec![start_machine(&[])],
+    };
     let join = format!("cluster.join={}", cluster.nodes[0].cluster);
-    cluster.nodes.extend([start_machine(&[&join]), start_machine(&[&join])]);
+    cluster
+        .nodes
+        .extend([start_machine(&[&join]), start_machine(&[&join])]);
     cluster.nodes[0].ok(&["topic", "create", "numbers", "--partitions", "1"]);
     cluster.until_in_sync(3);
     produce(&cluster.nodes[0], "1\n");
@@ -20,7 +24,12 @@ fn a_synced_topic_continues_when_two_of_three_machines_return() {
     produce(&cluster.nodes[0], "2\n");
 
     // All nodes stop in one step, so that none of them notices the end of another.
-    run_program(Command::new("kill").arg("-STOP").args(cluster.nodes.iter().map(|node| node.pid().to_string())), "");
+    run_program(
+        Command::new("kill")
+            .arg("-STOP")
+            .args(cluster.nodes.iter().map(|node| node.pid().to_string())),
+        "",
+    );
     cluster.nodes.iter_mut().for_each(Node::kill);
     std::thread::scope(|scope| {
         for node in &mut cluster.nodes[1..] {
@@ -31,15 +40,24 @@ fn a_synced_topic_continues_when_two_of_three_machines_return() {
 
     let survivor = &cluster.nodes[1];
     let consume = ["topic", "consume", "numbers"];
-    eventually("the records are readable", PATIENCE, || survivor.run_if_alive(&consume).filter(|all| all == "1\n2\n"));
+    eventually("the records are readable", PATIENCE, || {
+        survivor
+            .run_if_alive(&consume)
+            .filter(|all| all == "1\n2\n")
+    });
     produce(survivor, "3\n");
     assert_eq!(survivor.ok(&consume), "1\n2\n3\n");
 }
 
 fn produce(node: &Node, lines: &str) {
-    run_program(Command::new(binary()).args(["topic", "produce", "numbers", "--http", &node.http]), lines);
+    run_program(
+        Command::new(binary()).args(["topic", "produce", "numbers", "--http", &node.http]),
+        lines,
+    );
 }
 
 fn has_synced_topics(node: &Node) -> bool {
-    std::fs::read_to_string(node.data().join("metadata/quorum-state")).unwrap().contains("synced_topics")
+    std::fs::read_to_string(node.data().join("metadata/quorum-state"))
+        .unwrap()
+        .contains("synced_topics")
 }

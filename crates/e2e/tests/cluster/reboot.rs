@@ -10,15 +10,27 @@ pub const BOOT_ID: &str = "boot_id";
 
 #[test]
 fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
-    let mut cluster = Cluster { nodes: vec![start_machine(&[])] };
+    let mut cluster = Cluster {
+        nodes: vec![start_machine(&[])],
+    };
     let join = format!("cluster.join={}", cluster.nodes[0].cluster);
-    cluster.nodes.extend([start_machine(&[&join]), start_machine(&[&join])]);
-    cluster.nodes[0].ok(&["topic", "create", "input", "--partitions", &PARTITIONS.to_string()]);
+    cluster
+        .nodes
+        .extend([start_machine(&[&join]), start_machine(&[&join])]);
+    cluster.nodes[0].ok(&[
+        "topic",
+        "create",
+        "input",
+        "--partitions",
+        &PARTITIONS.to_string(),
+    ]);
     cluster.until_in_sync(3);
     let mut driver = Driver::start(&cluster.bootstrap(), "input", PARTITIONS);
     driver.wait_for_progress();
     cluster.nodes[0].kill();
-    eventually("another node is the home", PATIENCE, || (cluster.home(1) != 0).then_some(()));
+    eventually("another node is the home", PATIENCE, || {
+        (cluster.home(1) != 0).then_some(())
+    });
     driver.wait_for_progress();
 
     for is_home in [false, true] {
@@ -38,28 +50,42 @@ pub fn start_machine(settings: &[&str]) -> Node {
         let boot_id = folder.join(BOOT_ID);
         std::fs::write(&boot_id, "first").unwrap();
         let script = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
-        let words = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", script, boot_id.to_str().unwrap()];
+        let words = [
+            "unshare",
+            "--user",
+            "--map-root-user",
+            "--mount",
+            "sh",
+            "-c",
+            script,
+            boot_id.to_str().unwrap(),
+        ];
         words.map(str::to_owned).into()
     };
     let listener = format!("cluster.listener={}", reserved_address());
     Node::start_with_runner(runner, &[settings, &[listener.as_str()]].concat())
 }
 
-/// Kills the node, changes its boot id, and removes the newer half of its records, which were never synced.
+/// Kills the node, changes its boot id, and removes the newer half of its records, which were never
+/// synced.
 fn fail_power(node: &mut Node) {
     node.kill();
     std::fs::write(node.folder().join(BOOT_ID), format!("after-{}", node.pid())).unwrap();
     for partition in 0..PARTITIONS {
         let path = node.data().join(format!("input-{partition}/{:020}.log", 0));
         let segment = std::fs::File::options().write(true).open(path).unwrap();
-        segment.set_len(segment.metadata().unwrap().len() / 2).unwrap();
+        segment
+            .set_len(segment.metadata().unwrap().len() / 2)
+            .unwrap();
     }
 }
 
 fn until_survivors_are_in_sync(node: &Node) {
     eventually("the two running nodes are in sync", PATIENCE, || {
         let rows = json_lines(&node.run_if_alive(&["cluster", "status", "-o", "json"])?);
-        let in_sync = rows.iter().filter(|row| row["fenced"] == false && row["out_of_sync"] == 0);
+        let in_sync = rows
+            .iter()
+            .filter(|row| row["fenced"] == false && row["out_of_sync"] == 0);
         (in_sync.count() == 2).then_some(())
     });
 }

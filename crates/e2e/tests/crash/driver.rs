@@ -8,7 +8,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// Timeout for an acknowledgement, including a restart of the node. Generous because the machine is shared.
+/// Timeout for an acknowledgement, including a restart of the node. Generous because the machine is
+/// shared.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of acknowledgements after which the load counts as restored.
 const PROGRESS_ACKS: u64 = 60;
@@ -32,8 +33,14 @@ impl Driver {
     pub fn start(bootstrap: &str, topic: &str, partitions: u64) -> Self {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/crashing.py");
         let mut command = Command::new(clients_folder().join("python/bin/python"));
-        command.arg(program).args([bootstrap, topic, &partitions.to_string()]);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        command
+            .arg(program)
+            .args([bootstrap, topic, &partitions.to_string()]);
+        let mut process = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         let stdin = process.stdin.take();
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();
@@ -44,7 +51,12 @@ impl Driver {
                 }
             }
         });
-        Self { process, stdin, lines, acked: 0 }
+        Self {
+            process,
+            stdin,
+            lines,
+            acked: 0,
+        }
     }
 
     /// Waits until the node acknowledges new records again.
@@ -54,7 +66,10 @@ impl Driver {
         }
         let enough = self.acked + PROGRESS_ACKS;
         while self.acked < enough {
-            let line = self.lines.recv_timeout(TIMEOUT).expect("the node acknowledges nothing any more");
+            let line = self
+                .lines
+                .recv_timeout(TIMEOUT)
+                .expect("the node acknowledges nothing any more");
             self.acked = line["acked"].as_u64().unwrap_or(self.acked);
         }
     }
@@ -63,12 +78,34 @@ impl Driver {
     pub fn end(mut self) -> Sent {
         self.stdin = None;
         loop {
-            let line = self.lines.recv_timeout(TIMEOUT).expect("the driver prints its results");
-            let Some(done) = line["done"].as_array() else { continue };
-            assert_eq!(line["errors"], serde_json::json!([]), "no record may fail, because the producer retries");
-            let one = |ack: &Value| (ack[0].as_u64().unwrap(), ack[1].as_i64().unwrap(), ack[2].as_i64().unwrap());
-            let sent = Sent { count: line["sent"].as_u64().unwrap(), acked: done.iter().map(one).collect() };
-            assert_eq!(sent.acked.len() as u64, sent.count, "every record is acknowledged in the end");
+            let line = self
+                .lines
+                .recv_timeout(TIMEOUT)
+                .expect("the driver prints its results");
+            let Some(done) = line["done"].as_array() else {
+                continue;
+            };
+            assert_eq!(
+                line["errors"],
+                serde_json::json!([]),
+                "no record may fail, because the producer retries"
+            );
+            let one = |ack: &Value| {
+                (
+                    ack[0].as_u64().unwrap(),
+                    ack[1].as_i64().unwrap(),
+                    ack[2].as_i64().unwrap(),
+                )
+            };
+            let sent = Sent {
+                count: line["sent"].as_u64().unwrap(),
+                acked: done.iter().map(one).collect(),
+            };
+            assert_eq!(
+                sent.acked.len() as u64,
+                sent.count,
+                "every record is acknowledged in the end"
+            );
             return sent;
         }
     }

@@ -24,7 +24,14 @@ pub enum Phase {
     Group,
 }
 
-pub const PHASES: [Phase; 6] = [Phase::Load, Phase::Start, Phase::Topics, Phase::Deploy, Phase::Offload, Phase::Group];
+pub const PHASES: [Phase; 6] = [
+    Phase::Load,
+    Phase::Start,
+    Phase::Topics,
+    Phase::Deploy,
+    Phase::Offload,
+    Phase::Group,
+];
 
 /// Topic that the group members read, and its number of records.
 pub const GROUPED: &str = "grouped";
@@ -55,7 +62,11 @@ pub fn component() -> PathBuf {
 pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> InFlight {
     let command = |name: &str, args: &[&str]| {
         let mut command = Command::new(binary());
-        command.args(args).env("MILLSTREAM_HTTP", &node.http).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args(args)
+            .env("MILLSTREAM_HTTP", &node.http)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         InFlight::Command(phase, name.to_owned(), command.spawn().unwrap())
     };
     match phase {
@@ -66,7 +77,13 @@ pub fn begin(phase: Phase, round: u64, node: &Node, kafka: &str) -> InFlight {
         }
         Phase::Deploy => {
             let component = component().display().to_string();
-            command("", &["function", "deploy", "filtered", &component, "--input", "input", "--to", "filtered"])
+            command(
+                "",
+                &[
+                    "function", "deploy", "filtered", &component, "--input", "input", "--to",
+                    "filtered",
+                ],
+            )
         }
         Phase::Offload => command("", &["tier", "offload", "input", "--drop-local"]),
         Phase::Group => InFlight::Member(Family::FranzGo.group(kafka, GROUPED, "members")),
@@ -92,24 +109,44 @@ impl Acknowledged {
     }
 
     fn note(&mut self, member: &Interactive) {
-        let position = |record: &Value| (record["partition"].as_i64().unwrap(), record["offset"].as_i64().unwrap());
+        let position = |record: &Value| {
+            (
+                record["partition"].as_i64().unwrap(),
+                record["offset"].as_i64().unwrap(),
+            )
+        };
         self.seen.extend(member.records().iter().map(position));
     }
 
-    /// Checks that acknowledged results still exist: created topics exist, function generations have only increased,
-    /// and the group has read every record.
+    /// Checks that acknowledged results still exist: created topics exist, function generations
+    /// have only increased, and the group has read every record.
     pub fn check(&mut self, node: &Node, kafka: &str, timeout: Duration) {
         let rows = |args: &[&str]| -> Vec<Value> {
-            node.ok(args).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+            node.ok(args)
+                .lines()
+                .map(|line| serde_json::from_str(line).unwrap())
+                .collect()
         };
         let topics = rows(&["topic", "list", "-o", "json"]);
         for name in &self.topics {
             let found = topics.iter().find(|topic| topic["name"] == name.as_str());
-            assert_eq!(found.map(|topic| topic["partitions"].clone()), Some(12.into()), "topic {name} was made");
+            assert_eq!(
+                found.map(|topic| topic["partitions"].clone()),
+                Some(12.into()),
+                "topic {name} was made"
+            );
         }
         let functions = rows(&["function", "list", "-o", "json"]);
-        let generation = functions.iter().find(|row| row["name"] == "filtered").unwrap()["generation"].as_u64();
-        assert!(generation.unwrap() > self.deploys, "{generation:?} after {} more deploys", self.deploys);
+        let generation = functions
+            .iter()
+            .find(|row| row["name"] == "filtered")
+            .unwrap()["generation"]
+            .as_u64();
+        assert!(
+            generation.unwrap() > self.deploys,
+            "{generation:?} after {} more deploys",
+            self.deploys
+        );
         let last = Family::FranzGo.group(kafka, GROUPED, "members");
         millstream_e2e::eventually("the group has read everything", timeout, || {
             self.note(&last);

@@ -1,4 +1,5 @@
-//! Generates patterns and events as JSON from a seed. There are few names and values, so that patterns often match events.
+//! Generates patterns and events as JSON from a seed. There are few names and values, so that
+//! patterns often match events.
 
 const NAMES: [&str; 7] = ["a", "a", "b", "b", "c", "a.b", "é"];
 const STRINGS: [&str; 20] = [
@@ -23,12 +24,46 @@ const STRINGS: [&str; 20] = [
     "null",
     "😀",
 ];
-const NUMBERS: [&str; 14] =
-    ["0", "-0", "0.0", "1", "1.0", "1e0", "10e-1", "-2.5", "3", "300", "3e2", "300.0000001", "1e300", "5"];
-const WILDCARDS: [&str; 12] =
-    ["*", "x*", "*x", "x*x", "a\\\\*b", "a\\\\\\\\b", "*é*", "", "a*b", "**", "a\\\\b", "x\\\\"];
-const BLOCKS: [&str; 8] =
-    ["10.0.0.0/24", "10.0.0.0/8", "::1/64", "10.0.1.7/31", "10.0.0.0/33", "10.0.0.0", "x/8", "10.0.0.0/-1"];
+const NUMBERS: [&str; 14] = [
+    "0",
+    "-0",
+    "0.0",
+    "1",
+    "1.0",
+    "1e0",
+    "10e-1",
+    "-2.5",
+    "3",
+    "300",
+    "3e2",
+    "300.0000001",
+    "1e300",
+    "5",
+];
+const WILDCARDS: [&str; 12] = [
+    "*",
+    "x*",
+    "*x",
+    "x*x",
+    "a\\\\*b",
+    "a\\\\\\\\b",
+    "*é*",
+    "",
+    "a*b",
+    "**",
+    "a\\\\b",
+    "x\\\\",
+];
+const BLOCKS: [&str; 8] = [
+    "10.0.0.0/24",
+    "10.0.0.0/8",
+    "::1/64",
+    "10.0.1.7/31",
+    "10.0.0.0/33",
+    "10.0.0.0",
+    "x/8",
+    "10.0.0.0/-1",
+];
 /// Invalid match expressions and misplaced lists.
 const WRONG: [&str; 21] = [
     r#"{"prefix":1}"#,
@@ -64,7 +99,9 @@ impl Generator {
     /// Generates a pattern followed by `events` events.
     pub fn case(&mut self, events: usize) -> Vec<String> {
         let pattern = self.pattern(0);
-        std::iter::once(pattern).chain((0..events).map(|_| self.object(0))).collect()
+        std::iter::once(pattern)
+            .chain((0..events).map(|_| self.object(0)))
+            .collect()
     }
 
     /// SplitMix64.
@@ -97,8 +134,9 @@ impl Generator {
 
     /// Generates a JSON object for an event. It may contain duplicate fields.
     fn object(&mut self, depth: usize) -> String {
-        let fields: Vec<String> =
-            (0..1 + self.below(5)).map(|_| format!("\"{}\":{}", self.one_of(&NAMES), self.value(depth + 1))).collect();
+        let fields: Vec<String> = (0..1 + self.below(5))
+            .map(|_| format!("\"{}\":{}", self.one_of(&NAMES), self.value(depth + 1)))
+            .collect();
         format!("{{{}}}", fields.join(","))
     }
 
@@ -106,7 +144,9 @@ impl Generator {
         match self.below(10) {
             0..2 if depth < 4 => self.object(depth),
             2..5 if depth < 4 => {
-                let elements: Vec<String> = (0..self.below(4)).map(|_| self.element(depth + 1)).collect();
+                let elements: Vec<String> = (0..self.below(4))
+                    .map(|_| self.element(depth + 1))
+                    .collect();
                 format!("[{}]", elements.join(","))
             }
             _ => self.scalar(),
@@ -114,17 +154,26 @@ impl Generator {
     }
 
     fn element(&mut self, depth: usize) -> String {
-        if self.below(2) == 0 { self.object(depth) } else { self.value(depth) }
+        if self.below(2) == 0 {
+            self.object(depth)
+        } else {
+            self.value(depth)
+        }
     }
 
     fn pattern(&mut self, depth: usize) -> String {
-        let count = if self.below(40) == 0 { 0 } else { 1 + self.below(2) };
+        let count = if self.below(40) == 0 {
+            0
+        } else {
+            1 + self.below(2)
+        };
         let mut lists: Vec<&str> = Vec::new();
         let mut objects: Vec<&str> = Vec::new();
         let mut fields = Vec::new();
         for _ in 0..count {
             let name = self.one_of(&NAMES);
-            // Most patterns name each field once, because both matchers refuse two lists for one field.
+            // Most patterns name each field once, because both matchers refuse two lists for one
+            // field.
             let is_again = lists.contains(&name);
             if objects.contains(&name) || is_again && self.below(20) > 0 {
                 continue;
@@ -136,7 +185,9 @@ impl Generator {
                 }
                 3 if depth < 3 && !objects.contains(&"$or") => {
                     objects.push("$or");
-                    let ways: Vec<String> = (0..1 + self.below(3)).map(|_| self.pattern(depth + 1)).collect();
+                    let ways: Vec<String> = (0..1 + self.below(3))
+                        .map(|_| self.pattern(depth + 1))
+                        .collect();
                     format!("\"$or\":[{}]", ways.join(","))
                 }
                 4 if self.below(4) == 0 => format!("\"{name}\":{}", self.scalar()),
@@ -150,8 +201,15 @@ impl Generator {
     }
 
     fn tests(&mut self) -> String {
-        let count = if self.below(60) == 0 { 0 } else { 1 + self.below(3) };
-        (0..count).map(|_| self.test()).collect::<Vec<_>>().join(",")
+        let count = if self.below(60) == 0 {
+            0
+        } else {
+            1 + self.below(3)
+        };
+        (0..count)
+            .map(|_| self.test())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     fn test(&mut self) -> String {
@@ -160,13 +218,21 @@ impl Generator {
             0..6 => self.scalar(),
             6 => format!("{{\"prefix\":{}}}", self.string()),
             7 => format!("{{\"suffix\":{}}}", self.string()),
-            8 => format!("{{\"{}\":{{\"equals-ignore-case\":{}}}}}", sign(self, ["prefix", "suffix"]), self.letters()),
+            8 => format!(
+                "{{\"{}\":{{\"equals-ignore-case\":{}}}}}",
+                sign(self, ["prefix", "suffix"]),
+                self.letters()
+            ),
             9 => format!("{{\"equals-ignore-case\":{}}}", self.letters()),
             10 => format!("{{\"wildcard\":\"{}\"}}", self.one_of(&WILDCARDS)),
             11 => format!("{{\"cidr\":\"{}\"}}", self.one_of(&BLOCKS)),
             12..15 => format!("{{\"exists\":{}}}", sign(self, ["true", "false"])),
             15 => {
-                format!("{{\"numeric\":[\"{}\",{}]}}", self.one_of(&["=", "<", "<=", ">", ">="]), self.one_of(&NUMBERS))
+                format!(
+                    "{{\"numeric\":[\"{}\",{}]}}",
+                    self.one_of(&["=", "<", "<=", ">", ">="]),
+                    self.one_of(&NUMBERS)
+                )
             }
             16 => format!(
                 "{{\"numeric\":[\"{}\",{},\"{}\",{}]}}",
@@ -176,11 +242,19 @@ impl Generator {
                 self.one_of(&NUMBERS)
             ),
             17 => format!("{{\"anything-but\":{}}}", self.string()),
-            18 => format!("{{\"anything-but\":[{},{}]}}", self.one_of(&NUMBERS), self.one_of(&NUMBERS)),
+            18 => format!(
+                "{{\"anything-but\":[{},{}]}}",
+                self.one_of(&NUMBERS),
+                self.one_of(&NUMBERS)
+            ),
             19..22 => {
                 let name = self.one_of(&["prefix", "suffix", "equals-ignore-case", "wildcard"]);
                 let one = self.letters();
-                let texts = if self.below(2) == 0 { one } else { format!("[{one},{}]", self.letters()) };
+                let texts = if self.below(2) == 0 {
+                    one
+                } else {
+                    format!("[{one},{}]", self.letters())
+                };
                 format!("{{\"anything-but\":{{\"{name}\":{texts}}}}}")
             }
             22 => format!("{{\"exactly\":{}}}", self.string()),

@@ -17,7 +17,10 @@ struct Curl(String, Vec<String>);
 
 impl Curl {
     fn new(node: &Node, options: &[&str]) -> Self {
-        Self(format!("http://{}", node.http), options.iter().map(|word| (*word).to_owned()).collect())
+        Self(
+            format!("http://{}", node.http),
+            options.iter().map(|word| (*word).to_owned()).collect(),
+        )
     }
 
     fn user(node: &Node, name: &str) -> Self {
@@ -28,9 +31,24 @@ impl Curl {
     fn command(&self, request: &str) -> Command {
         let words: Vec<&str> = request.splitn(3, ' ').collect();
         let mut command = Command::new("curl");
-        command.args(["-sSN", "-m", "120", "--noproxy", "*", "-w", "\n%{http_code}\n", "-X", words[0]]);
+        command.args([
+            "-sSN",
+            "-m",
+            "120",
+            "--noproxy",
+            "*",
+            "-w",
+            "\n%{http_code}\n",
+            "-X",
+            words[0],
+        ]);
         command.args(&self.1).arg(format!("{}{}", self.0, words[1]));
-        command.args(words.get(2).into_iter().flat_map(|body| ["-H", "content-type: application/json", "-d", body]));
+        command.args(
+            words
+                .get(2)
+                .into_iter()
+                .flat_map(|body| ["-H", "content-type: application/json", "-d", body]),
+        );
         command
     }
 
@@ -55,15 +73,26 @@ impl Curl {
     fn create_user(&self, name: &str, role: &str) {
         self.expect(
             201,
-            &format!("POST /v1/users/{name} {}", json!({"password": format!("{name}-password"), "role": role})),
+            &format!(
+                "POST /v1/users/{name} {}",
+                json!({"password": format!("{name}-password"), "role": role})
+            ),
         );
     }
 }
 
-/// Creates a resource of every kind with the name `secret`, and the topic `open`, which the user `one` may read.
+/// Creates a resource of every kind with the name `secret`, and the topic `open`, which the user
+/// `one` may read.
 fn populate(node: &Node, root: &Curl) {
-    root.expect(400, r#"POST /v1/users/early {"password": "has all rights"}"#);
-    for (name, role) in [("reader", "read-only"), ("writer", "write"), ("one", "none")] {
+    root.expect(
+        400,
+        r#"POST /v1/users/early {"password": "has all rights"}"#,
+    );
+    for (name, role) in [
+        ("reader", "read-only"),
+        ("writer", "write"),
+        ("one", "none"),
+    ] {
         root.create_user(name, role);
     }
     for topic in ["secret", "open"] {
@@ -71,7 +100,10 @@ fn populate(node: &Node, root: &Curl) {
             201,
             &format!(r#"POST /v1/topics {{"name": "{topic}", "configs": {{"remote.storage.enable": "true"}}}}"#),
         );
-        root.expect(200, &format!(r#"POST /v1/topics/{topic}/records {{"records": [{{"value": {{"a": 1}}}}]}}"#));
+        root.expect(
+            200,
+            &format!(r#"POST /v1/topics/{topic}/records {{"records": [{{"value": {{"a": 1}}}}]}}"#),
+        );
         root.expect(
             200,
             &format!(r#"POST /v1/groups/{topic}/reset {{"topics": ["secret"], "to": "earliest", "create": true}}"#),
@@ -81,22 +113,40 @@ fn populate(node: &Node, root: &Curl) {
         201,
         r#"POST /v1/streams {"sql": "CREATE STREAM secret WITH (topic = 'secret2') AS SELECT _value FROM secret"}"#,
     );
-    root.expect(200, r#"POST /subjects/secret/versions {"schema": "\"string\""}"#);
+    root.expect(
+        200,
+        r#"POST /subjects/secret/versions {"schema": "\"string\""}"#,
+    );
     root.expect(201, r#"POST /v1/buses {"name": "secret"}"#);
     root.expect(201, r#"POST /v1/tokens {"name": "secret"}"#);
     root.expect(201, &rule("secret", "secret", r#"{"topic": "secret3"}"#));
-    node.ok(&["acl", "create", "one", "--operation", "read", "--topic", "open", "--group", "open"]);
+    node.ok(&[
+        "acl",
+        "create",
+        "one",
+        "--operation",
+        "read",
+        "--topic",
+        "open",
+        "--group",
+        "open",
+    ]);
 }
 
 fn rule(name: &str, input: &str, target: &str) -> String {
-    let spec = format!(r#"{{"input": {{"topic": "{input}"}}, "pattern": {{"a": [1]}}, "target": {target}}}"#);
+    let spec = format!(
+        r#"{{"input": {{"topic": "{input}"}}, "pattern": {{"a": [1]}}, "target": {target}}}"#
+    );
     format!(r#"POST /v1/rules {{"name": "{name}", "spec": {spec}}}"#)
 }
 
 /// Returns a request for every route of the OpenAPI document, with the route's example as its body.
 fn all_requests(root: &Curl) -> Vec<String> {
     let mut requests = Vec::new();
-    for (path, methods) in root.json(200, "GET /openapi.json")["paths"].as_object().unwrap() {
+    for (path, methods) in root.json(200, "GET /openapi.json")["paths"]
+        .as_object()
+        .unwrap()
+    {
         let parts = path.split('/').map(|part| match part {
             "{verb}" => "pause",
             "rights" => "rights?name=open",
@@ -106,10 +156,19 @@ fn all_requests(root: &Curl) -> Vec<String> {
         });
         let path = parts.collect::<Vec<_>>().join("/");
         for (method, operation) in methods.as_object().unwrap() {
-            let media = operation["requestBody"]["content"].as_object().and_then(|content| content.values().next());
-            let body = media
-                .map(|media| format!(" {}", media["example"]).replace("orders", "secret").replace("totals", "secret"));
-            requests.push(format!("{} {path}{}", method.to_uppercase(), body.unwrap_or_default()));
+            let media = operation["requestBody"]["content"]
+                .as_object()
+                .and_then(|content| content.values().next());
+            let body = media.map(|media| {
+                format!(" {}", media["example"])
+                    .replace("orders", "secret")
+                    .replace("totals", "secret")
+            });
+            requests.push(format!(
+                "{} {path}{}",
+                method.to_uppercase(),
+                body.unwrap_or_default()
+            ));
         }
     }
     assert!(requests.len() > 90, "{requests:?}");
@@ -122,27 +181,58 @@ fn every_route_needs_a_login_and_a_permission() {
     let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(&node, name));
     populate(&node, &root);
     all_routes_refuse_unauthorized_users(&node);
-    reader.expect(403, r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#);
+    reader.expect(
+        403,
+        r#"POST /v1/streams {"sql": "CREATE STREAM copy AS SELECT _value FROM secret"}"#,
+    );
     reader.expect(403, r#"POST /v1/sql {"query": "DROP STREAM secret"}"#);
     assert_eq!(one.json(200, "GET /v1/topics")[0]["name"], "open");
     assert_eq!(one.json(200, "GET /v1/groups/open")["offsets"], json!([]));
     one.expect(200, "GET /v1/topics/%6Fpen/records");
-    assert_eq!(reader.json(200, "GET /v1/streams/secret")["may_change"], false);
+    assert_eq!(
+        reader.json(200, "GET /v1/streams/secret")["may_change"],
+        false
+    );
     reader.expect(200, "GET /schemas/ids/1");
     reader.expect(200, "GET /metrics");
     deployments_need_their_topics(&node, &root);
     changes_and_refusals_are_audited(&root);
     for (topic, status) in [("*", 403), ("__millstream_audit", 200)] {
-        node.ok(&["acl", "create", "one", "--operation", "read", "--topic", topic]);
+        node.ok(&[
+            "acl",
+            "create",
+            "one",
+            "--operation",
+            "read",
+            "--topic",
+            topic,
+        ]);
         one.expect(status, "GET /v1/topics/__millstream_audit/records");
     }
 }
 
 fn all_routes_refuse_unauthorized_users(node: &Node) {
     let [root, reader, one] = ["root", "reader", "one"].map(|name| Curl::user(node, name));
-    let public = ["/healthz", "/readyz", "/v1/session", "/v1/session/oidc", "/v1/session/oidc/callback"];
-    let harmless = ["POST /v1/session", "DELETE /v1/session", "POST /v1/rules/test", "GET /mode", "GET /openapi.json"];
-    let reading = ["GET ", "POST /v1/sql", "POST /compatibility", "POST /subjects/secret "];
+    let public = [
+        "/healthz",
+        "/readyz",
+        "/v1/session",
+        "/v1/session/oidc",
+        "/v1/session/oidc/callback",
+    ];
+    let harmless = [
+        "POST /v1/session",
+        "DELETE /v1/session",
+        "POST /v1/rules/test",
+        "GET /mode",
+        "GET /openapi.json",
+    ];
+    let reading = [
+        "GET ",
+        "POST /v1/sql",
+        "POST /compatibility",
+        "POST /subjects/secret ",
+    ];
     for request in all_requests(&root) {
         let is_in = |list: &[&str]| list.iter().any(|start| request.starts_with(start));
         if !public.iter().any(|path| request == format!("GET {path}")) {
@@ -152,14 +242,20 @@ fn all_routes_refuse_unauthorized_users(node: &Node) {
             continue;
         }
         let (status, body) = one.send(&request);
-        let is_list = request.starts_with("GET ") && !request.contains("secret") && !request.contains("/ids/");
+        let is_list = request.starts_with("GET ")
+            && !request.contains("secret")
+            && !request.contains("/ids/");
         let is_filtered = is_list && status == 200 && !body.contains("secret");
-        assert!(is_filtered || [403, 404].contains(&status), "{request}: {status} {body}");
+        assert!(
+            is_filtered || [403, 404].contains(&status),
+            "{request}: {status} {body}"
+        );
         if !is_in(&reading) {
             let (status, body) = reader.send(&request);
             // SQL may find a fault in the example before it knows the stream's topics.
             assert!(
-                [403, 404].contains(&status) || request.starts_with("POST /v1/streams {") && status == 400,
+                [403, 404].contains(&status)
+                    || request.starts_with("POST /v1/streams {") && status == 400,
                 "{request}: {status} {body}"
             );
         }
@@ -169,11 +265,31 @@ fn all_routes_refuse_unauthorized_users(node: &Node) {
 fn deployments_need_their_topics(node: &Node, root: &Curl) {
     let [writer, one] = ["writer", "one"].map(|name| Curl::user(node, name));
     writer.expect(201, &rule("inside", "open", r#"{"topic": "new"}"#));
-    let hook = rule("outside", "open", r#"{"http": {"url": "http://127.0.0.1:9/"}}"#);
+    let hook = rule(
+        "outside",
+        "open",
+        r#"{"http": {"url": "http://127.0.0.1:9/"}}"#,
+    );
     assert!(writer.expect(403, &hook).contains("needs an administrator"));
-    writer.expect(403, &rule("leak", "__millstream_audit", r#"{"topic": "new"}"#));
-    writer.expect(403, r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#);
-    node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "own", "--topic", "rules.dead-letters"]);
+    writer.expect(
+        403,
+        &rule("leak", "__millstream_audit", r#"{"topic": "new"}"#),
+    );
+    writer.expect(
+        403,
+        r#"PATCH /v1/topics/open {"configs": {"remote.storage.enable": "false"}}"#,
+    );
+    node.ok(&[
+        "acl",
+        "create",
+        "one",
+        "--operation",
+        "all",
+        "--topic",
+        "own",
+        "--topic",
+        "rules.dead-letters",
+    ]);
     let own = |name, input| rule(name, input, r#"{"topic": "own"}"#);
     one.expect(403, &own("own", "secret"));
     one.expect(403, &own("secret", "open"));
@@ -184,55 +300,113 @@ fn deployments_need_their_topics(node: &Node, root: &Curl) {
     assert!(!one.expect(403, &own("own", "open")).contains("secret"));
     one.expect(201, &own("mine", "open"));
     one.expect(201, &own("mine", "open"));
-    node.ok(&["acl", "create", "one", "--operation", "create", "--operation", "write", "--topic", "empty"]);
+    node.ok(&[
+        "acl",
+        "create",
+        "one",
+        "--operation",
+        "create",
+        "--operation",
+        "write",
+        "--topic",
+        "empty",
+    ]);
     root.expect(201, r#"POST /v1/topics {"name": "empty"}"#);
     let view = r#"POST /v1/sql {"query": "CREATE MATERIALIZED VIEW empty AS SELECT count(*) AS n FROM open"}"#;
-    assert!(one.expect(403, view).to_lowercase().contains("permission delete"));
-    node.ok(&["acl", "create", "one", "--operation", "all", "--topic", "secret2"]);
+    assert!(
+        one.expect(403, view)
+            .to_lowercase()
+            .contains("permission delete")
+    );
+    node.ok(&[
+        "acl",
+        "create",
+        "one",
+        "--operation",
+        "all",
+        "--topic",
+        "secret2",
+    ]);
     let conflict = one.expect(409, &view.replace("empty", "secret2"));
-    assert!(conflict.contains("the stream of another user"), "{conflict}");
+    assert!(
+        conflict.contains("the stream of another user"),
+        "{conflict}"
+    );
 }
 
 fn changes_and_refusals_are_audited(root: &Curl) {
-    root.expect(200, r#"PATCH /v1/topics/open {"configs": {"retention.ms": "987654321987"}}"#);
+    root.expect(
+        200,
+        r#"PATCH /v1/topics/open {"configs": {"retention.ms": "987654321987"}}"#,
+    );
     root.expect(204, "DELETE /v1/topics/open");
     let log = eventually("the deletion is audited", TIMEOUT, || {
-        Some(root.send("GET /v1/topics/__millstream_audit/records").1).filter(|log| log.contains("/v1/topics/open"))
+        Some(root.send("GET /v1/topics/__millstream_audit/records").1)
+            .filter(|log| log.contains("/v1/topics/open"))
     });
-    for words in
-        [["writer", "changed", "rule:inside"], ["reader", "denied", "secret"], ["root", "set password", "user:one"]]
-    {
-        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?}: {log}");
+    for words in [
+        ["writer", "changed", "rule:inside"],
+        ["reader", "denied", "secret"],
+        ["root", "set password", "user:one"],
+    ] {
+        assert!(
+            log.lines()
+                .any(|line| words.iter().all(|word| line.contains(word))),
+            "{words:?}: {log}"
+        );
     }
-    assert!(log.contains("retention.ms") && !log.contains("987654321987"), "{log}");
+    assert!(
+        log.contains("retention.ms") && !log.contains("987654321987"),
+        "{log}"
+    );
     assert!(!log.contains("-password") && !log.contains("mst_"), "{log}");
 }
 
 #[test]
 fn sessions_survive_a_restart_and_end_with_their_credentials() {
     let mut node = Node::start(&[USERS]);
-    let (root, jar) = (Curl::user(&node, "root"), node.folder().join("cookies").display().to_string());
+    let root = Curl::user(&node, "root");
+    let jar = node.folder().join("cookies").display().to_string();
     root.create_user("ann", "write");
     let browser = Curl::new(&node, &["-b", &jar, "-c", &jar]);
-    browser.expect(200, r#"POST /v1/session {"user": "ann", "password": "ann-password"}"#);
+    browser.expect(
+        200,
+        r#"POST /v1/session {"user": "ann", "password": "ann-password"}"#,
+    );
     let token = browser.json(201, r#"POST /v1/tokens {"name": "ci"}"#);
-    let program = Curl::new(&node, &["--oauth2-bearer", token["token"].as_str().unwrap()]);
+    let program = Curl::new(
+        &node,
+        &["--oauth2-bearer", token["token"].as_str().unwrap()],
+    );
     node.kill_and_restart();
     browser.expect(201, r#"POST /v1/topics {"name": "t"}"#);
-    Curl::new(&node, &["-b", &jar, "-H", "origin: http://evil.example"]).expect(403, "DELETE /v1/topics/t {}");
+    Curl::new(&node, &["-b", &jar, "-H", "origin: http://evil.example"])
+        .expect(403, "DELETE /v1/topics/t {}");
     browser.expect(401, "POST /v1/streams/any/pause");
     program.expect(403, r#"POST /v1/tokens {"name": "longer"}"#);
 
-    Curl::user(&node, "ann").expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#);
+    Curl::user(&node, "ann").expect(
+        200,
+        r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#,
+    );
     root.expect(200, r#"PATCH /v1/users/ann {"password": "another one"}"#);
     browser.expect(401, "GET /v1/topics");
     Curl::user(&node, "ann").expect(401, "GET /v1/topics");
 
-    let mut tail = program.command("GET /v1/topics/t/records?follow=true").stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut tail = program
+        .command("GET /v1/topics/t/records?follow=true")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     assert!(lines.next().unwrap().contains("before"));
     root.expect(204, "DELETE /v1/tokens/ci");
-    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#);
+    root.expect(
+        200,
+        r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#,
+    );
     assert!(lines.next().unwrap().contains("log in again"));
     tail.wait().unwrap();
     program.expect(401, "GET /v1/topics");
@@ -249,16 +423,32 @@ fn a_new_user_inherits_no_login_of_an_earlier_one() {
     std::fs::write(&users, "").unwrap();
     node.kill_and_restart();
     root.create_user("ann", "write");
-    Curl::new(&node, &["--oauth2-bearer", token["token"].as_str().unwrap()]).expect(401, "GET /v1/topics");
+    Curl::new(
+        &node,
+        &["--oauth2-bearer", token["token"].as_str().unwrap()],
+    )
+    .expect(401, "GET /v1/topics");
 
     root.expect(201, r#"POST /v1/topics {"name": "t"}"#);
-    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#);
-    let mut tail = ann.command("GET /v1/topics/t/records?follow=true").stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines().map(Result::unwrap);
+    root.expect(
+        200,
+        r#"POST /v1/topics/t/records {"records": [{"value": "before"}]}"#,
+    );
+    let mut tail = ann
+        .command("GET /v1/topics/t/records?follow=true")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     assert!(lines.next().unwrap().contains("before"));
     root.expect(204, "DELETE /v1/users/ann");
     root.create_user("ann", "admin");
-    root.expect(200, r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#);
+    root.expect(
+        200,
+        r#"POST /v1/topics/t/records {"records": [{"value": "after"}]}"#,
+    );
     assert!(lines.next().unwrap().contains("log in again"));
     tail.wait().unwrap();
 }
@@ -266,10 +456,18 @@ fn a_new_user_inherits_no_login_of_an_earlier_one() {
 #[test]
 fn a_thousand_wrong_passwords_are_throttled_and_lock_nobody_out() {
     let node = Node::start(&[USERS]);
-    let (_, answers) = Curl::new(&node, &["-u", "root:guess"]).send("GET /v1/topics?attempt=[0-1000]");
+    let (_, answers) =
+        Curl::new(&node, &["-u", "root:guess"]).send("GET /v1/topics?attempt=[0-1000]");
     let count = |status| answers.lines().filter(|line| *line == status).count();
-    assert!((10..30).contains(&count("401")) && count("401") + count("429") == 1_000, "{answers}");
-    Curl::new(&node, &["-u", "root:root-password", "--interface", "127.0.0.2"]).expect(200, "GET /v1/topics");
+    assert!(
+        (10..30).contains(&count("401")) && count("401") + count("429") == 1_000,
+        "{answers}"
+    );
+    Curl::new(
+        &node,
+        &["-u", "root:root-password", "--interface", "127.0.0.2"],
+    )
+    .expect(200, "GET /v1/topics");
     assert!(!node.log().contains("guess"));
 }
 
@@ -278,12 +476,18 @@ fn a_forwarded_request_keeps_its_identity() {
     let cluster = Cluster::start(3, &[USERS]);
     let other = &cluster.nodes[(cluster.home(0) + 1) % 3];
     Curl::user(other, "root").create_user("ann", "read-only");
-    let forged = STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "certificate"}"#);
+    let forged =
+        STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "certificate"}"#);
     let forged = format!("millstream-identity: {forged}");
     Curl::new(other, &["-H", &forged]).expect(401, "GET /v1/topics");
     let ann = Curl::new(other, &["-H", &forged, "-u", "ann:ann-password"]);
-    eventually("the other node knows ann", TIMEOUT, || (ann.send("GET /v1/topics").0 == 200).then_some(()));
-    assert!(ann.expect(403, r#"POST /v1/topics {"name": "t"}"#).contains(r#"user \"ann\""#));
+    eventually("the other node knows ann", TIMEOUT, || {
+        (ann.send("GET /v1/topics").0 == 200).then_some(())
+    });
+    assert!(
+        ann.expect(403, r#"POST /v1/topics {"name": "t"}"#)
+            .contains(r#"user \"ann\""#)
+    );
 }
 
 #[test]
@@ -291,7 +495,10 @@ fn client_certificates_log_in_and_probes_need_none() {
     let keys = Keys::make();
     let node = Node::start(&[
         USERS,
-        &format!("listener.name.http.ssl.keystore.location={}", keys.path("server.pem")),
+        &format!(
+            "listener.name.http.ssl.keystore.location={}",
+            keys.path("server.pem")
+        ),
         &format!("ssl.truststore.location={}", keys.path("ca.pem")),
         "listener.name.http.ssl.client.auth=requested",
         "http.probe.listener=127.0.0.1:0",
@@ -299,16 +506,30 @@ fn client_certificates_log_in_and_probes_need_none() {
     let secured = |option: &str, value: &str| {
         Curl(
             format!("https://{}", node.http),
-            ["--cacert", &keys.path("ca.pem"), option, value].map(str::to_owned).into(),
+            ["--cacert", &keys.path("ca.pem"), option, value]
+                .map(str::to_owned)
+                .into(),
         )
     };
-    secured("-u", "root:root-password").expect(201, r#"POST /v1/users/CN=client {"role": "read-only"}"#);
+    secured("-u", "root:root-password")
+        .expect(201, r#"POST /v1/users/CN=client {"role": "read-only"}"#);
     let client = secured("--cert", &keys.path("client.pem"));
     client.expect(200, "GET /metrics");
     client.expect(403, "GET /v1/users");
-    assert!(Curl::new(&node, &[]).expect(400, "GET /").contains("https://"));
+    assert!(
+        Curl::new(&node, &[])
+            .expect(400, "GET /")
+            .contains("https://")
+    );
     let address = eventually("the probe listener is logged", TIMEOUT, || {
-        Some(node.log().split_once("the probe listener is at ")?.1.lines().next()?.to_owned())
+        Some(
+            node.log()
+                .split_once("the probe listener is at ")?
+                .1
+                .lines()
+                .next()?
+                .to_owned(),
+        )
     });
     let probe = Curl(format!("http://{address}"), Vec::new());
     assert!(probe.expect(200, "GET /metrics").contains("# TYPE"));
@@ -325,13 +546,26 @@ fn connectors_stay_below_their_folders() {
     let node = Node::start(&[USERS, &format!("connector.folders={allowed}")]);
     let root = Curl::user(&node, "root");
     let create = |kind, settings| {
-        format!("POST /v1/connectors {}", json!({"name": "c", "type": kind, "topics": ["t"], "settings": settings}))
+        format!(
+            "POST /v1/connectors {}",
+            json!({"name": "c", "type": kind, "topics": ["t"], "settings": settings})
+        )
     };
     for end in ["/../a", "/link/passwd", "/dangling", "/new/../../a", "2/a"] {
         assert!(
-            root.expect(403, &create("file", json!({"path": format!("{allowed}{end}")}))).contains("connector.folders")
+            root.expect(
+                403,
+                &create("file", json!({"path": format!("{allowed}{end}")}))
+            )
+            .contains("connector.folders")
         );
     }
-    root.expect(403, &create("object-store", json!({"url": format!("file://{allowed}2")})));
-    root.expect(201, &create("file", json!({"path": format!("{allowed}/new/a.csv")})));
+    root.expect(
+        403,
+        &create("object-store", json!({"url": format!("file://{allowed}2")})),
+    );
+    root.expect(
+        201,
+        &create("file", json!({"path": format!("{allowed}/new/a.csv")})),
+    );
 }

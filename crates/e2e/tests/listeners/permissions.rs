@@ -9,8 +9,14 @@ use std::time::Duration;
 /// Runs `kafka-acls` once per call, and returns the last output.
 fn kafka_acls(node: &Node, calls: &[&str]) -> String {
     let call = |args: &&str| {
-        let args = ["--bootstrap-server", &node.kafka].into_iter().chain(args.split(' '));
-        ("org.apache.kafka.tools.AclCommand", args.map(str::to_owned).collect(), "")
+        let args = ["--bootstrap-server", &node.kafka]
+            .into_iter()
+            .chain(args.split(' '));
+        (
+            "org.apache.kafka.tools.AclCommand",
+            args.map(str::to_owned).collect(),
+            "",
+        )
     };
     let mut ended = kafka_tools(&calls.iter().map(call).collect::<Vec<_>>());
     assert!(ended.iter().all(|(status, _)| *status == 0), "{ended:?}");
@@ -19,9 +25,13 @@ fn kafka_acls(node: &Node, calls: &[&str]) -> String {
 
 #[test]
 fn token_user_gets_permissions_from_kafka_acls() {
-    // The provider starts later than the node. Its port is below those that the system assigns meanwhile.
+    // The provider starts later than the node. Its port is below those that the system assigns
+    // meanwhile.
     let is_free = |port: &u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
-    let port = (30_000 + std::process::id() % 2_000..32_768).find(is_free).unwrap().to_string();
+    let port = (30_000 + std::process::id() % 2_000..32_768)
+        .find(is_free)
+        .unwrap()
+        .to_string();
     let node = Node::start(&[
         "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
         "super.users=User:ANONYMOUS",
@@ -41,10 +51,19 @@ fn token_user_gets_permissions_from_kafka_acls() {
             "--list",
         ],
     );
-    assert!(listed.contains("name=billing-, patternType=PREFIXED") && !listed.contains("secret"), "{listed}");
-    let events = run_script("permissions.py", &[&port, &node.listeners[0], &node.listeners[1]], &[]);
+    assert!(
+        listed.contains("name=billing-, patternType=PREFIXED") && !listed.contains("secret"),
+        "{listed}"
+    );
+    let events = run_script(
+        "permissions.py",
+        &[&port, &node.listeners[0], &node.listeners[1]],
+        &[],
+    );
     let line = |event: &Value| {
-        ["outcome", "user", "action", "resource"].map(|name| event[name].as_str().unwrap_or_default()).join(" ")
+        ["outcome", "user", "action", "resource"]
+            .map(|name| event[name].as_str().unwrap_or_default())
+            .join(" ")
     };
     let log = events.iter().map(line).collect::<Vec<_>>().join("\n");
     for expected in [
@@ -63,7 +82,11 @@ fn token_user_gets_permissions_from_kafka_acls() {
 /// Sends a Metadata request of version 1 for the topic "t" to exactly this node.
 fn describe_topic(node: &Node) {
     let mut stream = TcpStream::connect(&node.kafka).unwrap();
-    stream.write_all(&[0, 0, 0, 17, 0, 3, 0, 1, 0, 0, 0, 1, 255, 255, 0, 0, 0, 1, 0, 1, b't']).unwrap();
+    stream
+        .write_all(&[
+            0, 0, 0, 17, 0, 3, 0, 1, 0, 0, 0, 1, 255, 255, 0, 0, 0, 1, 0, 1, b't',
+        ])
+        .unwrap();
     stream.read_exact(&mut [0; 4]).unwrap();
 }
 
@@ -71,14 +94,28 @@ fn describe_topic(node: &Node) {
 fn refusals_of_every_node_are_audited_and_replicated() {
     // No client has any permission, so replication works only if it is exempt.
     let first = Node::start(&["super.users=User:root"]);
-    let second = Node::start(&["super.users=User:root", &format!("cluster.join={}", first.cluster)]);
+    let second = Node::start(&[
+        "super.users=User:root",
+        &format!("cluster.join={}", first.cluster),
+    ]);
     let nodes = [second, first];
     nodes.iter().for_each(describe_topic);
     for node in &nodes {
-        eventually("the node's replica has both refusals", Duration::from_secs(60), || {
-            let segment = std::fs::read(node.data().join("__millstream_audit-0/00000000000000000000.log")).ok()?;
-            let text = String::from_utf8_lossy(&segment);
-            [r#""node":1"#, r#""node":2"#, "topic:t"].iter().all(|part| text.contains(part)).then_some(())
-        });
+        eventually(
+            "the node's replica has both refusals",
+            Duration::from_secs(60),
+            || {
+                let segment = std::fs::read(
+                    node.data()
+                        .join("__millstream_audit-0/00000000000000000000.log"),
+                )
+                .ok()?;
+                let text = String::from_utf8_lossy(&segment);
+                [r#""node":1"#, r#""node":2"#, "topic:t"]
+                    .iter()
+                    .all(|part| text.contains(part))
+                    .then_some(())
+            },
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
-/// Program that activates the loopback device (SIOCSIFFLAGS: up and running), prints a line, and holds the namespace
-/// until its standard input is closed.
+/// Program that activates the loopback device (SIOCSIFFLAGS: up and running), prints a line, and
+/// holds the namespace until its standard input is closed.
 const HOLDER_SCRIPT: &str = "import fcntl, socket, struct, sys\n\
     fcntl.ioctl(socket.socket(), 0x8914, struct.pack('16sH14s', b'lo', 0x41, b''))\n\
     print('up', flush=True)\n\
@@ -14,7 +14,8 @@ const HOLDER_SCRIPT: &str = "import fcntl, socket, struct, sys\n\
 
 /// Network in which programs listen and connect.
 pub enum Network {
-    /// A network namespace with only a loopback device. It disappears with this process, even after a failed test.
+    /// A network namespace with only a loopback device. It disappears with this process, even after
+    /// a failed test.
     Own {
         /// Process that holds the namespace.
         holder: Child,
@@ -26,8 +27,8 @@ pub enum Network {
 }
 
 impl Network {
-    /// Creates a network namespace, as root or through a user namespace. If the kernel does not allow that, uses the
-    /// network of this machine, where `ports` must be free.
+    /// Creates a network namespace, as root or through a user namespace. If the kernel does not
+    /// allow that, uses the network of this machine, where `ports` must be free.
     #[must_use]
     pub fn with_free(ports: &[u16]) -> Self {
         if let Some(own) = Self::own(false).or_else(|| Self::own(true)) {
@@ -35,7 +36,10 @@ impl Network {
         }
         for port in ports {
             let free = TcpListener::bind(("127.0.0.1", *port));
-            assert!(free.is_ok(), "port {port} is taken ({free:?}) and this user may not make a network namespace");
+            assert!(
+                free.is_ok(),
+                "port {port} is taken ({free:?}) and this user may not make a network namespace"
+            );
         }
         Self::Host
     }
@@ -52,7 +56,9 @@ impl Network {
             .stderr(Stdio::null());
         let mut holder = command.spawn().ok()?;
         let mut line = String::new();
-        BufReader::new(holder.stdout.take()?).read_line(&mut line).ok()?;
+        BufReader::new(holder.stdout.take()?)
+            .read_line(&mut line)
+            .ok()?;
         if line != "up\n" {
             holder.wait().ok()?;
             return None;
@@ -68,7 +74,11 @@ impl Network {
             Self::Own { holder, user } => {
                 let mut command = Command::new("nsenter");
                 command.args(["--target", &holder.id().to_string(), "--net"]);
-                command.args(user.then_some(["--user", "--preserve-credentials"]).into_iter().flatten());
+                command.args(
+                    user.then_some(["--user", "--preserve-credentials"])
+                        .into_iter()
+                        .flatten(),
+                );
                 command.args(["--", program]);
                 command
             }
@@ -101,6 +111,13 @@ mod tests {
         };
         let listen = format!("import socket; socket.create_server(('127.0.0.1', {port}))");
         let python = clients_folder().join("python/bin/python");
-        assert!(network.command(python.to_str().unwrap()).args(["-c", &listen]).status().unwrap().success());
+        assert!(
+            network
+                .command(python.to_str().unwrap())
+                .args(["-c", &listen])
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! A terminal of a new user, which runs the commands of a page and compares their output.
 //!
-//! The commands use the default ports (9092, 9080, 5432, 9000). To avoid conflicts with other programs, they run in their own
-//! network namespace, since other ports would change the printed output. Commands that install or build (`function
-//! build`) run outside the namespace, because they may need to download. `kafka-console-consumer` is replaced by the
-//! Java class that Apache's script starts, and `moto_server` is the copy that the other tests use.
+//! The commands use the default ports (9092, 9080, 5432, 9000). To avoid conflicts with other
+//! programs, they run in their own network namespace, since other ports would change the printed
+//! output. Commands that install or build (`function build`) run outside the namespace, because
+//! they may need to download. `kafka-console-consumer` is replaced by the Java class that Apache's
+//! script starts, and `moto_server` is the copy that the other tests use.
 
 use super::network::Network;
 use millstream_e2e::{binary, clients_folder};
@@ -43,7 +44,11 @@ impl Terminal {
         std::fs::create_dir_all(folder.path().join("tour")).unwrap();
         std::fs::create_dir(&tools).unwrap();
         std::os::unix::fs::symlink(binary(), tools.join("millstream")).unwrap();
-        std::os::unix::fs::symlink(clients_folder().join("python/bin/moto_server"), tools.join("moto_server")).unwrap();
+        std::os::unix::fs::symlink(
+            clients_folder().join("python/bin/moto_server"),
+            tools.join("moto_server"),
+        )
+        .unwrap();
         let java = clients_folder().join("java/libs");
         let consumer = format!(
             "#!/bin/sh\nexec java -Xmx256m -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp '{}/*' \
@@ -57,7 +62,14 @@ impl Terminal {
         let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
         let network = Network::with_free(&[9092, 9080, 5432, 9000]);
         let ports = matches!(network, Network::Host).then_some(ports);
-        Self { network, folder, path, node: None, others: Vec::new(), _ports: ports }
+        Self {
+            network,
+            folder,
+            path,
+            node: None,
+            others: Vec::new(),
+            _ports: ports,
+        }
     }
 
     /// Returns the working directory.
@@ -68,10 +80,18 @@ impl Terminal {
     /// Returns the command for a shell with the environment of a new user.
     fn shell(&self, script: &str) -> Command {
         let builds = script.starts_with("millstream function build");
-        let mut command = if builds { Command::new("bash") } else { self.network.command("bash") };
-        command.args(["-c", script]).current_dir(self.folder()).env("PATH", &self.path).stdin(Stdio::null());
-        for (name, _) in
-            std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_") || name.starts_with("AWS_"))
+        let mut command = if builds {
+            Command::new("bash")
+        } else {
+            self.network.command("bash")
+        };
+        command
+            .args(["-c", script])
+            .current_dir(self.folder())
+            .env("PATH", &self.path)
+            .stdin(Stdio::null());
+        for (name, _) in std::env::vars()
+            .filter(|(name, _)| name.starts_with("MILLSTREAM_") || name.starts_with("AWS_"))
         {
             command.env_remove(name);
         }
@@ -85,8 +105,9 @@ impl Terminal {
         self.shell(script).output().unwrap()
     }
 
-    /// Runs the commands of the block at `place`, and compares their output with `expected`. Each command runs once,
-    /// immediately after the previous one has returned, as if the whole block was pasted.
+    /// Runs the commands of the block at `place`, and compares their output with `expected`. Each
+    /// command runs once, immediately after the previous one has returned, as if the whole block
+    /// was pasted.
     pub fn paste(&mut self, place: &str, commands: &[String], expected: Option<&str>) {
         match commands {
             [command] if command.contains(SERVE) => return self.start_node(command, expected),
@@ -103,44 +124,85 @@ impl Terminal {
         }
     }
 
-    /// Starts a node, which must print the expected output. A node that is already running is stopped first.
+    /// Starts a node, which must print the expected output. A node that is already running is
+    /// stopped first.
     pub fn start_node(&mut self, command: &str, expected: Option<&str>) {
         self.stop_node();
         let mut process = self.spawn(command);
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         self.node = Some(process);
         let printed: Vec<String> = (0..4).map_while(|_| lines.next()?.ok()).collect();
-        assert_eq!(printed.len(), 4, "`{command}` did not start:\n{}", self.log());
+        assert_eq!(
+            printed.len(),
+            4,
+            "`{command}` did not start:\n{}",
+            self.log()
+        );
         if let Some(expected) = expected {
-            assert_eq!(printed.join("\n"), expected.trim_end(), "the page has another output for `{command}`");
+            assert_eq!(
+                printed.join("\n"),
+                expected.trim_end(),
+                "the page has another output for `{command}`"
+            );
         }
     }
 
     /// Stops the node as with Ctrl-C, if one runs.
     pub fn stop_node(&mut self) {
         if let Some(mut node) = self.node.take() {
-            assert!(Command::new("kill").args(["-INT", &node.id().to_string()]).status().unwrap().success());
-            assert!(node.wait().unwrap().success(), "the node did not stop cleanly:\n{}", self.log());
+            assert!(
+                Command::new("kill")
+                    .args(["-INT", &node.id().to_string()])
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            assert!(
+                node.wait().unwrap().success(),
+                "the node did not stop cleanly:\n{}",
+                self.log()
+            );
         }
     }
 
     fn spawn(&self, command: &str) -> Child {
-        let log = std::fs::File::options().create(true).append(true).open(self.folder.path().join("log")).unwrap();
-        self.shell(command).stdout(Stdio::piped()).stderr(log).spawn().unwrap()
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.folder.path().join("log"))
+            .unwrap();
+        self.shell(command)
+            .stdout(Stdio::piped())
+            .stderr(log)
+            .spawn()
+            .unwrap()
     }
 
     fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
-    /// Runs one command. Its output must match the start of `expected`, or all of it if this is the last command of its
-    /// block. Returns the remaining text.
-    fn check<'a>(&self, place: &str, command: &str, expected: Option<&'a str>, is_last: bool) -> Option<&'a str> {
+    /// Runs one command. Its output must match the start of `expected`, or all of it if this is the
+    /// last command of its block. Returns the remaining text.
+    fn check<'a>(
+        &self,
+        place: &str,
+        command: &str,
+        expected: Option<&'a str>,
+        is_last: bool,
+    ) -> Option<&'a str> {
         let output = self.run(command);
         let printed = String::from_utf8_lossy(&output.stdout);
-        let split = |text: &'a str| if is_last { Some((text, "")) } else { split_lines(text, printed.lines().count()) };
+        let split = |text: &'a str| {
+            if is_last {
+                Some((text, ""))
+            } else {
+                split_lines(text, printed.lines().count())
+            }
+        };
         let parts = expected.map(split);
-        let is_match = parts.is_none_or(|parts| parts.is_some_and(|(own, _)| is_expected(command, own, &printed)));
+        let is_match = parts
+            .is_none_or(|parts| parts.is_some_and(|(own, _)| is_expected(command, own, &printed)));
         assert!(
             output.status.success() && is_match,
             "{place}: {command}\nended with {}, printed:\n{printed}{}\nand should have printed:\n{}\nthe log:\n{}",
@@ -168,16 +230,22 @@ fn split_lines(text: &str, count: usize) -> Option<(&str, &str)> {
     ends.into_iter().nth(count).map(|end| text.split_at(end))
 }
 
-/// Returns whether the output of a command is as expected. Records of several partitions may be in any order.
+/// Returns whether the output of a command is as expected. Records of several partitions may be in
+/// any order.
 fn is_expected(command: &str, expected: &str, printed: &str) -> bool {
     let lines = |text: &str| {
-        let mut lines: Vec<String> = text.trim_end().lines().map(|line| line.trim_end().to_owned()).collect();
+        let mut lines: Vec<String> = text
+            .trim_end()
+            .lines()
+            .map(|line| line.trim_end().to_owned())
+            .collect();
         if command.contains("consume") {
             lines.sort();
         }
         lines
     };
-    let (expected, printed) = (lines(expected), lines(printed));
+    let expected = lines(expected);
+    let printed = lines(printed);
     let is_match = |(expected, printed): (&String, &String)| match expected.split_once(ANYTHING) {
         Some((start, end)) => printed.starts_with(start) && printed.ends_with(end),
         None => expected == printed,

@@ -1,5 +1,5 @@
-//! The command line as described by `--help`, with a record of the commands and options that have run successfully. All
-//! other parts of this test start the binary through this module.
+//! The command line as described by `--help`, with a record of the commands and options that have
+//! run successfully. All other parts of this test start the binary through this module.
 
 use millstream_e2e::binary;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,8 @@ type Verb = Vec<String>;
 const GLOBAL_OPTIONS: [&str; 2] = ["--http", "--output"];
 /// Headings of the options, except [`BROKERS`].
 const HEADINGS: [&str; 3] = ["Options:", "Connection and output:", "Output:"];
-/// Heading of the options that all `topic` and `group` commands share. They too need to be used with only one.
+/// Heading of the options that all `topic` and `group` commands share. They too need to be used
+/// with only one.
 const BROKERS: &str = "Any Kafka cluster:";
 /// Options that only print text.
 const INFO_OPTIONS: [&str; 2] = ["--help", "--version"];
@@ -30,27 +31,45 @@ pub struct CommandLine {
 impl CommandLine {
     /// Reads the help texts of all commands recursively.
     pub fn walk() -> Self {
-        let (mut verbs, mut helps) = (BTreeMap::new(), BTreeMap::new());
+        let mut verbs = BTreeMap::new();
+        let mut helps = BTreeMap::new();
         let mut ahead = vec![Verb::new()];
         while let Some(verb) = ahead.pop() {
             let help = help(&verb);
             let below = commands(&help);
-            // `help` accepts the name of any command. `help_command_matches_help_option` compares its output.
-            let below = below.into_iter().map(|word| verb.iter().cloned().chain([word]).collect::<Verb>());
-            let (by_word, below): (Vec<Verb>, Vec<Verb>) = below.partition(|verb| verb.ends_with(&["help".to_owned()]));
+            // `help` accepts the name of any command. `help_command_matches_help_option` compares
+            // its output.
+            let below = below
+                .into_iter()
+                .map(|word| verb.iter().cloned().chain([word]).collect::<Verb>());
+            let (by_word, below): (Vec<Verb>, Vec<Verb>) =
+                below.partition(|verb| verb.ends_with(&["help".to_owned()]));
             verbs.extend(by_word.into_iter().map(|verb| (verb, BTreeMap::new())));
             if below.is_empty() {
-                let mut known: BTreeMap<_, _> = HEADINGS.iter().flat_map(|heading| options(&help, heading)).collect();
+                let mut known: BTreeMap<_, _> = HEADINGS
+                    .iter()
+                    .flat_map(|heading| options(&help, heading))
+                    .collect();
                 known.extend(
-                    options(&help, BROKERS).into_iter().map(|(name, long)| (name, format!("{BROKERS} {long}"))),
+                    options(&help, BROKERS)
+                        .into_iter()
+                        .map(|(name, long)| (name, format!("{BROKERS} {long}"))),
                 );
                 verbs.insert(verb.clone(), known);
             }
             helps.insert(verb, help);
             ahead.extend(below);
         }
-        assert!(verbs.len() > 60, "the walk should find the whole command line: {:?}", verbs.keys());
-        Self { verbs, helps, ran: Mutex::default() }
+        assert!(
+            verbs.len() > 60,
+            "the walk should find the whole command line: {:?}",
+            verbs.keys()
+        );
+        Self {
+            verbs,
+            helps,
+            ran: Mutex::default(),
+        }
     }
 
     /// Returns the help texts by command.
@@ -77,29 +96,57 @@ impl CommandLine {
     pub fn spawn(&self, args: &[&str], environment: &[(&str, &str)], errors: Stdio) -> Child {
         let mut command = Command::new(binary());
         command.args(args).envs(environment.iter().copied());
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).spawn().unwrap()
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(errors)
+            .spawn()
+            .unwrap()
     }
 
     /// Waits for a process that [`CommandLine::spawn`] has started, which must succeed.
     pub fn wait_and_record(&self, args: &[&str], mut process: Child) {
         let status = process.wait().unwrap();
-        assert!(status.success(), "millstream {} ended with {status}", args.join(" "));
+        assert!(
+            status.success(),
+            "millstream {} ended with {status}",
+            args.join(" ")
+        );
         self.record(args);
     }
 
     fn record(&self, args: &[&str]) {
         let is_verb = |count: &usize| {
-            let words: Verb = args[..*count].iter().map(|word| (*word).to_owned()).collect();
+            let words: Verb = args[..*count]
+                .iter()
+                .map(|word| (*word).to_owned())
+                .collect();
             self.verbs.contains_key(&words)
         };
-        let Some(count) = (1..=args.len()).rev().find(is_verb) else { return };
-        let verb: Verb = args[..count].iter().map(|word| (*word).to_owned()).collect();
+        let Some(count) = (1..=args.len()).rev().find(is_verb) else {
+            return;
+        };
+        let verb: Verb = args[..count]
+            .iter()
+            .map(|word| (*word).to_owned())
+            .collect();
         let known = &self.verbs[&verb];
-        let used: BTreeSet<String> = args[count..].iter().filter_map(|word| known.get(*word).cloned()).collect();
-        if used.iter().any(|option| INFO_OPTIONS.contains(&option.as_str())) {
+        let used: BTreeSet<String> = args[count..]
+            .iter()
+            .filter_map(|word| known.get(*word).cloned())
+            .collect();
+        if used
+            .iter()
+            .any(|option| INFO_OPTIONS.contains(&option.as_str()))
+        {
             return;
         }
-        self.ran.lock().unwrap().entry(verb).or_default().extend(used);
+        self.ran
+            .lock()
+            .unwrap()
+            .entry(verb)
+            .or_default()
+            .extend(used);
     }
 
     /// Returns the commands and options that no run has used.
@@ -118,7 +165,10 @@ impl CommandLine {
                     && !option.starts_with(BROKERS)
             });
             missing.extend(
-                wanted.collect::<BTreeSet<_>>().into_iter().map(|option| format!("{} {option}", verb.join(" "))),
+                wanted
+                    .collect::<BTreeSet<_>>()
+                    .into_iter()
+                    .map(|option| format!("{} {option}", verb.join(" "))),
             );
         }
         let anywhere: BTreeSet<&String> = ran.values().flatten().collect();
@@ -128,29 +178,53 @@ impl CommandLine {
                 .filter(|option| !anywhere.contains(&(**option).to_owned()))
                 .map(|option| (*option).to_owned()),
         );
-        let shared = self.verbs.values().flat_map(BTreeMap::values).filter(|option| option.starts_with(BROKERS));
-        missing.extend(shared.filter(|option| !anywhere.contains(option)).cloned().collect::<BTreeSet<_>>());
+        let shared = self
+            .verbs
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(|option| option.starts_with(BROKERS));
+        missing.extend(
+            shared
+                .filter(|option| !anywhere.contains(option))
+                .cloned()
+                .collect::<BTreeSet<_>>(),
+        );
         missing
     }
 }
 
 /// Returns the help text of a command.
 fn help(verb: &[String]) -> String {
-    let output = Command::new(binary()).args(verb).arg("--help").output().unwrap();
-    assert!(output.status.success(), "{} --help: {}", verb.join(" "), String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(binary())
+        .args(verb)
+        .arg("--help")
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{} --help: {}",
+        verb.join(" "),
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Returns the lines below a heading of a help text.
 fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
-    let lines = help.lines().skip_while(move |line| *line != heading).skip(1);
+    let lines = help
+        .lines()
+        .skip_while(move |line| *line != heading)
+        .skip(1);
     lines.take_while(|line| line.is_empty() || line.starts_with(' '))
 }
 
 /// Returns the commands in a help text. Continuation lines of descriptions are indented further.
 fn commands(help: &str) -> Vec<String> {
-    let words = section(help, "Commands:").filter(|line| line.starts_with("  ") && !line.starts_with("   "));
-    words.filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect()
+    let words = section(help, "Commands:")
+        .filter(|line| line.starts_with("  ") && !line.starts_with("   "));
+    words
+        .filter_map(|line| line.split_whitespace().next().map(str::to_owned))
+        .collect()
 }
 
 /// Returns the options below a heading of a help text.
@@ -158,12 +232,22 @@ fn options(help: &str, heading: &str) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
     for line in section(help, heading) {
         let indent = line.len() - line.trim_start().len();
-        let names: Vec<&str> = line.split_whitespace().map(|word| word.trim_end_matches(',')).collect();
-        let names: Vec<&str> = names.into_iter().take_while(|word| word.starts_with('-')).collect();
+        let names: Vec<&str> = line
+            .split_whitespace()
+            .map(|word| word.trim_end_matches(','))
+            .collect();
+        let names: Vec<&str> = names
+            .into_iter()
+            .take_while(|word| word.starts_with('-'))
+            .collect();
         if indent <= 6
             && let Some(long) = names.iter().find(|name| name.starts_with("--"))
         {
-            options.extend(names.iter().map(|name| ((*name).to_owned(), (*long).to_owned())));
+            options.extend(
+                names
+                    .iter()
+                    .map(|name| ((*name).to_owned(), (*long).to_owned())),
+            );
         }
     }
     options

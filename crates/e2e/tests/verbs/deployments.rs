@@ -1,4 +1,5 @@
-//! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll back, delete.
+//! Commands for functions, connectors, streams and rules: create, watch, stop, move, change, roll
+//! back, delete.
 
 use crate::verbs::shell::{Shell, TIMEOUT};
 use millstream_e2e::eventually;
@@ -6,15 +7,28 @@ use serde_json::{Value, json};
 
 const SAMPLES: &str = "{\"id\":1,\"amount\":120.5}\n{\"id\":2,\"amount\":900}\nnot json\n";
 
-/// Tests the commands that all kinds of deployments share, on a deployment that reads `in`. Each step must have a
-/// visible effect.
+/// Tests the commands that all kinds of deployments share, on a deployment that reads `in`. Each
+/// step must have a visible effect.
 fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
-    assert!(shell.rows(&[kind, "list"]).iter().any(|one| one["name"] == name));
+    assert!(
+        shell
+            .rows(&[kind, "list"])
+            .iter()
+            .any(|one| one["name"] == name)
+    );
     assert!(shell.ok(&[kind, "list"]).contains(name));
-    assert!(shell.ok(&[kind, "describe", name]).contains("\"generation\": 1"));
+    assert!(
+        shell
+            .ok(&[kind, "describe", name])
+            .contains("\"generation\": 1")
+    );
     shell.ok(&[kind, "pause", name]);
     shell.wait_until_caught_up(kind, name, "paused");
-    assert!(shell.ok(&[kind, "reset", name, "--to", "earliest"]).contains("reset to earliest"));
+    assert!(
+        shell
+            .ok(&[kind, "reset", name, "--to", "earliest"])
+            .contains("reset to earliest")
+    );
     shell.ok(&[kind, "resume", name]);
     shell.ok(&[kind, "restart", name]);
     assert!(shell.ok(&[kind, "logs", name]).starts_with("TIME"));
@@ -23,14 +37,30 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
 /// Rolls back to the first generation, which creates a new generation.
 fn roll_back(shell: &Shell<'_>, kind: &str, name: &str, before: &Value) {
     let now = shell.rows(&[kind, "describe", name]).remove(0);
-    assert_eq!((&now["generation"], now["spec"] == *before), (&json!(2), false), "{now}");
-    assert!(shell.ok(&[kind, "rollback", name, "--generation", "1"]).contains("now generation 3"));
+    assert_eq!(
+        (&now["generation"], now["spec"] == *before),
+        (&json!(2), false),
+        "{now}"
+    );
+    assert!(
+        shell
+            .ok(&[kind, "rollback", name, "--generation", "1"])
+            .contains("now generation 3")
+    );
     assert_eq!(shell.rows(&[kind, "describe", name])[0]["spec"], *before);
 }
 
 fn assert_deletes(shell: &Shell<'_>, kind: &str, name: &str) {
-    assert_eq!(shell.ok(&[kind, "delete", name]), format!("{name}: deleted\n"));
-    assert!(shell.rows(&[kind, "list"]).iter().all(|one| one["name"] != name));
+    assert_eq!(
+        shell.ok(&[kind, "delete", name]),
+        format!("{name}: deleted\n")
+    );
+    assert!(
+        shell
+            .rows(&[kind, "list"])
+            .iter()
+            .all(|one| one["name"] != name)
+    );
     assert!(shell.fails(&[kind, "describe", name]).contains(name));
 }
 
@@ -41,12 +71,33 @@ fn scaffold_and_build(shell: &Shell<'_>) {
         shell.ok(&["function", "new", &folder, "--language", language]);
         assert!(shell.ok(&["function", "build", &folder]).contains("hash"));
         let component = format!("{folder}/{}.wasm", folder.rsplit('/').next().unwrap());
-        let by_file = shell.ok(&["function", "test", &component, "--input", &format!("{folder}/sample.jsonl")]);
-        let outcomes: Vec<Value> = by_file.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        let by_file = shell.ok(&[
+            "function",
+            "test",
+            &component,
+            "--input",
+            &format!("{folder}/sample.jsonl"),
+        ]);
+        let outcomes: Vec<Value> = by_file
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
         let names: Vec<&Value> = outcomes.iter().map(|one| &one["outcome"]).collect();
         assert_eq!(names, ["dropped", "written", "failed"], "{by_file}");
-        assert_eq!(shell.ok_with_input(&["function", "test", &component], SAMPLES), by_file);
-        let kept = shell.ok_with_input(&["function", "test", &component, "--settings", "{\"min\": 100}"], SAMPLES);
+        assert_eq!(
+            shell.ok_with_input(&["function", "test", &component], SAMPLES),
+            by_file
+        );
+        let kept = shell.ok_with_input(
+            &[
+                "function",
+                "test",
+                &component,
+                "--settings",
+                "{\"min\": 100}",
+            ],
+            SAMPLES,
+        );
         assert!(kept.starts_with("{\"outcome\":\"written\""), "{kept}");
     }
 }
@@ -122,18 +173,34 @@ fn starts_at_latest(shell: &Shell<'_>, component: &str) {
         "33554432",
     ];
     shell.ok(&late);
-    let limits = shell.wait_until_caught_up("function", "late", "running")["spec"]["limits"].clone();
-    assert_eq!((&limits["cpu_ms"], &limits["memory_bytes"]), (&json!(5000), &json!(33_554_432)));
-    shell.ok_with_input(&["topic", "produce", "payments"], "{\"id\":3,\"amount\":1000}\n");
-    assert!(shell.lines_of("later", 1)[0].contains("\"id\":3"), "only what came after it");
+    let limits =
+        shell.wait_until_caught_up("function", "late", "running")["spec"]["limits"].clone();
+    assert_eq!(
+        (&limits["cpu_ms"], &limits["memory_bytes"]),
+        (&json!(5000), &json!(33_554_432))
+    );
+    shell.ok_with_input(
+        &["topic", "produce", "payments"],
+        "{\"id\":3,\"amount\":1000}\n",
+    );
+    assert!(
+        shell.lines_of("later", 1)[0].contains("\"id\":3"),
+        "only what came after it"
+    );
     assert_deletes(shell, "function", "late");
 }
 
 pub fn connectors(shell: &Shell<'_>) {
     connector_types(shell);
 
-    let path = format!("path={}", shell.file("people.csv", "id,name\n1,Ada\n2,Bob\n\"3\n"));
-    let whole = shell.file("people.json", &json!({"type": "generator", "settings": {"key": "id"}}).to_string());
+    let path = format!(
+        "path={}",
+        shell.file("people.csv", "id,name\n1,Ada\n2,Bob\n\"3\n")
+    );
+    let whole = shell.file(
+        "people.json",
+        &json!({"type": "generator", "settings": {"key": "id"}}).to_string(),
+    );
     let given = [
         "people",
         "--type",
@@ -151,54 +218,116 @@ pub fn connectors(shell: &Shell<'_>) {
         "--set",
         &path,
     ];
-    assert!(shell.ok(&[&["connector", "validate"], &given[..]].concat()).contains("valid"));
-    assert!(shell.fails(&["connector", "describe", "people"]).contains("people"), "validating makes nothing");
-    assert!(shell.ok(&[&["connector", "create", "--timeout", "60"], &given[..]].concat()).contains("generation 1"));
+    assert!(
+        shell
+            .ok(&[&["connector", "validate"], &given[..]].concat())
+            .contains("valid")
+    );
+    assert!(
+        shell
+            .fails(&["connector", "describe", "people"])
+            .contains("people"),
+        "validating makes nothing"
+    );
+    assert!(
+        shell
+            .ok(&[&["connector", "create", "--timeout", "60"], &given[..]].concat())
+            .contains("generation 1")
+    );
     let first = shell.wait_until_caught_up("connector", "people", "finished")["spec"].clone();
     assert_eq!(first["type"], "file", "an option wins over the file");
     assert_people_are_read(shell);
     shared_verbs(shell, "connector", "people");
-    assert_eq!(shell.lines_of("people", 4).len(), 4, "it was reset to the start, so it read the file once more");
-    let other = ["connector", "create", "people", "--type", "file", "--topic", "people", "--set", &path, "--no-wait"];
+    assert_eq!(
+        shell.lines_of("people", 4).len(),
+        4,
+        "it was reset to the start, so it read the file once more"
+    );
+    let other = [
+        "connector",
+        "create",
+        "people",
+        "--type",
+        "file",
+        "--topic",
+        "people",
+        "--set",
+        &path,
+        "--no-wait",
+    ];
     replaces_only_on_request(shell, &other);
     roll_back(shell, "connector", "people", &first);
     assert_deletes(shell, "connector", "people");
 }
 
 fn assert_people_are_read(shell: &Shell<'_>) {
-    assert_eq!(shell.lines_of("people", 2), ["{\"id\":1,\"name\":\"Ada\"}", "{\"id\":2,\"name\":\"Bob\"}"]);
+    assert_eq!(
+        shell.lines_of("people", 2),
+        ["{\"id\":1,\"name\":\"Ada\"}", "{\"id\":2,\"name\":\"Bob\"}"]
+    );
     assert_eq!(shell.lines_of("broken", 1), ["\"3"]);
-    assert_eq!(shell.rows(&["topic", "describe", "people"])[0]["partitions"], 2);
+    assert_eq!(
+        shell.rows(&["topic", "describe", "people"])[0]["partitions"],
+        2
+    );
 }
 
 fn connector_types(shell: &Shell<'_>) {
     let types = shell.rows(&["connector", "types"]);
-    assert!(types.iter().any(|one| one["name"] == "file" && one["direction"] == "source"), "{types:?}");
-    let settings: Value = serde_json::from_str(&shell.ok(&["connector", "types", "file", "-o", "json"])).unwrap();
+    assert!(
+        types
+            .iter()
+            .any(|one| one["name"] == "file" && one["direction"] == "source"),
+        "{types:?}"
+    );
+    let settings: Value =
+        serde_json::from_str(&shell.ok(&["connector", "types", "file", "-o", "json"])).unwrap();
     assert!(settings["properties"]["path"].is_object(), "{settings}");
 }
 
 /// Runs a `create` whose name exists with other settings.
 fn replaces_only_on_request(shell: &Shell<'_>, create: &[&str]) {
     let error = shell.fails(create);
-    assert!(error.contains("already exists") && error.contains("--replace"), "{error}");
+    assert!(
+        error.contains("already exists") && error.contains("--replace"),
+        "{error}"
+    );
     shell.ok(&[create, &["--replace"]].concat());
 }
 
 pub fn streams(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "numbers"]);
     shell.ok_with_input(&["topic", "produce", "numbers"], "{\"n\":1}\n{\"n\":2}\n");
-    let statement = |field: &str| format!("CREATE STREAM copied AS SELECT _value->>'n' AS {field} FROM numbers");
-    assert_eq!(shell.ok(&["stream", "create", &statement("n"), "--timeout", "60"]), "copied: created, generation 1\n");
+    let statement = |field: &str| {
+        format!("CREATE STREAM copied AS SELECT _value->>'n' AS {field} FROM numbers")
+    };
+    assert_eq!(
+        shell.ok(&["stream", "create", &statement("n"), "--timeout", "60"]),
+        "copied: created, generation 1\n"
+    );
     let first = shell.wait_until_caught_up("stream", "copied", "running")["spec"].clone();
-    assert_eq!(shell.lines_of("copied", 2), ["{\"n\":\"1\"}", "{\"n\":\"2\"}"]);
-    shell.start(&["sql", "--follow", "-c", "SELECT n FROM copied"], r#"{"op":"insert","row":{"n":"2"}}"#).stop();
+    assert_eq!(
+        shell.lines_of("copied", 2),
+        ["{\"n\":\"1\"}", "{\"n\":\"2\"}"]
+    );
+    shell
+        .start(
+            &["sql", "--follow", "-c", "SELECT n FROM copied"],
+            r#"{"op":"insert","row":{"n":"2"}}"#,
+        )
+        .stop();
     shared_verbs(shell, "stream", "copied");
     assert_eq!(shell.lines_of("copied", 4).len(), 4);
     let again = shell.fails(&["stream", "create", &statement("m")]);
-    assert!(again.contains("already exists") && again.contains("CREATE OR REPLACE STREAM"), "{again}");
+    assert!(
+        again.contains("already exists") && again.contains("CREATE OR REPLACE STREAM"),
+        "{again}"
+    );
     let replaced = statement("m").replacen("CREATE", "CREATE OR REPLACE", 1);
-    assert_eq!(shell.ok(&["stream", "create", &replaced, "--no-wait"]), "copied: created, generation 2\n");
+    assert_eq!(
+        shell.ok(&["stream", "create", &replaced, "--no-wait"]),
+        "copied: created, generation 2\n"
+    );
     roll_back(shell, "stream", "copied", &first);
     assert_deletes(shell, "stream", "copied");
 }
@@ -225,23 +354,50 @@ pub fn events(shell: &Shell<'_>) {
     ];
     assert_eq!(shell.ok(&large), "large: created, generation 1\n");
     let one = shell.file("event.json", &event("1", 500).to_string());
-    assert_eq!(shell.ok(&["bus", "put", "shop", &one]), "shop: 1 accepted, 0 duplicates\n");
+    assert_eq!(
+        shell.ok(&["bus", "put", "shop", &one]),
+        "shop: 1 accepted, 0 duplicates\n"
+    );
     let both = json!([event("1", 500), event("2", 5)]).to_string();
-    assert_eq!(shell.ok_with_input(&["bus", "put", "shop"], &both), "shop: 1 accepted, 1 duplicates\n");
+    assert_eq!(
+        shell.ok_with_input(&["bus", "put", "shop"], &both),
+        "shop: 1 accepted, 1 duplicates\n"
+    );
     assert_eq!(shell.rows(&["bus", "describe", "shop"])[0]["events"], 2);
     let first = shell.wait_until_caught_up("rule", "large", "running")["spec"].clone();
     assert!(shell.lines_of("large-orders", 1)[0].contains("\"id\":\"1\""));
     let tested = shell.rows(&["rule", "test", &one]);
-    assert_eq!((&tested[0]["rule"], &tested[0]["matches"]), (&json!("large"), &json!(true)));
+    assert_eq!(
+        (&tested[0]["rule"], &tested[0]["matches"]),
+        (&json!("large"), &json!(true))
+    );
     let small = shell.file("small.json", &event("3", 1).to_string());
-    assert_eq!(shell.rows(&["rule", "test", &small, "--rule", "large"])[0]["matches"], false);
+    assert_eq!(
+        shell.rows(&["rule", "test", &small, "--rule", "large"])[0]["matches"],
+        false
+    );
     shared_verbs(shell, "rule", "large");
-    assert_eq!(shell.lines_of("large-orders", 2).len(), 2, "it was reset to the start, so it matched once more");
+    assert_eq!(
+        shell.lines_of("large-orders", 2).len(),
+        2,
+        "it was reset to the start, so it matched once more"
+    );
 
     shell.ok(&["topic", "create", "plain"]);
     let whole = shell.file("rule.json", &json!({"pattern": {"n": [1]}}).to_string());
     let posted = format!("http://{}/v1/topics/ones/records", shell.http());
-    let other = ["rule", "create", "large", "--topic", "plain", "--file", &whole, "--to-url", &posted, "--no-wait"];
+    let other = [
+        "rule",
+        "create",
+        "large",
+        "--topic",
+        "plain",
+        "--file",
+        &whole,
+        "--to-url",
+        &posted,
+        "--no-wait",
+    ];
     replaces_only_on_request(shell, &other);
     roll_back(shell, "rule", "large", &first);
     assert_deletes(shell, "rule", "large");
@@ -252,10 +408,14 @@ pub fn events(shell: &Shell<'_>) {
 fn create_bus(shell: &Shell<'_>) {
     shell.ok(&["bus", "create", "shop", "--partitions", "2"]);
     assert_eq!(shell.rows(&["bus", "list"])[0]["topic"], "bus.shop");
-    assert_eq!(shell.rows(&["topic", "describe", "bus.shop"])[0]["partitions"], 2);
+    assert_eq!(
+        shell.rows(&["topic", "describe", "bus.shop"])[0]["partitions"],
+        2
+    );
 }
 
-/// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that [`functions`] has built.
+/// Lets a deployment of each kind fail, and restarts its failed task. Uses the component that
+/// [`functions`] has built.
 pub fn failures(shell: &Shell<'_>) {
     shell.ok(&["topic", "create", "words"]);
     shell.ok_with_input(&["topic", "produce", "words"], "x\n");
@@ -306,17 +466,31 @@ pub fn failures(shell: &Shell<'_>) {
         "--to-topic",
         "gone",
     ]);
-    assert!(shell.fails(&["rule", "restart", "stuck", "--failed"]).contains("has no failed task"));
+    assert!(
+        shell
+            .fails(&["rule", "restart", "stuck", "--failed"])
+            .contains("has no failed task")
+    );
     shell.ok(&["topic", "delete", "gone"]);
-    shell.ok_with_input(&["bus", "put", "alarms"], r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#);
-    restart_failed(shell, "rule", || drop(shell.ok(&["topic", "create", "gone"])));
+    shell.ok_with_input(
+        &["bus", "put", "alarms"],
+        r#"{"specversion":"1.0","id":"1","source":"/hall","type":"fire"}"#,
+    );
+    restart_failed(shell, "rule", || {
+        drop(shell.ok(&["topic", "create", "gone"]))
+    });
     assert!(shell.lines_of("gone", 1)[0].contains("fire"));
 }
 
 /// Waits until the deployment `stuck` has failed, calls `repair`, and restarts the failed task.
 fn restart_failed(shell: &Shell<'_>, kind: &str, repair: impl FnOnce()) {
-    let has_failed = || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
+    let has_failed =
+        || (shell.rows(&[kind, "describe", "stuck"])[0]["state"] == "failed").then_some(());
     eventually(&format!("the {kind} has failed"), TIMEOUT, has_failed);
     repair();
-    assert!(shell.ok(&[kind, "restart", "stuck", "--failed"]).contains("accepted"));
+    assert!(
+        shell
+            .ok(&[kind, "restart", "stuck", "--failed"])
+            .contains("accepted")
+    );
 }

@@ -1,4 +1,5 @@
-//! Commands that need no running node, or that start one: serve, demo, doctor, config, completions, version, help.
+//! Commands that need no running node, or that start one: serve, demo, doctor, config, completions,
+//! version, help.
 
 use crate::verbs::command_line::CommandLine;
 use crate::verbs::shell::{Running, Shell, TIMEOUT};
@@ -9,8 +10,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-/// Copies the demo's data with only the flights of the first weeks of the year, and returns the number of departed
-/// flights. The whole data set would take as long as all other commands together, and the test of the demo covers it.
+/// Copies the demo's data with only the flights of the first weeks of the year, and returns the
+/// number of departed flights. The whole data set would take as long as all other commands
+/// together, and the test of the demo covers it.
 fn first_flights(folder: &Path) -> usize {
     const FLIGHTS: &str = "flights.csv.zst";
     let carried = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/data");
@@ -19,16 +21,25 @@ fn first_flights(folder: &Path) -> usize {
         std::fs::copy(carried.join(name), folder.join(name)).unwrap();
     }
     let year = zstd::decode_all(File::open(carried.join(FLIGHTS)).unwrap()).unwrap();
-    let lines: Vec<&str> = str::from_utf8(&year).unwrap().lines().take(40_001).collect();
-    std::fs::write(folder.join(FLIGHTS), zstd::encode_all(lines.join("\n").as_bytes(), 1).unwrap()).unwrap();
+    let lines: Vec<&str> = str::from_utf8(&year)
+        .unwrap()
+        .lines()
+        .take(40_001)
+        .collect();
+    std::fs::write(
+        folder.join(FLIGHTS),
+        zstd::encode_all(lines.join("\n").as_bytes(), 1).unwrap(),
+    )
+    .unwrap();
     let took_off = |flight: &&&str| flight.split(',').nth(3) != Some("NA");
     lines.iter().skip(1).filter(took_off).count()
 }
 
-/// Runs the demo with `--keep`: it answers queries, exits successfully when stopped, and leaves the given folder in
-/// place.
+/// Runs the demo with `--keep`: it answers queries, exits successfully when stopped, and leaves the
+/// given folder in place.
 pub fn demo(line: &CommandLine, folder: &Path) {
-    let (data, flights) = (folder.join("demo"), folder.join("flights"));
+    let data = folder.join("demo");
+    let flights = folder.join("flights");
     let took_off = first_flights(&flights);
     let args = [
         "demo",
@@ -42,52 +53,129 @@ pub fn demo(line: &CommandLine, folder: &Path) {
         "--flights",
         flights.to_str().unwrap(),
     ];
-    let demo = Running::start(line, &args, &[], &folder.join("demo.log"), "    kafka-console-consumer");
+    let demo = Running::start(
+        line,
+        &args,
+        &[],
+        &folder.join("demo.log"),
+        "    kafka-console-consumer",
+    );
     let shell = Shell::new(line, folder, &demo.after("export MILLSTREAM_HTTP="));
     let rows = shell.rows(&["sql", "-c", "SELECT count(*) AS n FROM flights"]);
     assert_eq!(rows[0]["n"], took_off);
-    assert_eq!(shell.rows(&["topic", "consume", "alerts", "-n", "3"]).len(), 3);
+    assert_eq!(
+        shell.rows(&["topic", "consume", "alerts", "-n", "3"]).len(),
+        3
+    );
     drop(shell);
     demo.stop();
-    assert!(data.join("data/meta.properties").exists(), "a folder that was named is kept");
-    let output = line.run(&["demo", "--nodes", "3", "--flights", flights.to_str().unwrap()], "", &[]);
+    assert!(
+        data.join("data/meta.properties").exists(),
+        "a folder that was named is kept"
+    );
+    let output = line.run(
+        &[
+            "demo",
+            "--nodes",
+            "3",
+            "--flights",
+            flights.to_str().unwrap(),
+        ],
+        "",
+        &[],
+    );
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success() && text.contains("is killed") && !text.contains("was read 0 times"), "{text}");
+    assert!(
+        output.status.success() && text.contains("is killed") && !text.contains("was read 0 times"),
+        "{text}"
+    );
 }
 
 /// Lets a node join another one, and removes it again.
 pub fn cluster(line: &CommandLine, folder: &Path) {
     let data = |name: &str| folder.join(name).display().to_string();
-    let (member, newcomer) = (data("member"), data("newcomer"));
-    let ports = ["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"];
-    assert!(line.run(&["cluster", "init", &member], "", &[]).status.success());
-    let first = Running::start(line, &[&ports[..], &[&member]].concat(), &[], &folder.join("member.log"), "http");
+    let member = data("member");
+    let newcomer = data("newcomer");
+    let ports = [
+        "serve",
+        "--kafka",
+        "127.0.0.1:0",
+        "--http",
+        "127.0.0.1:0",
+        "--data-dir",
+    ];
+    assert!(
+        line.run(&["cluster", "init", &member], "", &[])
+            .status
+            .success()
+    );
+    let first = Running::start(
+        line,
+        &[&ports[..], &[&member]].concat(),
+        &[],
+        &folder.join("member.log"),
+        "http",
+    );
     let shell = Shell::new(line, folder, &first.after("http"));
     let token = shell.ok(&["cluster", "join-token"]);
-    assert_eq!(shell.ok(&["cluster", "join-token", "--data-dir", &member]), token);
+    assert_eq!(
+        shell.ok(&["cluster", "join-token", "--data-dir", &member]),
+        token
+    );
     let new = shell.ok(&["cluster", "join-token", "--new"]);
     assert!(new != token && new.len() == token.len());
-    let join = ["--join", &first.after("cluster"), "--join-token", token.trim()];
+    let join = [
+        "--join",
+        &first.after("cluster"),
+        "--join-token",
+        token.trim(),
+    ];
     let args = [&ports[..], &[&newcomer], &join].concat();
     let second = Running::start(line, &args, &[], &folder.join("newcomer.log"), "http");
     assert_eq!(shell.rows(&["cluster", "status", "--wait", "2"]).len(), 2);
     second.stop();
     eventually("the stopped node can be removed", TIMEOUT, || {
-        shell.run_with_input(&["cluster", "remove", "2"], "").status.success().then_some(())
+        shell
+            .run_with_input(&["cluster", "remove", "2"], "")
+            .status
+            .success()
+            .then_some(())
     });
     assert_eq!(shell.rows(&["cluster", "status"]).len(), 1);
-    assert_eq!(shell.rows(&["cluster", "accept-loss"]).len(), 0, "every partition has a leader");
-    assert!(!shell.run_with_input(&["cluster", "mark-restored", &member], "").status.success(), "its node runs");
+    assert_eq!(
+        shell.rows(&["cluster", "accept-loss"]).len(),
+        0,
+        "every partition has a leader"
+    );
+    assert!(
+        !shell
+            .run_with_input(&["cluster", "mark-restored", &member], "")
+            .status
+            .success(),
+        "its node runs"
+    );
     first.stop();
-    assert!(shell.ok(&["cluster", "mark-restored", &newcomer]).contains("marked as a copy"));
-    assert!(shell.ok(&["cluster", "accept-copy", &newcomer]).contains("accepted"));
+    assert!(
+        shell
+            .ok(&["cluster", "mark-restored", &newcomer])
+            .contains("marked as a copy")
+    );
+    assert!(
+        shell
+            .ok(&["cluster", "accept-copy", &newcomer])
+            .contains("accepted")
+    );
 }
 
 /// Starts a node with every option of `serve`, and checks the effect of each.
 pub fn serve_takes_its_options(line: &CommandLine, folder: &Path, work: impl FnOnce(&Shell<'_>)) {
     let data = folder.join("served");
     let config = folder.join("node.toml");
-    std::fs::write(&config, "\"num.partitions\" = 3\n\"group.initial.rebalance.delay.ms\" = 1\n").unwrap();
+    std::fs::write(
+        &config,
+        "\"num.partitions\" = 3\n\"group.initial.rebalance.delay.ms\" = 1\n",
+    )
+    .unwrap();
     let args = [
         "serve",
         "--data-dir",
@@ -113,22 +201,43 @@ pub fn serve_takes_its_options(line: &CommandLine, folder: &Path, work: impl FnO
     let node = Running::start(line, &args, &[], &log, "http");
     let shell = Shell::new(line, folder, &node.after("http"));
     let status = shell.rows(&["cluster", "status"]);
-    assert_eq!((&status[0]["node"], &status[0]["address"]), (&Value::from(7), &Value::from(node.after("kafka"))));
-    assert_eq!(shell.ok(&["topic", "create", "three"]), "three: created with 3 partitions\n");
+    assert_eq!(
+        (&status[0]["node"], &status[0]["address"]),
+        (&Value::from(7), &Value::from(node.after("kafka")))
+    );
+    assert_eq!(
+        shell.ok(&["topic", "create", "three"]),
+        "three: created with 3 partitions\n"
+    );
     work(&shell);
     node.stop();
     let log = std::fs::read_to_string(log).unwrap();
-    let startup_output: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(startup_output.iter().any(|line| line.to_string().contains("serving")), "{log}");
+    let startup_output: Vec<Value> = log
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    assert!(
+        startup_output
+            .iter()
+            .any(|line| line.to_string().contains("serving")),
+        "{log}"
+    );
 }
 
 /// Tests doctor, config, completions and version.
 pub fn checks(line: &CommandLine, folder: &Path) {
     let shell = Shell::new(line, folder, "127.0.0.1:1");
-    assert_eq!(shell.ok(&["version"]).split_whitespace().next(), Some("millstream"));
+    assert_eq!(
+        shell.ok(&["version"]).split_whitespace().next(),
+        Some("millstream")
+    );
     let options = shell.rows(&["config", "node", "--name", "num.partitions"]);
     let named = options.iter().find(|one| one["name"] == "num.partitions");
-    assert_eq!(named.map(|one| &one["default"]), Some(&Value::from("1")), "{options:?}");
+    assert_eq!(
+        named.map(|one| &one["default"]),
+        Some(&Value::from("1")),
+        "{options:?}"
+    );
     for (name, word) in [
         ("bash", "complete"),
         ("zsh", "#compdef millstream"),
@@ -137,7 +246,10 @@ pub fn checks(line: &CommandLine, folder: &Path) {
         ("powershell", "Register-ArgumentCompleter"),
     ] {
         let script = shell.ok(&["completions", name]);
-        assert!(script.contains(word) && script.contains("rollback"), "{name}: {script:.200}");
+        assert!(
+            script.contains(word) && script.contains("rollback"),
+            "{name}: {script:.200}"
+        );
     }
     let script = shell.file("completions", &shell.ok(&["completions", "bash"]));
     let query = format!(
@@ -172,7 +284,12 @@ fn doctor(shell: &Shell<'_>, folder: &Path) {
         "num.partitions=4",
     ];
     let found = shell.rows(&args);
-    let verdict = |check: &str| found.iter().find(|one| one["check"] == check).map(|one| one["verdict"].clone());
+    let verdict = |check: &str| {
+        found
+            .iter()
+            .find(|one| one["check"] == check)
+            .map(|one| one["verdict"].clone())
+    };
     assert_eq!(
         (verdict("kafka port"), verdict("clock")),
         (Some(Value::from("ok")), Some(Value::from("ok"))),
@@ -181,8 +298,15 @@ fn doctor(shell: &Shell<'_>, folder: &Path) {
     assert!(shell.ok(&args).starts_with("CHECK"));
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let error =
-        shell.fails(&["doctor", "--data-dir", data.to_str().unwrap(), "--kafka", &address, "--http", "127.0.0.1:0"]);
+    let error = shell.fails(&[
+        "doctor",
+        "--data-dir",
+        data.to_str().unwrap(),
+        "--kafka",
+        &address,
+        "--http",
+        "127.0.0.1:0",
+    ]);
     assert!(error.contains("stops a node from running"), "{error}");
 }
 
@@ -197,13 +321,23 @@ pub fn logs(line: &CommandLine, folder: &Path) {
 /// Checks that `help` prints the same text for every command as its `--help` option.
 pub fn help_command_matches_help_option(line: &CommandLine) {
     for (verb, text) in line.helps() {
-        let startup_output = |args: &[&str]| String::from_utf8(line.run(args, "", &[]).stdout).unwrap();
+        let startup_output =
+            |args: &[&str]| String::from_utf8(line.run(args, "", &[]).stdout).unwrap();
         let words: Vec<&str> = verb.iter().map(String::as_str).collect();
-        assert_eq!(startup_output(&[&["help"], &words[..]].concat()), *text, "help {}", verb.join(" "));
+        assert_eq!(
+            startup_output(&[&["help"], &words[..]].concat()),
+            *text,
+            "help {}",
+            verb.join(" ")
+        );
         if let [group, word] = words[..]
             && ["list", "status", "check"].contains(&word)
         {
-            assert_eq!(startup_output(&[group, "help", word]), *text, "{group} help {word}");
+            assert_eq!(
+                startup_output(&[group, "help", word]),
+                *text,
+                "{group} help {word}"
+            );
         }
     }
 }

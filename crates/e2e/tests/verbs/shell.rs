@@ -22,15 +22,31 @@ pub struct Running<'a> {
 
 impl<'a> Running<'a> {
     /// Starts a command and returns when it has printed a line that starts with `ready`.
-    pub fn start(line: &'a CommandLine, args: &[&str], environment: &[(&str, &str)], log: &Path, ready: &str) -> Self {
-        let log = std::fs::File::options().create(true).append(true).open(log).unwrap();
+    pub fn start(
+        line: &'a CommandLine,
+        args: &[&str],
+        environment: &[(&str, &str)],
+        log: &Path,
+        ready: &str,
+    ) -> Self {
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(log)
+            .unwrap();
         let mut process = line.spawn(args, environment, Stdio::from(log));
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut startup_output = Vec::new();
-        while !startup_output.last().is_some_and(|line: &String| line.starts_with(ready)) {
+        while !startup_output
+            .last()
+            .is_some_and(|line: &String| line.starts_with(ready))
+        {
             let next = lines.next().and_then(Result::ok);
             startup_output.push(next.unwrap_or_else(|| {
-                panic!("millstream {} ended before it said {ready:?}: {startup_output:?}", args.join(" "))
+                panic!(
+                    "millstream {} ended before it said {ready:?}: {startup_output:?}",
+                    args.join(" ")
+                )
             }));
         }
         // The remaining output is discarded. Otherwise a full pipe would block the process.
@@ -45,8 +61,14 @@ impl<'a> Running<'a> {
 
     /// Returns the text after `name` in the first line that starts with it.
     pub fn after(&self, name: &str) -> String {
-        let found = self.startup_output.iter().find_map(|line| line.trim().strip_prefix(name));
-        found.unwrap_or_else(|| panic!("nothing said {name:?}: {:?}", self.startup_output)).trim().to_owned()
+        let found = self
+            .startup_output
+            .iter()
+            .find_map(|line| line.trim().strip_prefix(name));
+        found
+            .unwrap_or_else(|| panic!("nothing said {name:?}: {:?}", self.startup_output))
+            .trim()
+            .to_owned()
     }
 
     /// Waits until the command exits by itself, which it must do successfully.
@@ -58,9 +80,15 @@ impl<'a> Running<'a> {
     /// Stops the command, which must exit successfully.
     pub fn stop(mut self) {
         let process = self.process.take().unwrap();
-        let status = Command::new("kill").args(["-TERM", &process.id().to_string()]).status().unwrap();
+        let status = Command::new("kill")
+            .args(["-TERM", &process.id().to_string()])
+            .status()
+            .unwrap();
         assert!(status.success());
-        self.line.wait_and_record(&self.args.iter().map(String::as_str).collect::<Vec<_>>(), process);
+        self.line.wait_and_record(
+            &self.args.iter().map(String::as_str).collect::<Vec<_>>(),
+            process,
+        );
     }
 }
 
@@ -85,12 +113,20 @@ pub struct Shell<'a> {
 
 impl<'a> Shell<'a> {
     pub fn new(line: &'a CommandLine, folder: &Path, http: &str) -> Self {
-        Self { line, folder: folder.to_owned(), variable: "MILLSTREAM_HTTP", address: http.to_owned() }
+        Self {
+            line,
+            folder: folder.to_owned(),
+            variable: "MILLSTREAM_HTTP",
+            address: http.to_owned(),
+        }
     }
 
     /// Creates a shell whose commands use Kafka's protocol.
     pub fn of_brokers(line: &'a CommandLine, folder: &Path, brokers: &str) -> Self {
-        Self { variable: "MILLSTREAM_BROKERS", ..Self::new(line, folder, brokers) }
+        Self {
+            variable: "MILLSTREAM_BROKERS",
+            ..Self::new(line, folder, brokers)
+        }
     }
 
     pub fn environment(&self) -> [(&str, &str); 1] {
@@ -117,7 +153,11 @@ impl<'a> Shell<'a> {
     pub fn ok_with_input(&self, args: &[&str], input: &str) -> String {
         let output = self.line.run(args, input, &self.environment());
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "millstream {} failed: {error}", args.join(" "));
+        assert!(
+            output.status.success(),
+            "millstream {} failed: {error}",
+            args.join(" ")
+        );
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -131,38 +171,60 @@ impl<'a> Shell<'a> {
         self.ok_with_input(args, "")
     }
 
-    /// Starts a command that runs until it is stopped, and waits for a line that starts with `ready`.
+    /// Starts a command that runs until it is stopped, and waits for a line that starts with
+    /// `ready`.
     pub fn start(&self, args: &[&str], ready: &str) -> Running<'a> {
-        Running::start(self.line, args, &self.environment(), &self.folder.join("command.log"), ready)
+        Running::start(
+            self.line,
+            args,
+            &self.environment(),
+            &self.folder.join("command.log"),
+            ready,
+        )
     }
 
     /// Runs a command and returns the rows that it prints.
     pub fn rows(&self, args: &[&str]) -> Vec<Value> {
         let text = self.ok(&[args, &["-o", "json"]].concat());
-        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        text.lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
     }
 
     /// Runs a command that must fail, and returns its standard error.
     pub fn fails(&self, args: &[&str]) -> String {
         let output = self.line.run(args, "", &self.environment());
-        assert!(!output.status.success(), "millstream {} should have failed", args.join(" "));
+        assert!(
+            !output.status.success(),
+            "millstream {} should have failed",
+            args.join(" ")
+        );
         String::from_utf8(output.stderr).unwrap()
     }
 
     /// Waits until a topic has `count` records, and returns them sorted.
     pub fn lines_of(&self, topic: &str, count: usize) -> Vec<String> {
         eventually(&format!("{topic} has {count} records"), TIMEOUT, || {
-            let mut lines: Vec<String> = self.ok(&["topic", "consume", topic]).lines().map(str::to_owned).collect();
+            let mut lines: Vec<String> = self
+                .ok(&["topic", "consume", topic])
+                .lines()
+                .map(str::to_owned)
+                .collect();
             lines.sort();
             (lines.len() == count).then_some(lines)
         })
     }
 
-    /// Waits until a deployment is in `state` and has no unread records, and returns its description.
+    /// Waits until a deployment is in `state` and has no unread records, and returns its
+    /// description.
     pub fn wait_until_caught_up(&self, kind: &str, name: &str, state: &str) -> Value {
-        eventually(&format!("{kind} {name} is {state} and has read all"), TIMEOUT, || {
-            let one = self.rows(&[kind, "describe", name]).remove(0);
-            (one["state"] == state && one["lag"] == 0).then_some(one)
-        })
+        eventually(
+            &format!("{kind} {name} is {state} and has read all"),
+            TIMEOUT,
+            || {
+                let one = self.rows(&[kind, "describe", name]).remove(0);
+                (one["state"] == state && one["lag"] == 0).then_some(one)
+            },
+        )
     }
 }

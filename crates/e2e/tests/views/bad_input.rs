@@ -15,7 +15,10 @@ fn invalid_statements_suggest_a_fix() {
     shop.sql(&format!("CREATE MATERIALIZED VIEW v {COUNT}; CREATE MATERIALIZED VIEW w AS SELECT max(n) AS n FROM v"));
     assert_eq!(shop.rows("SELECT * FROM v"), ["0"]);
     assert!(node.ok(&["topic", "describe", "v"]).contains("compact"));
-    assert!(shop.sql(&format!("CREATE MATERIALIZED VIEW IF NOT EXISTS v {COUNT}")).contains("already exists"));
+    assert!(
+        shop.sql(&format!("CREATE MATERIALIZED VIEW IF NOT EXISTS v {COUNT}"))
+            .contains("already exists")
+    );
     for (head, words) in [
         ("v", "CREATE OR REPLACE MATERIALIZED VIEW"),
         ("customers", "holds records"),
@@ -26,18 +29,41 @@ fn invalid_statements_suggest_a_fix() {
     ] {
         shop.refuses(&format!("CREATE MATERIALIZED VIEW {head} {COUNT}"), words);
     }
-    shop.refuses("CREATE MATERIALIZED VIEW x WITH (format = 'avro') AS SELECT count(*) FROM orders", "with AS");
-    shop.refuses("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM w", "its own results");
-    shop.refuses("CREATE OR REPLACE STREAM v AS SELECT amount FROM orders", "is a materialized view");
-    shop.refuses("CREATE STREAM s WITH (topic = 'v') AS SELECT customer_id AS n FROM orders", "only the materialized");
-    assert!(node.fails(&["stream", "delete", "v"]).contains("read by the materialized view \"w\""));
+    shop.refuses(
+        "CREATE MATERIALIZED VIEW x WITH (format = 'avro') AS SELECT count(*) FROM orders",
+        "with AS",
+    );
+    shop.refuses(
+        "CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM w",
+        "its own results",
+    );
+    shop.refuses(
+        "CREATE OR REPLACE STREAM v AS SELECT amount FROM orders",
+        "is a materialized view",
+    );
+    shop.refuses(
+        "CREATE STREAM s WITH (topic = 'v') AS SELECT customer_id AS n FROM orders",
+        "only the materialized",
+    );
+    assert!(
+        node.fails(&["stream", "delete", "v"])
+            .contains("read by the materialized view \"w\"")
+    );
     shop.refuses("DROP STREAM w", "write DROP MATERIALIZED VIEW");
     let floats = "AS SELECT (CASE _key WHEN '1' THEN 'NaN' ELSE 'inf' END)::double AS f FROM customers GROUP BY 1";
-    shop.refuses(&format!("CREATE MATERIALIZED VIEW f {floats}"), "the key column \"f\" has NaN");
-    shop.sql(&format!("CREATE OR REPLACE MATERIALIZED VIEW f WITH (format = 'avro') {floats}"));
+    shop.refuses(
+        &format!("CREATE MATERIALIZED VIEW f {floats}"),
+        "the key column \"f\" has NaN",
+    );
+    shop.sql(&format!(
+        "CREATE OR REPLACE MATERIALIZED VIEW f WITH (format = 'avro') {floats}"
+    ));
     assert_eq!(shop.rows("SELECT * FROM f"), ["NaN", "inf"]);
     shop.refuses("DROP MATERIALIZED VIEW x", "does not exist");
-    shop.refuses("SELECT * FROM latest(order_s)", "\"order_s\" does not exist");
+    shop.refuses(
+        "SELECT * FROM latest(order_s)",
+        "\"order_s\" does not exist",
+    );
 }
 
 #[test]
@@ -46,10 +72,16 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
     let shop = Shop(&node);
     node.ok(&["topic", "create", "raw"]);
     shop.produce("raw", "k|{\"city\":\"Oslo\"}\nk|{}\nk|not JSON\n");
-    shop.refuses("CREATE MATERIALIZED VIEW v AS SELECT city, count(*) AS n FROM raw GROUP BY city", "_value");
+    shop.refuses(
+        "CREATE MATERIALIZED VIEW v AS SELECT city, count(*) AS n FROM raw GROUP BY city",
+        "_value",
+    );
     shop.sql("CREATE MATERIALIZED VIEW v AS SELECT _value->>'city' AS city, count(*) AS n FROM raw GROUP BY 1");
     assert_eq!(shop.rows("SELECT * FROM v"), [",2", "Oslo,1"]);
-    shop.register("raw-value", &json!({"type": "object", "properties": {"city": {"type": "string"}}}));
+    shop.register(
+        "raw-value",
+        &json!({"type": "object", "properties": {"city": {"type": "string"}}}),
+    );
     node.ok(&["stream", "restart", "v"]);
     shop.produce("raw", "k|{\"city\":\"Oslo\"}\n");
     shop.expect("SELECT * FROM v", &[",2", "Oslo,2"]);
@@ -58,7 +90,10 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
     shop.expect_failure("v", "\"raw\"");
     shop.refuses("SELECT * FROM v", "out of date, because it has failed");
     shop.refuses("SELECT * FROM above", "its input \"v\" has failed");
-    assert!(node.fails(&["sql", "--follow", "-c", "SELECT * FROM v"]).contains("out of date"));
+    assert!(
+        node.fails(&["sql", "--follow", "-c", "SELECT * FROM v"])
+            .contains("out of date")
+    );
     node.ok(&["stream", "pause", "v"]);
     assert_eq!(shop.rows("SELECT * FROM v"), [",2", "Oslo,2"]);
     node.ok(&["topic", "create", "raw"]);
@@ -66,7 +101,10 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
     node.ok(&["stream", "resume", "v"]);
     shop.expect_failure("v", "created again");
     node.ok(&["stream", "reset", "v", "--to", "earliest"]);
-    shop.expect("SELECT DISTINCT state FROM system.materialized_views", &["running"]);
+    shop.expect(
+        "SELECT DISTINCT state FROM system.materialized_views",
+        &["running"],
+    );
     shop.expect("SELECT * FROM v", &["Rome,1"]);
 }
 
@@ -74,20 +112,39 @@ fn a_view_keeps_its_schema_and_needs_a_reset_for_a_new_topic() {
 fn a_view_continues_after_poison_rows_and_its_state_limit() {
     let node = Node::start(&[]);
     let shop = Shop::create(&node);
-    let lines = [order(1, 0, 2.0), order(1, 0, 0.0), "o1|{\"amount\":\"much\"}\n".into(), order(1, 0, 5.0)].concat();
+    let lines = [
+        order(1, 0, 2.0),
+        order(1, 0, 0.0),
+        "o1|{\"amount\":\"much\"}\n".into(),
+        order(1, 0, 5.0),
+    ]
+    .concat();
     assert!(produce(&node.http, &["orders", "--raw"], &lines));
     let query = "AS SELECT sum(10 / amount::int) AS n FROM orders";
-    shop.refuses(&format!("CREATE MATERIALIZED VIEW v {query}"), "the record at offset 1 of orders-");
+    shop.refuses(
+        &format!("CREATE MATERIALIZED VIEW v {query}"),
+        "the record at offset 1 of orders-",
+    );
     assert_eq!(shop.rows("SELECT n FROM latest(v)"), ["5"]);
-    shop.sql(&format!("CREATE OR REPLACE MATERIALIZED VIEW v WITH (on_error = 'dead-letter') {query}"));
-    assert_eq!(shop.rows("SELECT n, (SELECT count(*) FROM \"v-dead-letters\") FROM v"), ["7,2"]);
+    shop.sql(&format!(
+        "CREATE OR REPLACE MATERIALIZED VIEW v WITH (on_error = 'dead-letter') {query}"
+    ));
+    assert_eq!(
+        shop.rows("SELECT n, (SELECT count(*) FROM \"v-dead-letters\") FROM v"),
+        ["7,2"]
+    );
 
     let groups = |limit: u32| {
         let query = "SELECT customer_id, count(*) AS n FROM orders GROUP BY 1";
-        format!("CREATE OR REPLACE MATERIALIZED VIEW big WITH (on_error = 'skip', state_bytes = {limit}) AS {query}")
+        format!(
+            "CREATE OR REPLACE MATERIALIZED VIEW big WITH (on_error = 'skip', state_bytes = {limit}) AS {query}"
+        )
     };
     shop.sql(&groups(20_000));
-    shop.produce("orders", &(0..2000).map(|id| order(id, 0, 1.0)).collect::<String>());
+    shop.produce(
+        "orders",
+        &(0..2000).map(|id| order(id, 0, 1.0)).collect::<String>(),
+    );
     shop.expect_failure("big", "big%20000%state_bytes");
     shop.sql(&groups(20_000_000));
     assert_eq!(shop.rows("SELECT count(*), sum(n) FROM big"), ["2000,2003"]);
@@ -113,10 +170,20 @@ fn only_a_view_changes_its_topic() {
     let shop = Shop::create(&node);
     shop.sql(&format!("CREATE MATERIALIZED VIEW v {COUNT}"));
     let mut python = Command::new(clients_folder().join("python/bin/python"));
-    let refused = python.args(["-c", FOREIGN_CHANGES, &node.kafka]).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&refused.stdout), "TOPIC_EXCEPTION\n".repeat(3), "{refused:?}");
+    let refused = python
+        .args(["-c", FOREIGN_CHANGES, &node.kafka])
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&refused.stdout),
+        "TOPIC_EXCEPTION\n".repeat(3),
+        "{refused:?}"
+    );
     assert!(!produce(&node.http, &["v", "--raw"], "{}|{\"n\":7}\n"));
-    assert!(node.fails(&["topic", "delete", "v"]).contains("use DROP MATERIALIZED VIEW"));
+    assert!(
+        node.fails(&["topic", "delete", "v"])
+            .contains("use DROP MATERIALIZED VIEW")
+    );
     assert_eq!(shop.rows("SELECT * FROM v"), ["0"]);
     node.ok(&["stream", "delete", "v"]);
     node.ok(&["topic", "delete", "v"]);

@@ -1,4 +1,5 @@
-//! Views equal their queries after `kill -9` under load. `MILLSTREAM_VIEW_KILLS` sets the number of kills.
+//! Views equal their queries after `kill -9` under load. `MILLSTREAM_VIEW_KILLS` sets the number of
+//! kills.
 
 use crate::views::shop::{REVENUE, Shop, TIMEOUT, customer, order, produce};
 use millstream_e2e::{Cluster, Node, eventually};
@@ -8,15 +9,23 @@ use std::time::Duration;
 const VIEWS: [(&str, &str); 5] = [
     ("counted", "SELECT count(*) AS n FROM orders"),
     ("revenue", REVENUE),
-    ("extremes", "SELECT country, min(amount) AS low, count(DISTINCT orders) AS sizes FROM revenue GROUP BY country"),
+    (
+        "extremes",
+        "SELECT country, min(amount) AS low, count(DISTINCT orders) AS sizes FROM revenue GROUP BY country",
+    ),
     ("countries", "SELECT country FROM latest(customers)"),
-    ("large", "SELECT customer_id, amount FROM orders WHERE amount > 95"),
+    (
+        "large",
+        "SELECT customer_id, amount FROM orders WHERE amount > 95",
+    ),
 ];
 
 fn create_views(node: &Node) {
     let shop = Shop::create(node);
     for (name, query) in VIEWS {
-        shop.sql(&format!("CREATE MATERIALIZED VIEW {name} WITH (commit_interval_ms = 20) AS {query}"));
+        shop.sql(&format!(
+            "CREATE MATERIALIZED VIEW {name} WITH (commit_interval_ms = 20) AS {query}"
+        ));
     }
 }
 
@@ -25,14 +34,21 @@ fn under_load(http: &str, work: impl FnOnce()) {
     std::thread::scope(|scope| {
         let (_running, stopped) = channel::<()>();
         scope.spawn(move || {
-            let is_running =
-                |_: &u32| stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout);
+            let is_running = |_: &u32| {
+                stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout)
+            };
             for step in (0..).take_while(is_running) {
-                let orders = (step * 40..step * 40 + 40).map(|at| order(at % 23, at % 7, f64::from(at % 101)));
+                let orders = (step * 40..step * 40 + 40)
+                    .map(|at| order(at % 23, at % 7, f64::from(at % 101)));
                 let moved = customer(step % 23, ["DE", "FR", "NO"][step as usize % 3]);
-                // Writes fail while the node is down. The queries see the same records as the views in any case.
+                // Writes fail while the node is down. The queries see the same records as the views
+                // in any case.
                 produce(http, &["orders"], &orders.collect::<String>());
-                produce(http, &["customers"], &format!("{moved}{}|\n", 10 + step * 7 % 31));
+                produce(
+                    http,
+                    &["customers"],
+                    &format!("{moved}{}|\n", 10 + step * 7 % 31),
+                );
             }
         });
         work();
@@ -61,7 +77,8 @@ fn assert_exact(node: &Node) {
 
 #[test]
 fn views_are_exact_after_kills_under_load() {
-    let kills: u64 = std::env::var("MILLSTREAM_VIEW_KILLS").map_or(3, |kills| kills.parse().unwrap());
+    let kills: u64 =
+        std::env::var("MILLSTREAM_VIEW_KILLS").map_or(3, |kills| kills.parse().unwrap());
     let mut node = Node::start(&[]);
     create_views(&node);
     under_load(&node.http.clone(), || {

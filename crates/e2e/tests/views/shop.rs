@@ -16,18 +16,30 @@ pub struct Shop<'a>(pub &'a Node);
 /// Returns an order at a minute of one fixed hour, as a line for [`Shop::produce`].
 pub fn order(customer: u32, minute: u32, amount: f64) -> String {
     let time = format!("2020-01-01T10:{minute:02}:30Z");
-    format!("o{customer}|{}\n", json!({"customer_id": customer, "created_at": time, "amount": amount}))
+    format!(
+        "o{customer}|{}\n",
+        json!({"customer_id": customer, "created_at": time, "amount": amount})
+    )
 }
 
 pub fn customer(id: u32, country: &str) -> String {
     format!("{id}|{}\n", json!({"country": country}))
 }
 
-/// Appends lines of `key|value`, where an empty value is a tombstone. Returns whether all were acknowledged.
+/// Appends lines of `key|value`, where an empty value is a tombstone. Returns whether all were
+/// acknowledged.
 pub fn produce(http: &str, args: &[&str], lines: &str) -> bool {
     let mut command = Command::new(binary());
-    command.args(["topic", "produce", "-K", "|", "-Z"]).args(args).env("MILLSTREAM_HTTP", http);
-    let mut process = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    command
+        .args(["topic", "produce", "-K", "|", "-Z"])
+        .args(args)
+        .env("MILLSTREAM_HTTP", http);
+    let mut process = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let written = process.stdin.take().unwrap().write_all(lines.as_bytes());
     process.wait().unwrap().success() && written.is_ok()
 }
@@ -39,8 +51,14 @@ impl<'a> Shop<'a> {
         node.ok(&["topic", "create", "customers", "--partitions", "2"]);
         let time = json!({"type": "string", "format": "date-time"});
         let fields = json!({"amount": {"type": "number"}, "created_at": time, "customer_id": {"type": "integer"}});
-        shop.register("orders-value", &json!({"type": "object", "properties": fields}));
-        shop.register("customers-value", &json!({"type": "object", "properties": {"country": {"type": "string"}}}));
+        shop.register(
+            "orders-value",
+            &json!({"type": "object", "properties": fields}),
+        );
+        shop.register(
+            "customers-value",
+            &json!({"type": "object", "properties": {"country": {"type": "string"}}}),
+        );
         shop.produce("customers", &(customer(1, "DE") + &customer(2, "FR")));
         shop
     }
@@ -48,7 +66,8 @@ impl<'a> Shop<'a> {
     pub fn register(&self, subject: &str, schema: &Value) {
         let path = self.0.folder().join("schema.json");
         std::fs::write(&path, schema.to_string()).unwrap();
-        self.0.ok(&["schema", "register", subject, path.to_str().unwrap()]);
+        self.0
+            .ok(&["schema", "register", subject, path.to_str().unwrap()]);
     }
 
     pub fn produce(&self, topic: &str, lines: &str) {
@@ -61,8 +80,13 @@ impl<'a> Shop<'a> {
 
     /// Returns the sorted rows of a query as CSV.
     pub fn rows(&self, sql: &str) -> Vec<String> {
-        let mut rows: Vec<String> =
-            self.0.ok(&["sql", "-o", "csv", "-c", sql]).lines().skip(1).map(Into::into).collect();
+        let mut rows: Vec<String> = self
+            .0
+            .ok(&["sql", "-o", "csv", "-c", sql])
+            .lines()
+            .skip(1)
+            .map(Into::into)
+            .collect();
         rows.sort();
         rows
     }
@@ -87,6 +111,9 @@ impl<'a> Shop<'a> {
 
     pub fn expect_failure(&self, view: &str, words: &str) {
         let row = format!("FROM system.materialized_views WHERE name = '{view}'");
-        self.expect(&format!("SELECT state, last_error LIKE '%{words}%' {row}"), &["failed,true"]);
+        self.expect(
+            &format!("SELECT state, last_error LIKE '%{words}%' {row}"),
+            &["failed,true"],
+        );
     }
 }

@@ -8,14 +8,18 @@ use crate::Error;
 use crate::service::Broker;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, FutureExt};
-use kafka_protocol::messages::{ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse};
+use kafka_protocol::messages::{
+    ApiVersionsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+};
 use millstream_metadata::Image;
 use millstream_metadata::access::{ANONYMOUS, Outcome};
 use millstream_net::{Answer, ConnectionContext, Part};
 use millstream_protocol::{ApiKey, Request, RequestKind, ResponseError, StrBytes};
 use millstream_runtime::Clock;
 use millstream_sasl::jwt::{self, Verifier};
-use millstream_sasl::{Bearer, Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict};
+use millstream_sasl::{
+    Bearer, Conversation, Credential, Request as SaslRequest, Rules, Scram, Users, Verdict,
+};
 use millstream_telemetry::catalogue::AUTHENTICATIONS;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -23,7 +27,8 @@ use std::fmt;
 use std::sync::Arc;
 use users::random;
 
-/// SASL settings: the listeners that require authentication, and users in addition to those in the metadata.
+/// SASL settings: the listeners that require authentication, and users in addition to those in the
+/// metadata.
 #[derive(Clone, Default)]
 pub struct Sasl {
     /// Authentication rules by listener name.
@@ -35,7 +40,9 @@ pub struct Sasl {
 impl fmt::Debug for Sasl {
     /// Leaves out the passwords.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sasl").field("listeners", &self.listeners).finish_non_exhaustive()
+        f.debug_struct("Sasl")
+            .field("listeners", &self.listeners)
+            .finish_non_exhaustive()
     }
 }
 
@@ -71,15 +78,21 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    /// Returns whether the metadata has a credential of the user. A stored credential replaces the initial password for all mechanisms.
+    /// Returns whether the metadata has a credential of the user. A stored credential replaces the
+    /// initial password for all mechanisms.
     fn is_stored(&self, user: &str) -> bool {
-        Scram::ALL.into_iter().any(|scram| self.image.scram_credential(user, scram).is_some())
+        Scram::ALL
+            .into_iter()
+            .any(|scram| self.image.scram_credential(user, scram).is_some())
     }
 }
 
 impl Users for Lookup<'_> {
     fn credential(&self, scram: Scram, user: &str) -> Credential {
-        let stored = self.image.scram_credential(user, scram).map(|credential| (**credential).clone());
+        let stored = self
+            .image
+            .scram_credential(user, scram)
+            .map(|credential| (**credential).clone());
         stored.unwrap_or_else(|| {
             if self.is_stored(user) {
                 self.static_users.decoy_credential(scram, user)
@@ -95,15 +108,24 @@ impl Users for Lookup<'_> {
 
     fn bearer(&self, token: &str) -> Result<Bearer, jwt::Error> {
         let claims = self.tokens.ok_or(jwt::Error::UnknownKey)?.verify(token)?;
-        let lifetime_ms = u64::try_from(claims.expires_ms.saturating_sub(self.clock.now().0)).unwrap_or(0);
-        Ok(Bearer { user: claims.user, lifetime_ms })
+        let lifetime_ms =
+            u64::try_from(claims.expires_ms.saturating_sub(self.clock.now().0)).unwrap_or(0);
+        Ok(Bearer {
+            user: claims.user,
+            lifetime_ms,
+        })
     }
 }
 
 impl Authentication {
     pub(crate) fn new(sasl: Sasl, tokens: Option<Arc<dyn Verifier>>) -> Result<Self, Error> {
-        // Deriving credentials takes milliseconds, so it is skipped if no listener requires authentication.
-        let users = if sasl.listeners.is_empty() { Vec::new() } else { sasl.users };
+        // Deriving credentials takes milliseconds, so it is skipped if no listener requires
+        // authentication.
+        let users = if sasl.listeners.is_empty() {
+            Vec::new()
+        } else {
+            sasl.users
+        };
         Ok(Self {
             listeners: sasl.listeners,
             static_users: StaticUsers::new(&users)?,
@@ -117,7 +139,11 @@ impl Authentication {
     }
 
     fn conversation(&self, connection: u64) -> Arc<Mutex<Conversation>> {
-        self.conversations.lock().entry(connection).or_default().clone()
+        self.conversations
+            .lock()
+            .entry(connection)
+            .or_default()
+            .clone()
     }
 }
 
@@ -131,14 +157,23 @@ impl Broker {
         let conversation = self.authentication.conversation(connection.id);
         let (is_bare, is_known) = {
             let conversation = conversation.lock();
-            (conversation.expects_bare_token(), conversation.user().is_some())
+            (
+                conversation.expects_bare_token(),
+                conversation.user().is_some(),
+            )
         };
         if is_bare {
             let verdict = self.decide(connection, &conversation, &SaslRequest::Authenticate(frame));
             return Some(self.respond(connection, verdict, &ResponseEncoding::Bare));
         }
-        let api = frame.first_chunk().and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
-        let login_apis = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+        let api = frame
+            .first_chunk()
+            .and_then(|key| ApiKey::try_from(i16::from_be_bytes(*key)).ok());
+        let login_apis = [
+            ApiKey::ApiVersions,
+            ApiKey::SaslHandshake,
+            ApiKey::SaslAuthenticate,
+        ];
         if is_known || api.is_some_and(|api| login_apis.contains(&api)) {
             return None;
         }
@@ -148,14 +183,24 @@ impl Broker {
     }
 
     /// Decides whether a decoded request proceeds to its handler.
-    pub(crate) fn admit<'a>(&'a self, connection: &'a ConnectionContext, request: &Request) -> Admission<'a> {
+    pub(crate) fn admit<'a>(
+        &'a self,
+        connection: &'a ConnectionContext,
+        request: &Request,
+    ) -> Admission<'a> {
         let conversation = self.authentication.conversation(connection.id);
         let sasl_request = match &request.body {
             RequestKind::ApiVersions(_) => SaslRequest::ApiVersions,
             RequestKind::SaslHandshake(body) => match nonce() {
-                Ok(nonce) => SaslRequest::Handshake { version: request.version, mechanism: &body.mechanism, nonce },
+                Ok(nonce) => SaslRequest::Handshake {
+                    version: request.version,
+                    mechanism: &body.mechanism,
+                    nonce,
+                },
                 Err(error) => {
-                    return Admission::Answer(futures::future::ready(Answer::Close(error.to_string())).boxed());
+                    return Admission::Answer(
+                        futures::future::ready(Answer::Close(error.to_string())).boxed(),
+                    );
                 }
             },
             RequestKind::SaslAuthenticate(body) => SaslRequest::Authenticate(&body.auth_bytes),
@@ -163,8 +208,14 @@ impl Broker {
         };
         match self.decide(connection, &conversation, &sasl_request) {
             // The handlers of SASL requests report that authentication was not needed.
-            Verdict::Pass | Verdict::AlreadyAuthenticated => Admission::Proceed(conversation.lock().user().cloned()),
-            verdict => Admission::Answer(self.respond(connection, verdict, &ResponseEncoding::Request(request))),
+            Verdict::Pass | Verdict::AlreadyAuthenticated => {
+                Admission::Proceed(conversation.lock().user().cloned())
+            }
+            verdict => Admission::Answer(self.respond(
+                connection,
+                verdict,
+                &ResponseEncoding::Request(request),
+            )),
         }
     }
 
@@ -175,13 +226,26 @@ impl Broker {
         sasl_request: &SaslRequest<'_>,
     ) -> Verdict {
         let Some(rules) = self.authentication.listeners.get(&*connection.listener) else {
-            return Verdict::Close(format!("the listener {} has no authentication rules", connection.listener));
+            return Verdict::Close(format!(
+                "the listener {} has no authentication rules",
+                connection.listener
+            ));
         };
         let now_ms = u64::try_from(self.runtime.clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let Authentication { static_users, tokens, .. } = &self.authentication;
-        let users =
-            Lookup { static_users, tokens: tokens.as_deref(), clock: &*self.runtime.clock, image: self.image() };
-        let verdict = conversation.lock().handle(sasl_request, now_ms, rules, &users);
+        let Authentication {
+            static_users,
+            tokens,
+            ..
+        } = &self.authentication;
+        let users = Lookup {
+            static_users,
+            tokens: tokens.as_deref(),
+            clock: &*self.runtime.clock,
+            image: self.image(),
+        };
+        let verdict = conversation
+            .lock()
+            .handle(sasl_request, now_ms, rules, &users);
         if let Verdict::Failed { error, .. } = &verdict {
             let resource = format!("listener:{} {error}", connection.listener);
             self.permissions(&users.image, connection, ANONYMOUS).audit(
@@ -200,7 +264,9 @@ impl Broker {
             | Verdict::UnexpectedRequest
             | Verdict::Close(_) => return verdict,
         };
-        self.metrics.counter(&AUTHENTICATIONS, &[&connection.listener, outcome]).inc();
+        self.metrics
+            .counter(&AUTHENTICATIONS, &[&connection.listener, outcome])
+            .inc();
         verdict
     }
 
@@ -213,34 +279,53 @@ impl Broker {
         let mechanisms = || {
             let rules = self.authentication.listeners.get(&*connection.listener);
             let offered = rules.into_iter().flat_map(|rules| &rules.mechanisms);
-            SaslHandshakeResponse::default().with_mechanisms(offered.map(|one| one.name().into()).collect())
+            SaslHandshakeResponse::default()
+                .with_mechanisms(offered.map(|one| one.name().into()).collect())
         };
         let refusal = match verdict {
             Verdict::Close(reason) => return futures::future::ready(Answer::Close(reason)).boxed(),
-            Verdict::MechanismAccepted => return futures::future::ready(encoding.answer(mechanisms())).boxed(),
-            Verdict::Pass | Verdict::AlreadyAuthenticated => return futures::future::ready(Answer::NoReply).boxed(),
-            Verdict::UnexpectedRequest => return futures::future::ready(encoding.illegal_state()).boxed(),
-            Verdict::Challenge(token) => return futures::future::ready(encoding.token(token, 0)).boxed(),
+            Verdict::MechanismAccepted => {
+                return futures::future::ready(encoding.answer(mechanisms())).boxed();
+            }
+            Verdict::Pass | Verdict::AlreadyAuthenticated => {
+                return futures::future::ready(Answer::NoReply).boxed();
+            }
+            Verdict::UnexpectedRequest => {
+                return futures::future::ready(encoding.illegal_state()).boxed();
+            }
+            Verdict::Challenge(token) => {
+                return futures::future::ready(encoding.token(token, 0)).boxed();
+            }
             Verdict::Authenticated { token, session_ms } => {
                 connection.authentication.done();
                 return futures::future::ready(encoding.token(token, session_ms)).boxed();
             }
             Verdict::UnsupportedMechanism(mechanism) => {
-                let answer = mechanisms().with_error_code(ResponseError::UnsupportedSaslMechanism.code());
-                (encoding.answer(answer), format!("the SASL mechanism {mechanism:?} is not in sasl.enabled.mechanisms"))
+                let answer =
+                    mechanisms().with_error_code(ResponseError::UnsupportedSaslMechanism.code());
+                (
+                    encoding.answer(answer),
+                    format!("the SASL mechanism {mechanism:?} is not in sasl.enabled.mechanisms"),
+                )
             }
-            Verdict::Failed { client_message, error } => {
+            Verdict::Failed {
+                client_message,
+                error,
+            } => {
                 let answer = SaslAuthenticateResponse::default()
                     .with_error_code(ResponseError::SaslAuthenticationFailed.code())
                     .with_error_message(Some(StrBytes::from_string(client_message)));
-                (encoding.answer(answer), format!("the client was rejected: {error}"))
+                (
+                    encoding.answer(answer),
+                    format!("the client was rejected: {error}"),
+                )
             }
         };
         self.refuse_later(refusal).boxed()
     }
 
-    /// Sends the response after a delay and closes the connection, which slows down password guessing
-    /// (`connection.failed.authentication.delay.ms`).
+    /// Sends the response after a delay and closes the connection, which slows down password
+    /// guessing (`connection.failed.authentication.delay.ms`).
     async fn refuse_later(&self, (answer, reason): (Answer, String)) -> Answer {
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
@@ -257,8 +342,14 @@ impl Broker {
 
 impl ResponseEncoding<'_> {
     fn answer<T: Into<millstream_protocol::ResponseKind>>(&self, body: T) -> Answer {
-        let ResponseEncoding::Request(request) = self else { return Answer::NoReply };
-        match millstream_protocol::encode_kind(&body.into(), request.version, request.correlation_id) {
+        let ResponseEncoding::Request(request) = self else {
+            return Answer::NoReply;
+        };
+        match millstream_protocol::encode_kind(
+            &body.into(),
+            request.version,
+            request.correlation_id,
+        ) {
             Ok(frame) => Answer::Reply(vec![Part::Bytes(frame)]),
             Err(error) => Answer::Close(error.to_string()),
         }
@@ -266,17 +357,23 @@ impl ResponseEncoding<'_> {
 
     /// Response to a request that arrives in place of a SASL token.
     fn illegal_state(&self) -> Answer {
-        let (code, reason) = (ResponseError::IllegalSaslState.code(), "it arrived during an authentication");
+        let code = ResponseError::IllegalSaslState.code();
+        let reason = "it arrived during an authentication";
         let answer = match self {
-            ResponseEncoding::Request(Request { body: RequestKind::SaslHandshake(_), .. }) => {
-                self.answer(SaslHandshakeResponse::default().with_error_code(code))
+            ResponseEncoding::Request(Request {
+                body: RequestKind::SaslHandshake(_),
+                ..
+            }) => self.answer(SaslHandshakeResponse::default().with_error_code(code)),
+            ResponseEncoding::Request(_) => {
+                self.answer(ApiVersionsResponse::default().with_error_code(code))
             }
-            ResponseEncoding::Request(_) => self.answer(ApiVersionsResponse::default().with_error_code(code)),
             ResponseEncoding::Bare => Answer::NoReply,
         };
         match answer {
             Answer::Reply(parts) => Answer::Last(parts, reason.to_owned()),
-            Answer::NoReply | Answer::Last(..) | Answer::Close(_) => Answer::Close(reason.to_owned()),
+            Answer::NoReply | Answer::Last(..) | Answer::Close(_) => {
+                Answer::Close(reason.to_owned())
+            }
         }
     }
 
@@ -285,7 +382,11 @@ impl ResponseEncoding<'_> {
             ResponseEncoding::Request(request) => {
                 let session_ms = i64::try_from(session_ms).unwrap_or(i64::MAX);
                 let answer = SaslAuthenticateResponse::default().with_auth_bytes(token.into());
-                self.answer(if request.version >= 1 { answer.with_session_lifetime_ms(session_ms) } else { answer })
+                self.answer(if request.version >= 1 {
+                    answer.with_session_lifetime_ms(session_ms)
+                } else {
+                    answer
+                })
             }
             ResponseEncoding::Bare => {
                 let mut frame = BytesMut::with_capacity(4 + token.len());
@@ -299,5 +400,8 @@ impl ResponseEncoding<'_> {
 
 /// Returns a random nonce of printable characters without commas, as SCRAM requires.
 fn nonce() -> Result<String, Error> {
-    Ok(random::<24>()?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(random::<24>()?
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect())
 }

@@ -1,5 +1,6 @@
-//! Permissions of a request, with Kafka's error codes. `whole_request` checks the requests that need a single
-//! permission. For all other requests, the handlers check each topic, group or transactional id.
+//! Permissions of a request, with Kafka's error codes. `whole_request` checks the requests that
+//! need a single permission. For all other requests, the handlers check each topic, group or
+//! transactional id.
 
 mod responses;
 mod whole_request;
@@ -11,7 +12,9 @@ use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, G
 use crate::service::Broker;
 use crate::topics;
 use millstream_group::TopicFilter;
-use millstream_metadata::access::{Caller, Operation, Outcome, Permissions, Resource, ResourceType};
+use millstream_metadata::access::{
+    Caller, Operation, Outcome, Permissions, Resource, ResourceType,
+};
 use millstream_metadata::{CLUSTER_LISTENER, Image, Topic};
 use millstream_net::ConnectionContext;
 use millstream_protocol::{ApiKey, ResponseError};
@@ -30,26 +33,48 @@ pub(crate) struct Access {
 }
 
 impl Broker {
-    pub(crate) fn access(&self, image: &Image, connection: &ConnectionContext, user: &str, api: ApiKey) -> Access {
+    pub(crate) fn access(
+        &self,
+        image: &Image,
+        connection: &ConnectionContext,
+        user: &str,
+        api: ApiKey,
+    ) -> Access {
         let applies = match api {
             // Produce and Fetch make no changes that the audit log records.
             ApiKey::Produce | ApiKey::Fetch => self.authorizer.is_enforced(image),
             _ => self.authorizer.is_available(image),
         };
         let applies = applies && &*connection.listener != CLUSTER_LISTENER;
-        Access { permissions: applies.then(|| Box::new(self.permissions(image, connection, user))), api }
+        Access {
+            permissions: applies.then(|| Box::new(self.permissions(image, connection, user))),
+            api,
+        }
     }
 
-    pub(crate) fn permissions(&self, image: &Image, connection: &ConnectionContext, user: &str) -> Permissions {
-        self.authorizer
-            .permissions(image, Caller { user: user.to_owned(), host: connection.peer.ip(), protocol: "kafka" })
+    pub(crate) fn permissions(
+        &self,
+        image: &Image,
+        connection: &ConnectionContext,
+        user: &str,
+    ) -> Permissions {
+        self.authorizer.permissions(
+            image,
+            Caller {
+                user: user.to_owned(),
+                host: connection.peer.ip(),
+                protocol: "kafka",
+            },
+        )
     }
 }
 
 impl Access {
     /// Returns whether the operation is allowed, without auditing a refusal.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.permissions.as_ref().is_none_or(|permissions| permissions.allows(operation, resource))
+        self.permissions
+            .as_ref()
+            .is_none_or(|permissions| permissions.allows(operation, resource))
     }
 
     /// Returns whether listings may contain the resource.
@@ -58,8 +83,14 @@ impl Access {
     }
 
     /// Checks an operation and audits a refusal.
-    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
-        self.permissions.as_ref().map_or(Ok(()), |permissions| Ok(permissions.check(operation, resource)?))
+    pub(crate) fn check(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Failure> {
+        self.permissions.as_ref().map_or(Ok(()), |permissions| {
+            Ok(permissions.check(operation, resource)?)
+        })
     }
 
     pub(crate) fn topic(&self, operation: Operation, name: &str) -> Result<(), Failure> {
@@ -78,14 +109,19 @@ impl Access {
         self.check(operation, Resource::CLUSTER)
     }
 
-    /// Checks an operation on a resource. The permission `on_cluster` on the cluster also allows the operation.
+    /// Checks an operation on a resource. The permission `on_cluster` on the cluster also allows
+    /// the operation.
     pub(crate) fn cluster_or(
         &self,
         on_cluster: Operation,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Failure> {
-        if self.allows(on_cluster, Resource::CLUSTER) { Ok(()) } else { self.check(operation, resource) }
+        if self.allows(on_cluster, Resource::CLUSTER) {
+            Ok(())
+        } else {
+            self.check(operation, resource)
+        }
     }
 
     /// Checks that the client may create the topic.
@@ -93,25 +129,47 @@ impl Access {
         self.cluster_or(Operation::Create, Operation::Create, Resource::topic(name))
     }
 
-    /// Checks that only an administrator turns a topic's cold storage on or off. Kafka has no such rule. `value` is the
-    /// option's new value, or `None` for the default.
-    pub(crate) fn check_cold_storage(&self, is_on: bool, value: Option<&str>) -> Result<(), Failure> {
+    /// Checks that only an administrator turns a topic's cold storage on or off. Kafka has no such
+    /// rule. `value` is the option's new value, or `None` for the default.
+    pub(crate) fn check_cold_storage(
+        &self,
+        is_on: bool,
+        value: Option<&str>,
+    ) -> Result<(), Failure> {
         if is_on == value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false")) {
             return Ok(());
         }
         self.cluster(Operation::Alter).map_err(|failure| {
-            Failure::new(failure.code, format!("changing {COLD_STORAGE} needs an administrator: {}", failure.message))
+            Failure::new(
+                failure.code,
+                format!(
+                    "changing {COLD_STORAGE} needs an administrator: {}",
+                    failure.message
+                ),
+            )
         })
     }
 
     /// Checks that the client may get a producer id without a transactional id (KIP-679).
     pub(crate) fn check_idempotent_write(&self) -> Result<(), Failure> {
-        let writes = self.permissions.as_ref().is_none_or(|it| it.allows_any(Operation::Write, ResourceType::Topic));
-        if writes { Ok(()) } else { self.cluster(Operation::IdempotentWrite) }
+        let writes = self
+            .permissions
+            .as_ref()
+            .is_none_or(|it| it.allows_any(Operation::Write, ResourceType::Topic));
+        if writes {
+            Ok(())
+        } else {
+            self.cluster(Operation::IdempotentWrite)
+        }
     }
 
     /// Checks an operation on a resource of the config APIs. Their handlers refuse unknown kinds.
-    pub(crate) fn configs(&self, operation: Operation, kind: i8, name: &str) -> Result<(), Failure> {
+    pub(crate) fn configs(
+        &self,
+        operation: Operation,
+        kind: i8,
+        name: &str,
+    ) -> Result<(), Failure> {
         config_resource(kind, name).map_or(Ok(()), |resource| self.check(operation, resource))
     }
 
@@ -137,9 +195,10 @@ impl Access {
         match self.topic(operation, &topic.name) {
             Ok(()) => Ok(topic),
             Err(failure) if self.can_describe(Resource::topic(&topic.name)) => Err(failure),
-            Err(failure) => {
-                Err(Failure::new(failure.code, format!("the user lacks the permission {operation} on topic {id}")))
-            }
+            Err(failure) => Err(Failure::new(
+                failure.code,
+                format!("the user lacks the permission {operation} on topic {id}"),
+            )),
         }
     }
 
@@ -149,17 +208,22 @@ impl Access {
         image: &Image,
         ids: impl Iterator<Item = &'a TopicId>,
     ) -> Result<(), Failure> {
-        let checked =
-            ids.filter_map(|id| image.topic(*id)).try_for_each(|topic| self.topic(Operation::Describe, &topic.name));
+        let checked = ids
+            .filter_map(|id| image.topic(*id))
+            .try_for_each(|topic| self.topic(Operation::Describe, &topic.name));
         let message = "the group has topics that the user lacks the permission to describe";
         checked.map_err(|_| Failure::new(ResponseError::TopicAuthorizationFailed, message))
     }
 
     /// Returns the topics that the client's subscription by pattern may match.
     pub(crate) fn visible_topics(&self) -> TopicFilter {
-        self.permissions.clone().map_or_else(TopicFilter::default, |permissions| {
-            TopicFilter::new(move |name| permissions.allows(Operation::Describe, Resource::topic(name)))
-        })
+        self.permissions
+            .clone()
+            .map_or_else(TopicFilter::default, |permissions| {
+                TopicFilter::new(move |name| {
+                    permissions.allows(Operation::Describe, Resource::topic(name))
+                })
+            })
     }
 
     /// Returns the bit field of the operations that the client may do on a resource (KIP-430).
@@ -173,21 +237,37 @@ impl Access {
             }
             _ => return 0,
         };
-        let all = own.iter().chain(&[O::Describe, O::DescribeConfigs, O::AlterConfigs]);
-        all.filter(|operation| self.allows(**operation, resource)).map(|operation| 1 << operation.code()).sum()
+        let all = own
+            .iter()
+            .chain(&[O::Describe, O::DescribeConfigs, O::AlterConfigs]);
+        all.filter(|operation| self.allows(**operation, resource))
+            .map(|operation| 1 << operation.code())
+            .sum()
     }
 
     /// Adds a change that the request has made to the audit log.
     pub(crate) fn audit(&self, resource: impl Display) {
         if let Some(permissions) = &self.permissions {
-            permissions.audit(Outcome::Changed, &format!("{:?}", self.api), &resource.to_string());
+            permissions.audit(
+                Outcome::Changed,
+                &format!("{:?}", self.api),
+                &resource.to_string(),
+            );
         }
     }
 
     /// Audits changed options by their names. Values may be secret.
-    pub(crate) fn audit_configs<'a>(&self, kind: i8, name: &str, options: impl Iterator<Item = &'a str>) {
+    pub(crate) fn audit_configs<'a>(
+        &self,
+        kind: i8,
+        name: &str,
+        options: impl Iterator<Item = &'a str>,
+    ) {
         if let Some(resource) = config_resource(kind, name) {
-            self.audit(format_args!("{resource} {}", options.collect::<Vec<_>>().join(",")));
+            self.audit(format_args!(
+                "{resource} {}",
+                options.collect::<Vec<_>>().join(",")
+            ));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Metrics that clients push (KIP-714): subscriptions, received values and their export.
 //!
-//! Everything is bounded: the number of clients, the metrics of each client and the bytes of a push.
+//! Everything is bounded: the number of clients, the metrics of each client and the bytes of a
+//! push.
 
 pub(crate) mod instances;
 pub(crate) mod subscription;

@@ -1,5 +1,5 @@
-//! Mapping from errors to Kafka error codes. Every `match` is exhaustive without `_`, so that a new error needs an
-//! explicit code.
+//! Mapping from errors to Kafka error codes. Every `match` is exhaustive without `_`, so that a new
+//! error needs an explicit code.
 
 use millstream_metadata::access::{Denied, ResourceType};
 use millstream_protocol::{ResponseError, StrBytes};
@@ -14,12 +14,15 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(code: ResponseError, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self {
+            code,
+            message: message.into(),
+        }
     }
 
-    /// Returns the message for a response, in Kafka's wording, because scripts search the output of Kafka's tools for
-    /// it. It starts with a capital letter, puts names in single quotes, and ends with the code's standard sentence if
-    /// Kafka sends that sentence.
+    /// Returns the message for a response, in Kafka's wording, because scripts search the output of
+    /// Kafka's tools for it. It starts with a capital letter, puts names in single quotes, and ends
+    /// with the code's standard sentence if Kafka sends that sentence.
     pub(crate) fn text(self) -> Option<StrBytes> {
         let mut text = self.message.replace('"', "'");
         let first_word = text.split(' ').next().unwrap_or_default();
@@ -29,15 +32,17 @@ impl Failure {
         {
             first.make_ascii_uppercase();
         }
-        if let Some(sentence) = standard_message(self.code).filter(|sentence| !text.contains(sentence)) {
+        if let Some(sentence) =
+            standard_message(self.code).filter(|sentence| !text.contains(sentence))
+        {
             text = format!("{}. {sentence}", text.trim_end_matches('.'));
         }
         Some(StrBytes::from_string(text))
     }
 }
 
-/// Returns the standard sentence from `org.apache.kafka.common.protocol.Errors`, for codes that Kafka's brokers send
-/// without a message of their own.
+/// Returns the standard sentence from `org.apache.kafka.common.protocol.Errors`, for codes that
+/// Kafka's brokers send without a message of their own.
 const fn standard_message(code: ResponseError) -> Option<&'static str> {
     Some(match code {
         ResponseError::UnknownTopicOrPartition => "This server does not host this topic-partition.",
@@ -50,7 +55,9 @@ const fn standard_message(code: ResponseError) -> Option<&'static str> {
         ResponseError::UnknownMemberId => "The coordinator is not aware of this member.",
         ResponseError::ElectionNotNeeded => "Leader election not needed for topic partition.",
         ResponseError::PreferredLeaderNotAvailable => "The preferred leader was not available.",
-        ResponseError::EligibleLeadersNotAvailable => "Eligible topic partition leaders are not available.",
+        ResponseError::EligibleLeadersNotAvailable => {
+            "Eligible topic partition leaders are not available."
+        }
         ResponseError::NoReassignmentInProgress => "No partition reassignment is in progress.",
         ResponseError::ThrottlingQuotaExceeded => "The throttling quota has been exceeded.",
         _ => return None,
@@ -64,7 +71,9 @@ impl From<Denied> for Failure {
             ResourceType::Group => ResponseError::GroupAuthorizationFailed,
             ResourceType::Cluster => ResponseError::ClusterAuthorizationFailed,
             ResourceType::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
-            ResourceType::DelegationToken | ResourceType::User => ResponseError::DelegationTokenAuthorizationFailed,
+            ResourceType::DelegationToken | ResourceType::User => {
+                ResponseError::DelegationTokenAuthorizationFailed
+            }
         };
         Self::new(code, denied.to_string())
     }
@@ -75,7 +84,9 @@ impl From<millstream_record::Error> for Failure {
         use millstream_record::Reason;
         let code = match error.reason() {
             // Kafka has no specific code for this error.
-            _ if matches!(error, millstream_record::Error::UnknownCodec { .. }) => ResponseError::UnknownServerError,
+            _ if matches!(error, millstream_record::Error::UnknownCodec { .. }) => {
+                ResponseError::UnknownServerError
+            }
             Reason::CorruptMessage => ResponseError::CorruptMessage,
             Reason::InvalidRecord => ResponseError::InvalidRecord,
             Reason::MessageTooLarge => ResponseError::MessageTooLarge,
@@ -89,9 +100,13 @@ impl From<millstream_metadata::Error> for Failure {
     fn from(error: millstream_metadata::Error) -> Self {
         use millstream_metadata::Error as E;
         let code = match &error {
-            E::InvalidTopicName { .. } | E::TopicNameCollision { .. } => ResponseError::InvalidTopicException,
+            E::InvalidTopicName { .. } | E::TopicNameCollision { .. } => {
+                ResponseError::InvalidTopicException
+            }
             E::TopicExists { .. } => ResponseError::TopicAlreadyExists,
-            E::UnknownTopic { .. } | E::UnknownPartition { .. } => ResponseError::UnknownTopicOrPartition,
+            E::UnknownTopic { .. } | E::UnknownPartition { .. } => {
+                ResponseError::UnknownTopicOrPartition
+            }
             E::UnknownTopicId { .. } => ResponseError::UnknownTopicId,
             E::InvalidPartitions { .. } => ResponseError::InvalidPartitions,
             E::InvalidReplicationFactor { .. } => ResponseError::InvalidReplicationFactor,
@@ -106,8 +121,11 @@ impl From<millstream_metadata::Error> for Failure {
             E::UnknownBroker { .. } => ResponseError::BrokerIdNotRegistered,
             E::StaleBrokerEpoch { .. } => ResponseError::StaleBrokerEpoch,
             E::DuplicateBroker { .. } => ResponseError::DuplicateBrokerRegistration,
-            E::DirectoryChanged { .. } | E::AddressInUse { .. } => ResponseError::InvalidRegistration,
-            // These errors have no equivalent in Kafka's protocol. Deployments and schemas are served by other APIs.
+            E::DirectoryChanged { .. } | E::AddressInUse { .. } => {
+                ResponseError::InvalidRegistration
+            }
+            // These errors have no equivalent in Kafka's protocol. Deployments and schemas are
+            // served by other APIs.
             E::IdsExhausted { .. }
             | E::DeploymentConflict { .. }
             | E::UnknownDeployment { .. }
@@ -135,7 +153,9 @@ impl From<millstream_partition::Error> for Failure {
     fn from(error: millstream_partition::Error) -> Self {
         use millstream_partition::Error as E;
         let code = match &error {
-            E::NotHere { .. } | E::NotOpen { .. } | E::Closed { .. } => ResponseError::NotLeaderOrFollower,
+            E::NotHere { .. } | E::NotOpen { .. } | E::Closed { .. } => {
+                ResponseError::NotLeaderOrFollower
+            }
             E::Replica { source, .. } => replica_code(source),
             E::Producer { source, .. } => producer_code(source),
             E::Storage { source, .. } => storage_code(source),
@@ -180,8 +200,11 @@ const fn storage_code(error: &millstream_storage::Error) -> ResponseError {
         E::BatchTooLarge { .. } => ResponseError::RecordListTooLarge,
         E::NotLocal { .. } => ResponseError::OffsetMovedToTieredStorage,
         E::Deleted { .. } | E::StaleEpoch { .. } => ResponseError::NotLeaderOrFollower,
-        // Java's consumer reports the offset and stops. With KAFKA_STORAGE_ERROR it would retry forever.
-        E::Corrupt { offsets: Some(_), .. } => ResponseError::CorruptMessage,
+        // Java's consumer reports the offset and stops. With KAFKA_STORAGE_ERROR it would retry
+        // forever.
+        E::Corrupt {
+            offsets: Some(_), ..
+        } => ResponseError::CorruptMessage,
         E::Io { .. }
         | E::Corrupt { .. }
         | E::Format { .. }
@@ -191,13 +214,14 @@ const fn storage_code(error: &millstream_storage::Error) -> ResponseError {
     }
 }
 
-/// An unavailable object store must look retriable to a consumer that reads tiered data. Kafka's code for that is
-/// OFFSET_NOT_AVAILABLE.
+/// An unavailable object store must look retriable to a consumer that reads tiered data. Kafka's
+/// code for that is OFFSET_NOT_AVAILABLE.
 const fn cold_storage_code(kind: ErrorKind) -> ResponseError {
     match kind {
-        ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Throttled | ErrorKind::Exhausted => {
-            ResponseError::OffsetNotAvailable
-        }
+        ErrorKind::Unavailable
+        | ErrorKind::Timeout
+        | ErrorKind::Throttled
+        | ErrorKind::Exhausted => ResponseError::OffsetNotAvailable,
         ErrorKind::NotFound | ErrorKind::Invalid => ResponseError::OffsetOutOfRange,
         ErrorKind::NotLeader => ResponseError::NotLeaderOrFollower,
         ErrorKind::Unauthorized
@@ -226,7 +250,9 @@ pub(crate) const fn producer_code(error: &millstream_txn::Error) -> ResponseErro
         E::InvalidProducerIdMapping { .. } => ResponseError::InvalidProducerIdMapping,
         E::ProducerFenced { .. } => ResponseError::ProducerFenced,
         E::ConcurrentTransactions { .. } => ResponseError::ConcurrentTransactions,
-        E::IdsExhausted | E::CoordinatorNotAvailable { .. } => ResponseError::CoordinatorNotAvailable,
+        E::IdsExhausted | E::CoordinatorNotAvailable { .. } => {
+            ResponseError::CoordinatorNotAvailable
+        }
         E::NotCoordinator { .. } => ResponseError::NotCoordinator,
         E::RecordTooLarge { .. } | E::CorruptRecord { .. } => ResponseError::UnknownServerError,
     }
@@ -257,7 +283,9 @@ pub(crate) const fn group(error: &millstream_group::Error) -> ResponseError {
         E::NotCoordinator { .. } => ResponseError::NotCoordinator,
         E::RecordTooLarge { .. } | E::CorruptRecord { .. } => ResponseError::UnknownServerError,
         E::NonEmptyGroup { .. } => ResponseError::NonEmptyGroup,
-        E::GroupIdNotFound { .. } | E::OtherProtocol { .. } | E::NotMigratable { .. } => ResponseError::GroupIdNotFound,
+        E::GroupIdNotFound { .. } | E::OtherProtocol { .. } | E::NotMigratable { .. } => {
+            ResponseError::GroupIdNotFound
+        }
         E::InvalidRequest { .. } | E::InvalidAcknowledgement { .. } | E::NoShareState { .. } => {
             ResponseError::InvalidRequest
         }
@@ -288,10 +316,12 @@ impl From<millstream_coordinator::Error> for Failure {
             | E::NoOffsetsTopic { .. }
             | E::NoTransactionsTopic { .. }
             | E::NoShareTopic { .. } => ResponseError::NotCoordinator,
-            E::LoadInProgress { .. } | E::TxnLoadInProgress { .. } | E::ShareLoadInProgress { .. } => {
-                ResponseError::CoordinatorLoadInProgress
+            E::LoadInProgress { .. }
+            | E::TxnLoadInProgress { .. }
+            | E::ShareLoadInProgress { .. } => ResponseError::CoordinatorLoadInProgress,
+            E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => {
+                ResponseError::CoordinatorNotAvailable
             }
-            E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => ResponseError::CoordinatorNotAvailable,
             E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
             E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,
@@ -307,9 +337,13 @@ impl From<millstream_quorum::Error> for Failure {
             E::Refused(refused) => return refused.into(),
             E::NotLeader { .. } => ResponseError::NotController,
             // The outcome is unknown, or a retry will decide it.
-            E::NoLeader { .. } | E::NoMajority { .. } | E::Unknown | E::Superseded => ResponseError::RequestTimedOut,
+            E::NoLeader { .. } | E::NoMajority { .. } | E::Unknown | E::Superseded => {
+                ResponseError::RequestTimedOut
+            }
             E::Stopped { .. } => ResponseError::BrokerNotAvailable,
-            E::Disk { .. } | E::DiskFull { .. } | E::ControllerFull { .. } => ResponseError::KafkaStorageError,
+            E::Disk { .. } | E::DiskFull { .. } | E::ControllerFull { .. } => {
+                ResponseError::KafkaStorageError
+            }
             E::Corrupt { .. }
             | E::Unrepairable { .. }
             | E::MetadataMissing { .. }
@@ -332,22 +366,45 @@ mod tests {
     use millstream_metadata::Error as E;
     use millstream_types::{BrokerId, ConfigError};
 
-    /// Messages of Apache Kafka 4.3 (its controller, its validators and `Errors`) as its tools print them, without the
-    /// parts that depend on the request.
+    /// Messages of Apache Kafka 4.3 (its controller, its validators and `Errors`) as its tools
+    /// print them, without the parts that depend on the request.
     #[test]
     fn each_message_has_kafkas_phrase() {
         let name = || "orders".to_owned();
         for (failure, phrase) in [
-            (E::TopicExists { name: name() }.into(), "Topic 'orders' already exists"),
-            (E::UnknownTopic { name: name() }.into(), "opic 'orders' does not exist"),
-            (E::UnknownTopic { name: name() }.into(), "This server does not host this topic-partition."),
-            (E::UnknownBroker { broker: BrokerId(7) }.into(), "Broker ID 7 is not currently registered"),
             (
-                E::TopicNameCollision { name: "a.b".into(), existing: "a_b".into() }.into(),
+                E::TopicExists { name: name() }.into(),
+                "Topic 'orders' already exists",
+            ),
+            (
+                E::UnknownTopic { name: name() }.into(),
+                "opic 'orders' does not exist",
+            ),
+            (
+                E::UnknownTopic { name: name() }.into(),
+                "This server does not host this topic-partition.",
+            ),
+            (
+                E::UnknownBroker {
+                    broker: BrokerId(7),
+                }
+                .into(),
+                "Broker ID 7 is not currently registered",
+            ),
+            (
+                E::TopicNameCollision {
+                    name: "a.b".into(),
+                    existing: "a_b".into(),
+                }
+                .into(),
                 "Topic 'a.b' collides with existing topic: a_b",
             ),
             (
-                E::InvalidConfig(ConfigError::UnknownOf { resource: "topic".into(), name: "nope".into() }).into(),
+                E::InvalidConfig(ConfigError::UnknownOf {
+                    resource: "topic".into(),
+                    name: "nope".into(),
+                })
+                .into(),
                 "Unknown topic config name: nope",
             ),
             (
@@ -360,14 +417,21 @@ mod tests {
                 " for configuration retention.ms: ",
             ),
             (
-                E::UnknownCredential { user: "ann".into(), mechanism: "SCRAM-SHA-256".into() }.into(),
+                E::UnknownCredential {
+                    user: "ann".into(),
+                    mechanism: "SCRAM-SHA-256".into(),
+                }
+                .into(),
                 "Attempt to delete a user credential that does not exist",
             ),
             (
                 E::CredentialTwice { user: "ann".into() }.into(),
                 "A user credential cannot be altered twice in the same request",
             ),
-            (E::UnknownScram { number: 9 }.into(), "Unknown SCRAM mechanism"),
+            (
+                E::UnknownScram { number: 9 }.into(),
+                "Unknown SCRAM mechanism",
+            ),
         ] {
             assert_phrase(failure, phrase);
         }
@@ -377,9 +441,18 @@ mod tests {
     fn group_and_election_messages_have_kafkas_phrase() {
         let group = |error: millstream_group::Error| Failure::from(error);
         for (failure, phrase) in [
-            (group(millstream_group::Error::GroupIdNotFound { group: "g".into() }), "Group g not found."),
-            (group(millstream_group::Error::GroupIdNotFound { group: "g".into() }), "The group id does not exist."),
-            (Failure::new(ResponseError::ElectionNotNeeded, "x"), "Leader election not needed for topic partition."),
+            (
+                group(millstream_group::Error::GroupIdNotFound { group: "g".into() }),
+                "Group g not found.",
+            ),
+            (
+                group(millstream_group::Error::GroupIdNotFound { group: "g".into() }),
+                "The group id does not exist.",
+            ),
+            (
+                Failure::new(ResponseError::ElectionNotNeeded, "x"),
+                "Leader election not needed for topic partition.",
+            ),
         ] {
             assert_phrase(failure, phrase);
         }
@@ -392,8 +465,16 @@ mod tests {
 
     #[test]
     fn names_of_options_keep_their_case() {
-        let text = |message: &str| Failure::new(ResponseError::InvalidConfig, message).text().unwrap().to_string();
-        assert_eq!(text("consumer.session.timeout.ms is short"), "consumer.session.timeout.ms is short");
+        let text = |message: &str| {
+            Failure::new(ResponseError::InvalidConfig, message)
+                .text()
+                .unwrap()
+                .to_string()
+        };
+        assert_eq!(
+            text("consumer.session.timeout.ms is short"),
+            "consumer.session.timeout.ms is short"
+        );
         assert_eq!(text("the value \"x\" is long"), "The value 'x' is long");
     }
 }

@@ -18,7 +18,8 @@ pub struct Config {
     pub node: BrokerId,
     /// Broker options under Kafka's names, as given. All others have their defaults.
     pub values: BTreeMap<String, String>,
-    /// Options of the node outside of the broker. DescribeConfigs returns them, and clients cannot change them.
+    /// Options of the node outside of the broker. DescribeConfigs returns them, and clients cannot
+    /// change them.
     pub node_options: Vec<NodeOption>,
     /// Listeners that require authentication, and the users.
     pub sasl: Sasl,
@@ -62,11 +63,15 @@ impl Settings {
     /// Validates and parses the options.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let normal = |(name, value): (&String, &String)| {
-            let definition =
-                broker_definition(name).ok_or_else(|| millstream_types::ConfigError::Unknown { name: name.clone() })?;
+            let definition = broker_definition(name)
+                .ok_or_else(|| millstream_types::ConfigError::Unknown { name: name.clone() })?;
             Ok((name.clone(), definition.normalize(value)?))
         };
-        let given = config.values.iter().map(normal).collect::<Result<_, Error>>()?;
+        let given = config
+            .values
+            .iter()
+            .map(normal)
+            .collect::<Result<_, Error>>()?;
         let values = Values(&given);
         Ok(Self {
             node: config.node,
@@ -94,10 +99,19 @@ struct Values<'a>(&'a BTreeMap<String, String>);
 
 impl Values<'_> {
     fn read<T: std::str::FromStr>(&self, name: &'static str) -> Result<T, Error> {
-        let definition = BROKER_CONFIGS.iter().find(|definition| definition.name == name);
-        let value = self.0.get(name).map(String::as_str).or_else(|| definition.map(|definition| definition.default));
+        let definition = BROKER_CONFIGS
+            .iter()
+            .find(|definition| definition.name == name);
+        let value = self
+            .0
+            .get(name)
+            .map(String::as_str)
+            .or_else(|| definition.map(|definition| definition.default));
         let value = value.unwrap_or_default().trim();
-        value.parse().map_err(|_| Error::Unreadable { name, value: value.to_owned() })
+        value.parse().map_err(|_| Error::Unreadable {
+            name,
+            value: value.to_owned(),
+        })
     }
 }
 
@@ -106,7 +120,10 @@ mod tests {
     use super::*;
 
     fn settings(values: &[(&str, &str)]) -> Result<Settings, Error> {
-        let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let values = values
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         Settings::new(&Config {
             node: BrokerId(1),
             values,
@@ -120,16 +137,43 @@ mod tests {
     fn defaults_are_kafkas() {
         let settings = settings(&[]).unwrap();
         assert!(settings.auto_create_topics);
-        assert_eq!((settings.num_partitions, settings.replication_factor), (1, AUTOMATIC));
-        assert_eq!((settings.fetch_max_bytes, settings.fetch_session_slots), (57_671_680, 1000));
+        assert_eq!(
+            (settings.num_partitions, settings.replication_factor),
+            (1, AUTOMATIC)
+        );
+        assert_eq!(
+            (settings.fetch_max_bytes, settings.fetch_session_slots),
+            (57_671_680, 1000)
+        );
     }
 
     #[test]
     fn given_options_are_validated() {
-        assert_eq!(settings(&[("num.partitions", "6")]).unwrap().num_partitions, 6);
-        assert_eq!(settings(&[("default.replication.factor", "1")]).unwrap().replication_factor, 1);
-        assert!(settings(&[("num.partitions", "0")]).unwrap_err().to_string().contains("integer from 1"));
-        assert!(settings(&[("num.partition", "1")]).unwrap_err().to_string().contains("unknown option"));
-        assert!(settings(&[("log.retention.ms", "1000")]).is_ok(), "a default for topics is a broker's option too");
+        assert_eq!(
+            settings(&[("num.partitions", "6")]).unwrap().num_partitions,
+            6
+        );
+        assert_eq!(
+            settings(&[("default.replication.factor", "1")])
+                .unwrap()
+                .replication_factor,
+            1
+        );
+        assert!(
+            settings(&[("num.partitions", "0")])
+                .unwrap_err()
+                .to_string()
+                .contains("integer from 1")
+        );
+        assert!(
+            settings(&[("num.partition", "1")])
+                .unwrap_err()
+                .to_string()
+                .contains("unknown option")
+        );
+        assert!(
+            settings(&[("log.retention.ms", "1000")]).is_ok(),
+            "a default for topics is a broker's option too"
+        );
     }
 }

@@ -7,7 +7,8 @@ use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicPart
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest wait of a Metadata request while all brokers are fenced, as after a restart of all nodes.
+/// Longest wait of a Metadata request while all brokers are fenced, as after a restart of all
+/// nodes.
 const UNFENCING_WAIT: Duration = Duration::from_secs(3);
 
 /// A broker's address on one listener.
@@ -21,13 +22,22 @@ pub(crate) struct Endpoint<'a> {
 }
 
 /// Returns the address of every unfenced broker that has the listener.
-pub(crate) fn of_all<'a>(image: &'a Image, listener: &'a str) -> impl Iterator<Item = Endpoint<'a>> {
-    image.brokers().filter(|broker| !broker.fenced).filter_map(move |broker| on(broker, listener))
+pub(crate) fn of_all<'a>(
+    image: &'a Image,
+    listener: &'a str,
+) -> impl Iterator<Item = Endpoint<'a>> {
+    image
+        .brokers()
+        .filter(|broker| !broker.fenced)
+        .filter_map(move |broker| on(broker, listener))
 }
 
 /// Returns the broker's address, or `None` if it is fenced or does not have the listener.
 pub(crate) fn of<'a>(image: &'a Image, listener: &str, broker: BrokerId) -> Option<Endpoint<'a>> {
-    image.broker(broker).filter(|broker| !broker.fenced).and_then(|broker| on(broker, listener))
+    image
+        .broker(broker)
+        .filter(|broker| !broker.fenced)
+        .and_then(|broker| on(broker, listener))
 }
 
 /// Leader and offline replicas of a partition, as returned to a client of one listener.
@@ -41,13 +51,15 @@ pub(crate) struct PartitionLeadership {
 }
 
 impl Broker {
-    /// Waits until the image can tell a client where to go. After an error, the client has to ask another node.
+    /// Waits until the image can tell a client where to go. After an error, the client has to ask
+    /// another node.
     pub(crate) async fn until_routable(&self) -> Result<(), &'static str> {
         if self.quorum.has_withdrawn() {
             // The image may still name this node as the leader.
             return Err("this node can't store metadata");
         }
-        // After an empty list of brokers, librdkafka drops its bootstrap addresses too, and never connects again.
+        // After an empty list of brokers, librdkafka drops its bootstrap addresses too, and never
+        // connects again.
         let mut images = self.quorum.watch();
         let has_broker = |image: &Arc<Image>| image.brokers().any(|broker| !broker.fenced);
         tokio::select! {
@@ -57,8 +69,8 @@ impl Broker {
         }
     }
 
-    /// Returns the leader and offline replicas of a partition. A replica on this node is offline if its data directory
-    /// is.
+    /// Returns the leader and offline replicas of a partition. A replica on this node is offline if
+    /// its data directory is.
     pub(crate) fn leadership(
         &self,
         image: &Image,
@@ -66,30 +78,57 @@ impl Broker {
         replica: TopicPartition,
         state: &Partition,
     ) -> PartitionLeadership {
-        let is_offline =
-            |id: BrokerId| !image.is_alive(id) || (id == self.settings.node && self.partitions.is_offline(replica));
+        let is_offline = |id: BrokerId| {
+            !image.is_alive(id) || (id == self.settings.node && self.partitions.is_offline(replica))
+        };
         let error = match () {
             () if is_offline(state.leader) => Some(ResponseError::LeaderNotAvailable),
-            () if of(image, listener, state.leader).is_none() => Some(ResponseError::ListenerNotFound),
+            () if of(image, listener, state.leader).is_none() => {
+                Some(ResponseError::ListenerNotFound)
+            }
             () => None,
         };
-        let leader = if error.is_some() { BrokerId::NONE } else { state.leader };
+        let leader = if error.is_some() {
+            BrokerId::NONE
+        } else {
+            state.leader
+        };
         // A leader on a full disk still serves reads.
-        let is_listed = |id: &BrokerId| is_offline(*id) || state.offline.contains(id) && *id != state.leader;
-        PartitionLeadership { leader, error, offline: state.replicas.iter().copied().filter(is_listed).collect() }
+        let is_listed =
+            |id: &BrokerId| is_offline(*id) || state.offline.contains(id) && *id != state.leader;
+        PartitionLeadership {
+            leader,
+            error,
+            offline: state.replicas.iter().copied().filter(is_listed).collect(),
+        }
     }
 }
 
-/// Returns the current leader of a partition if one of `codes` means that the client used an outdated one.
-pub(crate) fn new_leader(image: &Image, topic: TopicId, index: i32, codes: &[i16]) -> Option<(BrokerId, LeaderEpoch)> {
-    let stale = [ResponseError::NotLeaderOrFollower.code(), ResponseError::FencedLeaderEpoch.code()];
+/// Returns the current leader of a partition if one of `codes` means that the client used an
+/// outdated one.
+pub(crate) fn new_leader(
+    image: &Image,
+    topic: TopicId,
+    index: i32,
+    codes: &[i16],
+) -> Option<(BrokerId, LeaderEpoch)> {
+    let stale = [
+        ResponseError::NotLeaderOrFollower.code(),
+        ResponseError::FencedLeaderEpoch.code(),
+    ];
     let state = image.topic(topic)?.partition(PartitionIndex(index))?;
-    codes.iter().any(|code| stale.contains(code)).then_some((state.leader, state.leader_epoch))
+    codes
+        .iter()
+        .any(|code| stale.contains(code))
+        .then_some((state.leader, state.leader_epoch))
 }
 
 /// Returns the broker's address on that listener, even if the broker is fenced.
 pub(crate) fn on<'a>(broker: &'a Registered, listener: &str) -> Option<Endpoint<'a>> {
-    let found = broker.listeners.iter().find(|known| known.name == listener)?;
+    let found = broker
+        .listeners
+        .iter()
+        .find(|known| known.name == listener)?;
     Some(Endpoint {
         broker: broker.id,
         host: &found.host,

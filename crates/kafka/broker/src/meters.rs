@@ -2,7 +2,9 @@
 
 use millstream_net::{Answer, Part};
 use millstream_protocol::{ApiKey, SERVED};
-use millstream_telemetry::catalogue::{REQUEST_BYTES, REQUEST_TOTAL_TIME, REQUESTS, RESPONSE_BYTES};
+use millstream_telemetry::catalogue::{
+    REQUEST_BYTES, REQUEST_TOTAL_TIME, REQUESTS, RESPONSE_BYTES,
+};
 use millstream_telemetry::{Counter, Histogram, Metrics};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,13 +37,17 @@ impl Meters {
 
     /// Records a completed request.
     pub(crate) fn record(&self, api: ApiKey, took: Duration, bytes: usize, answer: &Answer) {
-        let Some(meter) = self.0.get(&(api as i16)) else { return };
+        let Some(meter) = self.0.get(&(api as i16)) else {
+            return;
+        };
         meter.requests.inc();
         meter.time.observe(took);
         meter.bytes_in.add(bytes as u64);
         match answer {
             Answer::Reply(parts) | Answer::Last(parts, _) => {
-                meter.bytes_out.add(parts.iter().map(Part::len).sum::<usize>() as u64);
+                meter
+                    .bytes_out
+                    .add(parts.iter().map(Part::len).sum::<usize>() as u64);
             }
             Answer::NoReply | Answer::Close(_) => {}
         }

@@ -1,8 +1,8 @@
 //! Client quotas: measures usage and computes throttle times.
 //!
-//! As in Kafka, a rate is measured over several seconds. A client above its quota gets its response at once, with the
-//! throttle time in `throttle_time_ms`, and the broker does not read from its connection for that time (KIP-219).
-//! Without any quota, nothing is measured.
+//! As in Kafka, a rate is measured over several seconds. A client above its quota gets its response
+//! at once, with the throttle time in `throttle_time_ms`, and the broker does not read from its
+//! connection for that time (KIP-219). Without any quota, nothing is measured.
 
 mod mutations;
 
@@ -10,7 +10,8 @@ pub(crate) use mutations::Mutations;
 
 use millstream_metadata::Image;
 use millstream_metadata::quotas::{
-    CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, Limit, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, limit,
+    CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, Limit, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE,
+    limit,
 };
 use millstream_net::Rate;
 use millstream_telemetry::Metrics;
@@ -22,7 +23,8 @@ use std::time::Duration;
 
 /// Maximum throttle time of a request quota, as in Kafka.
 const REQUEST_THROTTLE_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of measured clients. Above it, new clients are not measured until others become idle.
+/// Maximum number of measured clients. Above it, new clients are not measured until others become
+/// idle.
 const SENSORS_MAX: usize = 10_000;
 
 /// Resource that a quota limits.
@@ -69,7 +71,8 @@ impl Client<'_> {
 
     /// Returns the largest burst that is not throttled, if a quota applies.
     pub(crate) fn burst(self, image: &Image, quota_type: QuotaType) -> Option<f64> {
-        self.limit(image, quota_type).map(|limit| limit.value * Rate::BURST.as_secs_f64())
+        self.limit(image, quota_type)
+            .map(|limit| limit.value * Rate::BURST.as_secs_f64())
     }
 }
 
@@ -93,9 +96,17 @@ pub(crate) struct Quotas {
 
 impl Quotas {
     /// Records usage and returns the resulting throttle time.
-    pub(crate) fn charge(&self, image: &Image, client: Client<'_>, what: (QuotaType, f64), now: Duration) -> Charge {
+    pub(crate) fn charge(
+        &self,
+        image: &Image,
+        client: Client<'_>,
+        what: (QuotaType, f64),
+        now: Duration,
+    ) -> Charge {
         let (quota_type, amount) = what;
-        let Some(limit) = client.limit(image, quota_type) else { return Charge::None };
+        let Some(limit) = client.limit(image, quota_type) else {
+            return Charge::None;
+        };
         let mut sensors = self.sensors.lock();
         let entity = quota_entity(quota_type, client, limit);
         if !sensors.contains_key(&entity) && sensors.len() >= SENSORS_MAX {
@@ -109,7 +120,9 @@ impl Quotas {
         let throttle = sensor.throttle(limit.value, now);
         match quota_type {
             QuotaType::Time => Charge::Throttle(throttle.min(REQUEST_THROTTLE_MAX)),
-            QuotaType::Produced | QuotaType::Fetched | QuotaType::Mutations => Charge::Throttle(throttle),
+            QuotaType::Produced | QuotaType::Fetched | QuotaType::Mutations => {
+                Charge::Throttle(throttle)
+            }
         }
     }
 
@@ -153,7 +166,9 @@ impl Charge {
                 Duration::ZERO
             }
             Self::Throttle(time) => {
-                metrics.counter(&THROTTLED_REQUESTS, &[quota_type.key()]).inc();
+                metrics
+                    .counter(&THROTTLED_REQUESTS, &[quota_type.key()])
+                    .inc();
                 time
             }
         }
@@ -163,7 +178,11 @@ impl Charge {
 fn quota_entity(quota_type: QuotaType, client: Client<'_>, limit: Limit) -> QuotaEntity {
     let user = limit.per_user.then(|| client.user.to_owned());
     let client = limit.per_client.then(|| client.id.to_owned());
-    QuotaEntity { quota_type, user, client }
+    QuotaEntity {
+        quota_type,
+        user,
+        client,
+    }
 }
 
 #[cfg(test)]
@@ -178,9 +197,12 @@ mod tests {
     pub(super) fn image(quotas: &[Set<'_>]) -> Image {
         let mut image = Image::default();
         for (parts, key, value) in quotas {
-            let parts: BTreeMap<String, Option<String>> =
-                parts.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned))).collect();
-            let decision = alter(&image, &parts, &[((*key).to_owned(), Some(*value))], false).unwrap();
+            let parts: BTreeMap<String, Option<String>> = parts
+                .iter()
+                .map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)))
+                .collect();
+            let decision =
+                alter(&image, &parts, &[((*key).to_owned(), Some(*value))], false).unwrap();
             image.replay_all(&decision.records).unwrap();
         }
         image
@@ -204,15 +226,23 @@ mod tests {
     #[test]
     fn without_a_quota_nothing_is_measured() {
         let quotas = Quotas::default();
-        let charge = quotas.charge(&Image::default(), client("u", "c"), (QuotaType::Produced, 1e9), at(1));
+        let charge = quotas.charge(
+            &Image::default(),
+            client("u", "c"),
+            (QuotaType::Produced, 1e9),
+            at(1),
+        );
         assert_eq!(charge, Charge::None);
         assert!(quotas.sensors.lock().is_empty());
     }
 
     #[test]
     fn a_client_over_its_quota_is_throttled() {
-        let (image, quotas) = (image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]), Quotas::default());
-        let charge = |bytes: f64, now| quotas.charge(&image, client("u", "c"), (QuotaType::Produced, bytes), now);
+        let image = image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]);
+        let quotas = Quotas::default();
+        let charge = |bytes: f64, now| {
+            quotas.charge(&image, client("u", "c"), (QuotaType::Produced, bytes), now)
+        };
         // A burst of 10 seconds at 1,000 bytes each is allowed.
         assert_eq!(seconds(charge(10_000.0, at(100))), 0.0);
         // 5,000 more bytes cost 5 seconds.
@@ -223,17 +253,27 @@ mod tests {
 
     #[test]
     fn a_steady_use_within_the_limit_is_never_throttled() {
-        let (image, quotas) = (image(&[(&[("client-id", None)], CONSUMER_BYTE_RATE, 1_000.0)]), Quotas::default());
+        let image = image(&[(&[("client-id", None)], CONSUMER_BYTE_RATE, 1_000.0)]);
+        let quotas = Quotas::default();
         for second in 0..100 {
-            let charge = quotas.charge(&image, client("u", "c"), (QuotaType::Fetched, 900.0), at(second));
+            let charge = quotas.charge(
+                &image,
+                client("u", "c"),
+                (QuotaType::Fetched, 900.0),
+                at(second),
+            );
             assert_eq!(seconds(charge), 0.0, "at {second}");
         }
     }
 
     #[test]
     fn request_quota_throttles_at_most_a_second() {
-        let (image, quotas) = (image(&[(&[("user", Some("u"))], REQUEST_PERCENTAGE, 1.0)]), Quotas::default());
-        assert_eq!(seconds(quotas.charge(&image, client("u", "c"), (QuotaType::Time, 1e6), at(5))), 1.0);
+        let image = image(&[(&[("user", Some("u"))], REQUEST_PERCENTAGE, 1.0)]);
+        let quotas = Quotas::default();
+        assert_eq!(
+            seconds(quotas.charge(&image, client("u", "c"), (QuotaType::Time, 1e6), at(5))),
+            1.0
+        );
     }
 
     #[test]
@@ -242,21 +282,46 @@ mod tests {
         let by_client = image(&[(&[("client-id", None)], PRODUCER_BYTE_RATE, 1_000.0)]);
         for (image, is_shared) in [(by_user, true), (by_client, false)] {
             let quotas = Quotas::default();
-            quotas.charge(&image, client("u", "a"), (QuotaType::Produced, 20_000.0), at(1));
-            let other = seconds(quotas.charge(&image, client("u", "b"), (QuotaType::Produced, 1.0), at(1)));
+            quotas.charge(
+                &image,
+                client("u", "a"),
+                (QuotaType::Produced, 20_000.0),
+                at(1),
+            );
+            let other =
+                seconds(quotas.charge(&image, client("u", "b"), (QuotaType::Produced, 1.0), at(1)));
             assert_eq!(other > 0.0, is_shared);
         }
     }
 
     #[test]
     fn idle_sensors_are_evicted_at_the_limit() {
-        let (image, quotas) = (image(&[(&[("client-id", None)], PRODUCER_BYTE_RATE, 1.0)]), Quotas::default());
+        let image = image(&[(&[("client-id", None)], PRODUCER_BYTE_RATE, 1.0)]);
+        let quotas = Quotas::default();
         for number in 0..SENSORS_MAX {
-            quotas.charge(&image, client("u", &number.to_string()), (QuotaType::Produced, 1.0), at(1));
+            quotas.charge(
+                &image,
+                client("u", &number.to_string()),
+                (QuotaType::Produced, 1.0),
+                at(1),
+            );
         }
-        assert_eq!(quotas.charge(&image, client("u", "new"), (QuotaType::Produced, 1.0), at(2)), Charge::Unmeasured);
+        assert_eq!(
+            quotas.charge(
+                &image,
+                client("u", "new"),
+                (QuotaType::Produced, 1.0),
+                at(2)
+            ),
+            Charge::Unmeasured
+        );
         assert!(matches!(
-            quotas.charge(&image, client("u", "new"), (QuotaType::Produced, 1.0), at(60)),
+            quotas.charge(
+                &image,
+                client("u", "new"),
+                (QuotaType::Produced, 1.0),
+                at(60)
+            ),
             Charge::Throttle(_)
         ));
         assert_eq!(quotas.sensors.lock().len(), 1);
@@ -267,6 +332,13 @@ mod tests {
         let quotas = Quotas::default();
         assert_eq!(quotas.take_muted(7), None);
         quotas.mute(7, at(9));
-        assert_eq!((quotas.take_muted(8), quotas.take_muted(7), quotas.take_muted(7)), (None, Some(at(9)), None));
+        assert_eq!(
+            (
+                quotas.take_muted(8),
+                quotas.take_muted(7),
+                quotas.take_muted(7)
+            ),
+            (None, Some(at(9)), None)
+        );
     }
 }

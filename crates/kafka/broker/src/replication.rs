@@ -1,4 +1,5 @@
-//! Client for the brokers that lead partitions which this broker follows: Kafka's Fetch over the cluster listener.
+//! Client for the brokers that lead partitions which this broker follows: Kafka's Fetch over the
+//! cluster listener.
 
 mod session;
 
@@ -28,14 +29,25 @@ impl LeaderClient {
         image: watch::Receiver<Arc<Image>>,
         controller: Arc<dyn Controller>,
     ) -> Self {
-        Self { local, client, image, controller }
+        Self {
+            local,
+            client,
+            image,
+            controller,
+        }
     }
 
     fn address(&self, broker: BrokerId) -> Result<String, String> {
         let image = self.image.borrow();
-        let listeners = image.broker(broker).map(|broker| &broker.listeners[..]).unwrap_or_default();
-        let listener = listeners.iter().find(|listener| listener.name == CLUSTER_LISTENER);
-        let listener = listener.ok_or_else(|| format!("broker {broker} has not registered a cluster listener"))?;
+        let listeners = image
+            .broker(broker)
+            .map(|broker| &broker.listeners[..])
+            .unwrap_or_default();
+        let listener = listeners
+            .iter()
+            .find(|listener| listener.name == CLUSTER_LISTENER);
+        let listener = listener
+            .ok_or_else(|| format!("broker {broker} has not registered a cluster listener"))?;
         let is_v6 = listener.host.contains(':');
         Ok(if is_v6 {
             format!("[{}]:{}", listener.host, listener.port)
@@ -49,7 +61,15 @@ impl LeaderClient {
 impl Leaders for LeaderClient {
     async fn connect(&self, leader: BrokerId) -> Result<Box<dyn LeaderSession>, String> {
         let address = self.address(leader)?;
-        let stream = self.client.open(&address, Channel::Kafka).await.map_err(|error| error.to_string())?;
-        Ok(Box::new(Session::new(stream, self.local, self.controller.broker_epoch())))
+        let stream = self
+            .client
+            .open(&address, Channel::Kafka)
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok(Box::new(Session::new(
+            stream,
+            self.local,
+            self.controller.broker_epoch(),
+        )))
     }
 }

@@ -1,4 +1,5 @@
-//! The service: takes a request frame and returns a response. It only dispatches; each API has its own handler.
+//! The service: takes a request frame and returns a response. It only dispatches; each API has its
+//! own handler.
 
 use crate::Error;
 use crate::authentication::{Admission, Authentication};
@@ -13,7 +14,9 @@ use crate::handlers::produce::Produced;
 use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, QuotaType, Quotas};
-use crate::shares::{Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks};
+use crate::shares::{
+    Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks,
+};
 use async_trait::async_trait;
 use millstream_coordinator::Handle as Coordinator;
 use millstream_metadata::access::Authorizer;
@@ -147,7 +150,15 @@ impl Service {
     /// An option is unknown or out of range.
     pub fn new(config: Config, deps: Deps) -> Result<Self, Error> {
         let settings = Settings::new(&config)?;
-        let Deps { runtime, metrics, quorum, partitions, coordinator, authorizer, tokens } = deps;
+        let Deps {
+            runtime,
+            metrics,
+            quorum,
+            partitions,
+            coordinator,
+            authorizer,
+            tokens,
+        } = deps;
         let authentication = Authentication::new(config.sasl, tokens)?;
         let sessions = Mutex::new(Sessions::new(settings.fetch_session_slots));
         let share_sessions = Arc::new(Mutex::new(ShareSessions::new(settings.share_sessions)));
@@ -160,7 +171,9 @@ impl Service {
             settings: settings.clone(),
         });
         let locks = watch_locks(shares.clone(), share_sessions.clone());
-        runtime.tasks.spawn_until_stopped("locks of share partitions", locks);
+        runtime
+            .tasks
+            .spawn_until_stopped("locks of share partitions", locks);
         let meters = Meters::new(&metrics);
         let quotas = Quotas::default();
         Ok(Self(Arc::new(Broker {
@@ -190,7 +203,8 @@ impl Handler for Service {
     async fn handle(&self, connection: &ConnectionContext, frame: Frame) -> Answer {
         let broker = &*self.0;
         broker.wait_while_muted(connection.id).await;
-        let (started, bytes) = (broker.runtime.clock.elapsed(), frame.bytes.len());
+        let started = broker.runtime.clock.elapsed();
+        let bytes = frame.bytes.len();
         if connection.authentication.is_needed()
             && let Some(answer) = broker.before_decoding(connection, &frame.bytes)
         {
@@ -216,11 +230,17 @@ impl Handler for Service {
                 Admission::Answer(answer) => return Box::pin(answer).await,
             },
         };
-        let user = user
-            .as_deref()
-            .unwrap_or_else(|| connection.principal.strip_prefix("User:").unwrap_or(&connection.principal));
+        let user = user.as_deref().unwrap_or_else(|| {
+            connection
+                .principal
+                .strip_prefix("User:")
+                .unwrap_or(&connection.principal)
+        });
         let client_id = request.client_id.as_deref().unwrap_or_default();
-        let client = Client { user, id: client_id };
+        let client = Client {
+            user,
+            id: client_id,
+        };
         let mutations = Mutations::new(&broker.quotas, client, &*broker.runtime.clock);
         let image = broker.image();
         let access = broker.access(&image, connection, user, request.api);
@@ -237,9 +257,13 @@ impl Handler for Service {
             connection: connection.id,
             mutations: &mutations,
         };
-        let (mut reply, throttle) = broker.dispatch_throttled(&call, &image, request.body, bytes).await;
+        let (mut reply, throttle) = broker
+            .dispatch_throttled(&call, &image, request.body, bytes)
+            .await;
         if !throttle.is_zero() {
-            broker.quotas.mute(connection.id, broker.runtime.clock.elapsed() + throttle);
+            broker
+                .quotas
+                .mute(connection.id, broker.runtime.clock.elapsed() + throttle);
             reply.set_throttle_time(throttle);
         }
         let answer = encode_reply(reply, call.version, call.correlation_id);
@@ -249,9 +273,10 @@ impl Handler for Service {
     }
 
     fn may_overlap(&self, frame: &[u8]) -> bool {
-        // A plain produce request enters its partitions' queues before it first waits, so the next request cannot
-        // overtake it. Transactional requests first wait for their coordinator, and throttled requests wait for the
-        // throttle time. Their order is kept because each request completes before the next one starts.
+        // A plain produce request enters its partitions' queues before it first waits, so the next
+        // request cannot overtake it. Transactional requests first wait for their coordinator, and
+        // throttled requests wait for the throttle time. Their order is kept because each request
+        // completes before the next one starts.
         millstream_protocol::is_plain_produce(frame) && self.0.image().client_quotas().is_empty()
     }
 
@@ -274,7 +299,8 @@ fn encode_reply(reply: Reply, version: i16, correlation_id: i32) -> Answer {
     match reply {
         Reply::Fetched(fetched) => reply_or_close(fetched.encode(version, correlation_id)),
         Reply::ShareFetched(shared) => reply_or_close(shared.encode(version, correlation_id)),
-        Reply::Kind(kind) => match millstream_protocol::encode_kind(&kind, version, correlation_id) {
+        Reply::Kind(kind) => match millstream_protocol::encode_kind(&kind, version, correlation_id)
+        {
             Ok(frame) => Answer::Reply(vec![Part::Bytes(frame)]),
             Err(error) => Answer::Close(error.to_string()),
         },
@@ -296,9 +322,12 @@ impl Broker {
         self.quorum.image()
     }
 
-    /// Delays the next request of a throttled client. The connection is not read from during that time.
+    /// Delays the next request of a throttled client. The connection is not read from during that
+    /// time.
     async fn wait_while_muted(&self, connection: u64) {
-        let Some(until) = self.quotas.take_muted(connection) else { return };
+        let Some(until) = self.quotas.take_muted(connection) else {
+            return;
+        };
         let left = until.saturating_sub(self.runtime.clock.elapsed());
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
@@ -331,31 +360,46 @@ impl Broker {
         body: RequestKind,
         bytes: usize,
     ) -> (Reply, Duration) {
-        let client = Client { user: call.user, id: call.client_id };
+        let client = Client {
+            user: call.user,
+            id: call.client_id,
+        };
         let is_produce = matches!(body, RequestKind::Produce(_));
         let (reply, time) = match client.is_limited(image, QuotaType::Time) {
             true => self.timed(self.dispatch(call, body)).await,
             false => (self.dispatch(call, body).await, Duration::ZERO),
         };
         let percent_seconds = time.as_secs_f64() * 100.0;
-        #[expect(clippy::cast_precision_loss, reason = "sizes of requests and answers are far below 2^52")]
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "sizes of requests and answers are far below 2^52"
+        )]
         let moved = match &reply {
             Reply::Fetched(fetched) => Some((QuotaType::Fetched, fetched.records_len() as f64)),
             Reply::ShareFetched(shared) => Some((QuotaType::Fetched, shared.records_len() as f64)),
             _ if is_produce => Some((QuotaType::Produced, bytes as f64)),
             _ => None,
         };
-        let charges = moved.into_iter().chain([(QuotaType::Time, percent_seconds)]);
+        let charges = moved
+            .into_iter()
+            .chain([(QuotaType::Time, percent_seconds)]);
         let now = self.runtime.clock.elapsed();
-        let waits =
-            charges.map(|what| self.quotas.charge(image, client, what, now).record_metrics(&self.metrics, what.0));
-        let changed = call.mutations.throttle().record_metrics(&self.metrics, QuotaType::Mutations);
+        let waits = charges.map(|what| {
+            self.quotas
+                .charge(image, client, what, now)
+                .record_metrics(&self.metrics, what.0)
+        });
+        let changed = call
+            .mutations
+            .throttle()
+            .record_metrics(&self.metrics, QuotaType::Mutations);
         (reply, waits.max().unwrap_or_default().max(changed))
     }
 
     /// Measures the thread time of a future, excluding the time it waits.
     async fn timed<T>(&self, future: impl Future<Output = T>) -> (T, Duration) {
-        let (mut future, mut spent) = (std::pin::pin!(future), Duration::ZERO);
+        let mut future = std::pin::pin!(future);
+        let mut spent = Duration::ZERO;
         let output = std::future::poll_fn(|context| {
             let started = self.runtime.clock.elapsed();
             let polled = future.as_mut().poll(context);
@@ -366,17 +410,21 @@ impl Broker {
         (output, spent)
     }
 
-    /// Dispatches a request. Produce runs inline and all other handlers in a boxed future: otherwise each of the many
-    /// small produce requests would need the memory of the largest handler's future.
+    /// Dispatches a request. Produce runs inline and all other handlers in a boxed future:
+    /// otherwise each of the many small produce requests would need the memory of the largest
+    /// handler's future.
     async fn dispatch(&self, call: &Call<'_>, body: RequestKind) -> Reply {
         match body {
             RequestKind::Produce(request) => Reply::produced(self.produce(call, request).await),
-            RequestKind::Fetch(request) => Reply::Fetched(Box::pin(self.fetch(call, request)).await),
+            RequestKind::Fetch(request) => {
+                Reply::Fetched(Box::pin(self.fetch(call, request)).await)
+            }
             other => Box::pin(self.dispatch_any(call, other)).await,
         }
     }
 
-    /// Maps every API to its handler. The match is exhaustive, so that an API without a handler does not compile.
+    /// Maps every API to its handler. The match is exhaustive, so that an API without a handler
+    /// does not compile.
     #[expect(clippy::too_many_lines, reason = "a table with one line per API")]
     async fn dispatch_any(&self, call: &Call<'_>, body: RequestKind) -> Reply {
         use RequestKind as R;
@@ -394,7 +442,9 @@ impl Broker {
             R::JoinGroup(request) => self.join_group(call, request).await.into(),
             R::SyncGroup(request) => self.sync_group(call, request).await.into(),
             R::Heartbeat(request) => self.heartbeat(&request).into(),
-            R::ConsumerGroupHeartbeat(request) => self.consumer_group_heartbeat(call, request).await.into(),
+            R::ConsumerGroupHeartbeat(request) => {
+                self.consumer_group_heartbeat(call, request).await.into()
+            }
             R::ConsumerGroupDescribe(request) => self.consumer_group_describe(call, request).into(),
             R::LeaveGroup(request) => self.leave_group(call, request).await.into(),
             R::OffsetCommit(request) => self.offset_commit(call, request).await.into(),
@@ -404,7 +454,9 @@ impl Broker {
             R::ListGroups(request) => self.list_groups(call, &request).into(),
             R::DeleteGroups(request) => self.delete_groups(call, request).await.into(),
             R::InitProducerId(request) => self.init_producer_id(call, request).await.into(),
-            R::AddPartitionsToTxn(request) => self.add_partitions_to_txn(call, request).await.into(),
+            R::AddPartitionsToTxn(request) => {
+                self.add_partitions_to_txn(call, request).await.into()
+            }
             R::AddOffsetsToTxn(request) => self.add_offsets_to_txn(call, request).await.into(),
             R::TxnOffsetCommit(request) => self.txn_offset_commit(call, request).await.into(),
             R::EndTxn(request) => self.end_txn(call, request).await.into(),
@@ -418,47 +470,79 @@ impl Broker {
             R::DeleteRecords(request) => self.delete_records(call, request).await.into(),
             R::DescribeConfigs(request) => self.describe_configs(call, request).into(),
             R::AlterConfigs(request) => self.alter_configs(call, request).await.into(),
-            R::IncrementalAlterConfigs(request) => self.incremental_alter_configs(call, request).await.into(),
+            R::IncrementalAlterConfigs(request) => {
+                self.incremental_alter_configs(call, request).await.into()
+            }
             R::DescribeCluster(request) => self.describe_cluster(call, &request).into(),
             R::DescribeLogDirs(request) => self.describe_log_dirs(request).await.into(),
             R::AlterReplicaLogDirs(request) => self.alter_replica_log_dirs(call, request).into(),
             R::ElectLeaders(request) => self.elect_leaders(call, request).await.into(),
-            R::AlterPartitionReassignments(request) => self.alter_partition_reassignments(request).into(),
-            R::ListPartitionReassignments(request) => self.list_partition_reassignments(&request).into(),
+            R::AlterPartitionReassignments(request) => {
+                self.alter_partition_reassignments(request).into()
+            }
+            R::ListPartitionReassignments(request) => {
+                self.list_partition_reassignments(&request).into()
+            }
             R::DescribeClientQuotas(request) => self.describe_client_quotas(call, request).into(),
             R::AlterClientQuotas(request) => self.alter_client_quotas(call, request).await.into(),
             R::DescribeQuorum(request) => self.describe_quorum(call, request).await.into(),
             R::UpdateFeatures(request) => self.update_features(call, request).into(),
             R::UnregisterBroker(request) => self.unregister_broker(call, request).await.into(),
-            R::GetTelemetrySubscriptions(request) => self.get_telemetry_subscriptions(call, &request).into(),
+            R::GetTelemetrySubscriptions(request) => {
+                self.get_telemetry_subscriptions(call, &request).into()
+            }
             R::PushTelemetry(request) => self.push_telemetry(call, &request).into(),
             R::ListConfigResources(request) => self.list_config_resources(call, &request).into(),
-            R::DescribeTopicPartitions(request) => self.describe_topic_partitions(call, request).into(),
+            R::DescribeTopicPartitions(request) => {
+                self.describe_topic_partitions(call, request).into()
+            }
             R::DescribeAcls(request) => self.describe_acls(call, request).into(),
             R::CreateAcls(request) => self.create_acls(call, request).await.into(),
             R::DeleteAcls(request) => self.delete_acls(call, request).await.into(),
-            R::CreateDelegationToken(request) => delegation_tokens::create_delegation_token(call, request).into(),
+            R::CreateDelegationToken(request) => {
+                delegation_tokens::create_delegation_token(call, request).into()
+            }
             R::RenewDelegationToken(_) => delegation_tokens::renew_delegation_token(call).into(),
             R::ExpireDelegationToken(_) => delegation_tokens::expire_delegation_token(call).into(),
-            R::DescribeDelegationToken(_) => delegation_tokens::describe_delegation_token(call).into(),
+            R::DescribeDelegationToken(_) => {
+                delegation_tokens::describe_delegation_token(call).into()
+            }
             R::SaslHandshake(_) => sasl::unexpected_handshake().into(),
             R::SaslAuthenticate(_) => sasl::unexpected_authenticate().into(),
-            R::DescribeUserScramCredentials(request) => self.describe_user_scram_credentials(request).into(),
-            R::AlterUserScramCredentials(request) => self.alter_user_scram_credentials(call, request).await.into(),
+            R::DescribeUserScramCredentials(request) => {
+                self.describe_user_scram_credentials(request).into()
+            }
+            R::AlterUserScramCredentials(request) => self
+                .alter_user_scram_credentials(call, request)
+                .await
+                .into(),
             R::ShareFetch(request) => Reply::ShareFetched(self.share_fetch(call, request).await),
             R::ShareAcknowledge(request) => self.share_acknowledge(call, request).await.into(),
-            R::InitializeShareGroupState(request) => self.initialize_share_states(call, request).await.into(),
+            R::InitializeShareGroupState(request) => {
+                self.initialize_share_states(call, request).await.into()
+            }
             R::ReadShareGroupState(request) => self.read_share_states(call, request).await.into(),
             R::WriteShareGroupState(request) => self.write_share_states(call, request).await.into(),
-            R::DeleteShareGroupState(request) => self.delete_share_states(call, request).await.into(),
-            R::ReadShareGroupStateSummary(request) => self.share_state_summaries(call, request).await.into(),
-            R::ShareGroupHeartbeat(request) => self.share_group_heartbeat(call, request).await.into(),
-            R::ShareGroupDescribe(request) => self.share_group_describe(call, request).into(),
-            R::DescribeShareGroupOffsets(request) => {
-                self.describe_share_group_offsets(call, request.message).await.into()
+            R::DeleteShareGroupState(request) => {
+                self.delete_share_states(call, request).await.into()
             }
-            R::AlterShareGroupOffsets(request) => self.alter_share_group_offsets(call, request).await.into(),
-            R::DeleteShareGroupOffsets(request) => self.delete_share_group_offsets(call, request).await.into(),
+            R::ReadShareGroupStateSummary(request) => {
+                self.share_state_summaries(call, request).await.into()
+            }
+            R::ShareGroupHeartbeat(request) => {
+                self.share_group_heartbeat(call, request).await.into()
+            }
+            R::ShareGroupDescribe(request) => self.share_group_describe(call, request).into(),
+            R::DescribeShareGroupOffsets(request) => self
+                .describe_share_group_offsets(call, request.message)
+                .await
+                .into(),
+            R::AlterShareGroupOffsets(request) => {
+                self.alter_share_group_offsets(call, request).await.into()
+            }
+            R::DeleteShareGroupOffsets(request) => {
+                self.delete_share_group_offsets(call, request).await.into()
+            }
         }
     }
 }

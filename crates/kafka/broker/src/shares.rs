@@ -5,9 +5,9 @@
 //!   ShareAcknowledge --------^ decide, then: dead-letter queue -> state (__share_group_state) -> response
 //! ```
 //!
-//! `millstream_group::share` makes all decisions. A share partition is opened on its first use from its stored state,
-//! and is valid for one leader epoch of its log. Its writes go through one queue, so that they are stored in the order
-//! of the decisions; queued writes are batched.
+//! `millstream_group::share` makes all decisions. A share partition is opened on its first use from
+//! its stored state, and is valid for one leader epoch of its log. Its writes go through one queue,
+//! so that they are stored in the order of the decisions; queued writes are batched.
 
 mod dead_letter_queue;
 mod dead_letters;

@@ -25,18 +25,21 @@ pub(crate) fn is_internal(name: &str) -> bool {
     [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].contains(&name)
 }
 
-/// Refuses to change a topic in which the node keeps its own state, such as the components of functions. Unlike Kafka's
-/// internal topics, these cannot be created again.
+/// Refuses to change a topic in which the node keeps its own state, such as the components of
+/// functions. Unlike Kafka's internal topics, these cannot be created again.
 pub(crate) fn check_not_reserved(name: &str) -> Result<(), Failure> {
     if !name.starts_with(RESERVED_PREFIX) {
         return Ok(());
     }
-    let message = format!("{name:?} holds the node's own state: only the node may create, write, extend or delete it");
+    let message = format!(
+        "{name:?} holds the node's own state: only the node may create, write, extend or delete it"
+    );
     Err(Failure::new(ResponseError::InvalidTopicException, message))
 }
 
-/// Returns the reason why only the node may write to a topic or delete it, if the topic holds the rows of a materialized
-/// view. A view is a stream with the name of its topic, whose spec has the member `view`.
+/// Returns the reason why only the node may write to a topic or delete it, if the topic holds the
+/// rows of a materialized view. A view is a stream with the name of its topic, whose spec has the
+/// member `view`.
 #[must_use]
 pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
     thread_local! {
@@ -56,16 +59,23 @@ pub fn view_refusal(image: &Image, name: &str) -> Option<String> {
 /// Refuses to change the records of a topic that only the node writes.
 pub(crate) fn check_writable(image: &Image, name: &str) -> Result<(), Failure> {
     check_not_reserved(name)?;
-    view_refusal(image, name).map_or(Ok(()), |message| Err(Failure::new(ResponseError::InvalidTopicException, message)))
+    view_refusal(image, name).map_or(Ok(()), |message| {
+        Err(Failure::new(ResponseError::InvalidTopicException, message))
+    })
 }
 
-/// Refuses to delete a topic that only the node writes, or one with the progress of a running deployment.
+/// Refuses to delete a topic that only the node writes, or one with the progress of a running
+/// deployment.
 pub(crate) fn check_deletable(image: &Image, name: &str) -> Result<(), Failure> {
     check_writable(image, name)?;
     if ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
         return Ok(());
     }
-    if image.deployments().iter().any(|(_, deployment)| deployment.value["state"] == "running") {
+    if image
+        .deployments()
+        .iter()
+        .any(|(_, deployment)| deployment.value["state"] == "running")
+    {
         let message = format!(
             "{name:?} holds the progress of running deployments, which would write their outputs again: pause all of them first, and reset each before you resume it"
         );
@@ -76,19 +86,29 @@ pub(crate) fn check_deletable(image: &Image, name: &str) -> Result<(), Failure> 
 
 /// Returns the topic with that name.
 pub(crate) fn named<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Topic>, Failure> {
-    image
-        .topic_named(name)
-        .ok_or_else(|| Failure::new(ResponseError::UnknownTopicOrPartition, format!("topic {name:?} does not exist")))
+    image.topic_named(name).ok_or_else(|| {
+        Failure::new(
+            ResponseError::UnknownTopicOrPartition,
+            format!("topic {name:?} does not exist"),
+        )
+    })
 }
 
 /// Returns whether the topic exists and has that partition.
 pub(crate) fn has_partition(image: &Image, topic: &str, index: i32) -> bool {
-    image.topic_named(topic).is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
+    image
+        .topic_named(topic)
+        .is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some())
 }
 
 /// Returns the topic with that id.
 pub(crate) fn of_id(image: &Image, id: TopicId) -> Result<&Arc<Topic>, Failure> {
-    image.topic(id).ok_or_else(|| Failure::new(ResponseError::UnknownTopicId, format!("topic id {id} does not exist")))
+    image.topic(id).ok_or_else(|| {
+        Failure::new(
+            ResponseError::UnknownTopicId,
+            format!("topic id {id} does not exist"),
+        )
+    })
 }
 
 impl Broker {
@@ -99,23 +119,34 @@ impl Broker {
     }
 
     /// Returns a partition of a topic if this broker hosts it.
-    pub(crate) fn partition_of(&self, topic: &Topic, index: i32) -> Result<PartitionHandle, Failure> {
+    pub(crate) fn partition_of(
+        &self,
+        topic: &Topic,
+        index: i32,
+    ) -> Result<PartitionHandle, Failure> {
         let index = PartitionIndex(index);
         if topic.partition(index).is_none() {
             let message = format!("the topic {:?} has no partition {index}", topic.name);
-            return Err(Failure::new(ResponseError::UnknownTopicOrPartition, message));
+            return Err(Failure::new(
+                ResponseError::UnknownTopicOrPartition,
+                message,
+            ));
         }
         Ok(self.partitions.get(TopicPartition::new(topic.id, index))?)
     }
 
-    /// Creates a topic with the broker's defaults on behalf of a client. It succeeds if the topic was created
-    /// concurrently. The coordinator creates its internal topics itself, even if a client names them first.
+    /// Creates a topic with the broker's defaults on behalf of a client. It succeeds if the topic
+    /// was created concurrently. The coordinator creates its internal topics itself, even if a
+    /// client names them first.
     pub(crate) async fn auto_create(&self, call: &Call<'_>, name: &str) -> Result<(), Failure> {
         check_not_reserved(name)?;
         if is_internal(name) {
             return Ok(self.coordinator.ensure_topic(name).await?);
         }
-        let layout = self.default_layout(self.settings.num_partitions, self.settings.replication_factor);
+        let layout = self.default_layout(
+            self.settings.num_partitions,
+            self.settings.replication_factor,
+        );
         let create = Create {
             name: name.to_owned(),
             id: self.new_topic_id(),
@@ -129,8 +160,9 @@ impl Broker {
         }
     }
 
-    /// Creates a topic, and waits until its first partition is open if this broker leads it, so that clients can use
-    /// the topic right after the response. If `is_strict`, requests above the client's quota are refused.
+    /// Creates a topic, and waits until its first partition is open if this broker leads it, so
+    /// that clients can use the topic right after the response. If `is_strict`, requests above the
+    /// client's quota are refused.
     pub(crate) async fn create_topic(
         &self,
         call: &Call<'_>,
@@ -148,8 +180,12 @@ impl Broker {
         }
         let first = TopicPartition::new(created.id, PartitionIndex(0));
         let image = self.image();
-        if image.partition(first).is_some_and(|partition| partition.leader == self.settings.node) {
-            // The topic exists even if it does not open in time. A client that is too early gets a retriable error.
+        if image
+            .partition(first)
+            .is_some_and(|partition| partition.leader == self.settings.node)
+        {
+            // The topic exists even if it does not open in time. A client that is too early gets a
+            // retriable error.
             let _ = self.partitions.ready(first, OPEN_TIMEOUT).await;
         }
         Ok(created)
@@ -157,11 +193,18 @@ impl Broker {
 
     /// Places partitions on any brokers.
     pub(crate) fn default_layout(&self, partitions: i32, replication_factor: i16) -> Layout {
-        Layout::Counts { partitions, replication_factor, draw: self.runtime.random.next_u64() }
+        Layout::Counts {
+            partitions,
+            replication_factor,
+            draw: self.runtime.random.next_u64(),
+        }
     }
 
     /// Returns a random topic id other than 0 and 1, which Kafka reserves.
     pub(crate) fn new_topic_id(&self) -> TopicId {
-        TopicId(uuid::Builder::from_random_bytes(self.runtime.random.next_u128().to_be_bytes()).into_uuid())
+        TopicId(
+            uuid::Builder::from_random_bytes(self.runtime.random.next_u128().to_be_bytes())
+                .into_uuid(),
+        )
     }
 }

@@ -1,11 +1,12 @@
-//! Requests from administrators: describe, list and delete groups, and delete offsets. Also removes the offsets of
-//! deleted topics.
+//! Requests from administrators: describe, list and delete groups, and delete offsets. Also removes
+//! the offsets of deleted topics.
 
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::reserved;
 use millstream_group::{
-    ByTopic, ConsumerDescription, Description, ListFilter, Listed, OffsetDeleteRequest, PartitionResult, Reply,
+    ByTopic, ConsumerDescription, Description, ListFilter, Listed, OffsetDeleteRequest,
+    PartitionResult, Reply,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +15,14 @@ impl Handle {
     /// DescribeGroups, for one group.
     ///
     /// # Errors
-    /// `GroupIdNotFound` (requests before version 6 show it as a dead group), or an error that the group is not served
-    /// here.
+    /// `GroupIdNotFound` (requests before version 6 show it as a dead group), or an error that the
+    /// group is not served here.
     pub fn describe(&self, group: &str) -> Result<Description, Error> {
-        Ok(self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.describe(group))??)
+        Ok(self
+            .inner
+            .groups
+            .slot_of(group)?
+            .query(group, |shard, _| shard.describe(group))??)
     }
 
     /// ConsumerGroupDescribe, for one group.
@@ -25,28 +30,39 @@ impl Handle {
     /// # Errors
     /// `GroupIdNotFound`, also for a classic group, or an error that the group is not served here.
     pub fn describe_consumer(&self, group: &str) -> Result<ConsumerDescription, Error> {
-        Ok(self.inner.groups.slot_of(group)?.query(group, |shard, _| shard.describe_consumer(group))??)
+        Ok(self
+            .inner
+            .groups
+            .slot_of(group)?
+            .query(group, |shard, _| shard.describe_consumer(group))??)
     }
 
-    /// ListGroups: groups that this node coordinates, by id. Groups in damaged partitions are left out.
+    /// ListGroups: groups that this node coordinates, by id. Groups in damaged partitions are left
+    /// out.
     ///
     /// # Errors
-    /// `LoadInProgress` while any partition is loading, because clients would take a partial list for the complete one.
+    /// `LoadInProgress` while any partition is loading, because clients would take a partial list
+    /// for the complete one.
     pub fn list(&self, filter: &ListFilter) -> Result<Vec<Listed>, Error> {
         let mut listed = Vec::new();
         for slot in self.inner.groups.slots() {
-            listed.extend(slot.query_unless_damaged(|shard, _| shard.list(filter))?.unwrap_or_default());
+            listed.extend(
+                slot.query_unless_damaged(|shard, _| shard.list(filter))?
+                    .unwrap_or_default(),
+            );
         }
         listed.sort_unstable_by(|one, other| one.group.cmp(&other.group));
         Ok(listed)
     }
 
-    /// Updates the metric of groups by state. Call it before metrics are read. Groups of partitions that are still
-    /// loading are not counted.
+    /// Updates the metric of groups by state. Call it before metrics are read. Groups of partitions
+    /// that are still loading are not counted.
     pub fn refresh_metrics(&self) {
         let mut counts = BTreeMap::new();
         for slot in self.inner.groups.slots() {
-            let listed = slot.query("", |shard, _| shard.list(&ListFilter::default())).unwrap_or_default();
+            let listed = slot
+                .query("", |shard, _| shard.list(&ListFilter::default()))
+                .unwrap_or_default();
             for group in listed {
                 *counts.entry(group.state).or_insert(0i64) += 1;
             }
@@ -56,7 +72,8 @@ impl Handle {
         }
     }
 
-    /// DeleteGroups. Returns one result per group, in the requested order, after the deletions are stored.
+    /// DeleteGroups. Returns one result per group, in the requested order, after the deletions are
+    /// stored.
     pub async fn delete(&self, groups: &[String]) -> Vec<(String, Result<(), Error>)> {
         let mut kept = BTreeMap::new();
         for group in groups {
@@ -73,7 +90,10 @@ impl Handle {
                 }
                 reserved::check_group(group)?;
                 let one = std::slice::from_ref(group);
-                self.inner.groups.slot_of(group)?.begin(group, |shard, waiter, now| shard.delete(one, waiter, now))
+                self.inner
+                    .groups
+                    .slot_of(group)?
+                    .begin(group, |shard, waiter, now| shard.delete(one, waiter, now))
             })
             .collect();
         let mut answers = Vec::with_capacity(groups.len());
@@ -93,14 +113,24 @@ impl Handle {
     /// As [`Self::delete`].
     pub async fn delete_as_admin(&self, group: &str) -> Result<(), Error> {
         let slot = self.inner.groups.slot_of(group)?;
-        let receiver = slot.begin(group, |shard, waiter, now| shard.delete(&[group.to_owned()], waiter, now))?;
+        let receiver = slot.begin(group, |shard, waiter, now| {
+            shard.delete(&[group.to_owned()], waiter, now)
+        })?;
         self.await_deletion(group, receiver).await
     }
 
-    async fn await_deletion(&self, group: &str, receiver: tokio::sync::oneshot::Receiver<Reply>) -> Result<(), Error> {
+    async fn await_deletion(
+        &self,
+        group: &str,
+        receiver: tokio::sync::oneshot::Receiver<Reply>,
+    ) -> Result<(), Error> {
         match self.await_reply(group, receiver).await? {
-            Reply::Deleted(results) => Ok(results.into_iter().try_for_each(|(_, result)| result)?),
-            _ => Err(Error::WrongReply { expected: "a deletion" }),
+            Reply::Deleted(results) => {
+                Ok(results.into_iter().try_for_each(|(_, result)| result)?)
+            }
+            _ => Err(Error::WrongReply {
+                expected: "a deletion",
+            }),
         }
     }
 
@@ -108,29 +138,40 @@ impl Handle {
     ///
     /// # Errors
     /// The same as in Kafka. Each partition also has its own result.
-    pub async fn delete_offsets(&self, request: OffsetDeleteRequest) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
+    pub async fn delete_offsets(
+        &self,
+        request: OffsetDeleteRequest,
+    ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         reserved::check_group(&request.group)?;
         let group = request.group.as_str();
         let receiver = self
             .inner
             .groups
             .slot_of(group)?
-            .begin(group, |shard, waiter, now| shard.delete_offsets(&request, waiter, now))?;
+            .begin(group, |shard, waiter, now| {
+                shard.delete_offsets(&request, waiter, now)
+            })?;
         self.offsets_reply(group, receiver).await
     }
 
-    /// Removes the offsets of deleted topics from every group that this node coordinates. Otherwise, a new topic with
-    /// the same name would be read from the old offsets. Returns after the change is stored.
+    /// Removes the offsets of deleted topics from every group that this node coordinates.
+    /// Otherwise, a new topic with the same name would be read from the old offsets. Returns after
+    /// the change is stored.
     ///
     /// # Errors
-    /// The first error of any partition. The other partitions are processed anyway, and the call can be repeated.
+    /// The first error of any partition. The other partitions are processed anyway, and the call
+    /// can be repeated.
     pub async fn topics_deleted(&self, topics: &Arc<BTreeSet<Arc<str>>>) -> Result<(), Error> {
         let receiver: Vec<_> = self
             .inner
             .groups
             .slots()
             .iter()
-            .map(|slot| slot.begin("", |shard, waiter, now| shard.topics_deleted(topics, waiter, now)))
+            .map(|slot| {
+                slot.begin("", |shard, waiter, now| {
+                    shard.topics_deleted(topics, waiter, now)
+                })
+            })
             .collect();
         let mut outcome = Ok(());
         for receiver in receiver {

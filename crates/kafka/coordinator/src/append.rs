@@ -21,27 +21,43 @@ pub(crate) async fn append<S: Shard>(
     queued: Vec<Queued<S>>,
     now: TimestampMs,
 ) -> Result<Vec<WriteOutcome<S>>, LogError> {
-    if let [Queued { write, transactional: Some(transactional) }] = queued.as_slice() {
+    if let [
+        Queued {
+            write,
+            transactional: Some(transactional),
+        },
+    ] = queued.as_slice()
+    {
         let appended = S::append_transactional(&*log, write, *transactional, now).await;
         let outcome = known_outcome::<S>(appended)?;
-        return Ok(vec![WriteOutcome { ticket: write.ticket(), transactional: Some(*transactional), outcome }]);
+        return Ok(vec![WriteOutcome {
+            ticket: write.ticket(),
+            transactional: Some(*transactional),
+            outcome,
+        }]);
     }
     let writes: Vec<S::Write> = queued.into_iter().map(|queued| queued.write).collect();
     append_combined(&*log, &writes, now).await
 }
 
-/// Appends the writes together. If a record is too large, appends each write separately, so that only the write with that record fails.
+/// Appends the writes together. If a record is too large, appends each write separately, so that
+/// only the write with that record fails.
 async fn append_combined<S: Shard>(
     log: &dyn CoordinatorLog,
     writes: &[S::Write],
     now: TimestampMs,
 ) -> Result<Vec<WriteOutcome<S>>, LogError> {
-    let settled = |write: &S::Write, outcome| WriteOutcome { ticket: write.ticket(), transactional: None, outcome };
+    let settled = |write: &S::Write, outcome| WriteOutcome {
+        ticket: write.ticket(),
+        transactional: None,
+        outcome,
+    };
     match append_records(log, writes.iter().flat_map(QueuedWrite::records), now).await {
         Err(LogError::TooLarge(_)) if writes.len() > 1 => {
             let mut all = Vec::with_capacity(writes.len());
             for write in writes {
-                let outcome = known_outcome::<S>(append_records(log, write.records().iter(), now).await)?;
+                let outcome =
+                    known_outcome::<S>(append_records(log, write.records().iter(), now).await)?;
                 all.push(settled(write, outcome));
             }
             Ok(all)
@@ -53,7 +69,9 @@ async fn append_combined<S: Shard>(
     }
 }
 
-fn known_outcome<S: Shard>(appended: Result<(), LogError>) -> Result<Result<(), S::WriteError>, LogError> {
+fn known_outcome<S: Shard>(
+    appended: Result<(), LogError>,
+) -> Result<Result<(), S::WriteError>, LogError> {
     match appended {
         Ok(()) => Ok(Ok(())),
         Err(error) => S::refused(error).map(Err),
@@ -69,7 +87,10 @@ async fn append_records<'a>(
 }
 
 /// Splits records into batches of about `APPEND_BYTES_MAX`.
-fn batches<'a>(records: impl Iterator<Item = &'a StoredRecord>, now: TimestampMs) -> Result<Vec<Batch>, LogError> {
+fn batches<'a>(
+    records: impl Iterator<Item = &'a StoredRecord>,
+    now: TimestampMs,
+) -> Result<Vec<Batch>, LogError> {
     let mut batches = Vec::new();
     let mut builder = BatchBuilder::new(Codec::None);
     for record in records {
@@ -87,5 +108,7 @@ fn batches<'a>(records: impl Iterator<Item = &'a StoredRecord>, now: TimestampMs
 
 /// Builds a batch. The log sets its offset and leader epoch.
 pub(crate) fn build(builder: BatchBuilder) -> Result<Batch, LogError> {
-    builder.build(Offset::ZERO, LeaderEpoch::NONE).map_err(|error| LogError::TooLarge(error.to_string()))
+    builder
+        .build(Offset::ZERO, LeaderEpoch::NONE)
+        .map_err(|error| LogError::TooLarge(error.to_string()))
 }

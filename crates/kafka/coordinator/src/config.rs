@@ -10,11 +10,12 @@ pub struct Config {
     pub shares: millstream_group::share::StateConfig,
 }
 
-/// Limit of the records in one append to an internal topic, in bytes. A single larger write may exceed it. The limit is
-/// below the topic's `max.message.bytes`.
+/// Limit of the records in one append to an internal topic, in bytes. A single larger write may
+/// exceed it. The limit is below the topic's `max.message.bytes`.
 pub(crate) const APPEND_BYTES_MAX: usize = 512 << 10;
 
-/// Limit of the queued records per shard, in bytes. Above it, commits are rejected with a retriable error.
+/// Limit of the queued records per shard, in bytes. Above it, commits are rejected with a retriable
+/// error.
 pub(crate) const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes per read while a log is loaded.
@@ -25,7 +26,8 @@ pub(crate) const RELOAD_BACKOFF: Duration = Duration::from_millis(250);
 /// Maximum of that delay.
 pub(crate) const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
-/// Time that a group waits for changes of its share partitions' state, and the number of concurrent changes.
+/// Time that a group waits for changes of its share partitions' state, and the number of concurrent
+/// changes.
 pub(crate) const PERSISTER_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const PERSISTER_CONCURRENCY: usize = 32;
 
@@ -39,7 +41,8 @@ pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 pub(crate) const MARKER_BACKOFF: Duration = Duration::from_millis(20);
 pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Time limit and interval for retries of AddPartitionsToTxn while the previous transaction is completing: Kafka's
-/// `add.partitions.to.txn.retry.backoff.max.ms` and `add.partitions.to.txn.retry.backoff.ms`.
+/// Time limit and interval for retries of AddPartitionsToTxn while the previous transaction is
+/// completing: Kafka's `add.partitions.to.txn.retry.backoff.max.ms` and
+/// `add.partitions.to.txn.retry.backoff.ms`.
 pub(crate) const ADD_RETRY_MAX: Duration = Duration::from_millis(100);
 pub(crate) const ADD_RETRY_BACKOFF: Duration = Duration::from_millis(20);

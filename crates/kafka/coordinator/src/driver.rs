@@ -1,5 +1,5 @@
-//! Task of one led partition: loads the log, then writes the shard's decisions, runs its jobs and fires its timers
-//! until it is stopped.
+//! Task of one led partition: loads the log, then writes the shard's decisions, runs its jobs and
+//! fires its timers until it is stopped.
 
 use crate::append::append;
 use crate::config::{APPEND_BYTES_MAX, RELOAD_BACKOFF, RELOAD_BACKOFF_MAX, SLEEP_MAX};
@@ -56,8 +56,8 @@ impl<S: Shard> Driver<S> {
         }
     }
 
-    /// Serves the shard until the outcome of a write is unknown. The memory may then differ from the log, which must be
-    /// loaded again.
+    /// Serves the shard until the outcome of a write is unknown. The memory may then differ from
+    /// the log, which must be loaded again.
     async fn drive(&self) -> LogError {
         let mut flight = None;
         let mut jobs = FuturesUnordered::new();

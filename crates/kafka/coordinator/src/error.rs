@@ -7,7 +7,8 @@ use millstream_types::{ErrorKind, PartitionIndex};
 pub enum Error {
     #[error(transparent)]
     Group(#[from] millstream_group::Error),
-    /// NOT_COORDINATOR: another node leads the group's partition, or this node has not taken it over yet.
+    /// NOT_COORDINATOR: another node leads the group's partition, or this node has not taken it
+    /// over yet.
     #[error(
         "partition {partition} of __consumer_offsets, which holds group {group:?}, is not led by this node: find its coordinator again"
     )]
@@ -26,8 +27,8 @@ pub enum Error {
         /// Partition of the offsets topic that holds the group.
         partition: PartitionIndex,
     },
-    /// COORDINATOR_NOT_AVAILABLE: the partition cannot be loaded because its log is damaged. Other partitions are
-    /// available.
+    /// COORDINATOR_NOT_AVAILABLE: the partition cannot be loaded because its log is damaged. Other
+    /// partitions are available.
     #[error(
         "partition {partition} of {topic} can't be loaded because its log is damaged: {cause}; to go on without the damaged records, stop the node and run `millstream log repair` on the partition's folder"
     )]
@@ -38,19 +39,25 @@ pub enum Error {
         cause: String,
     },
     /// NOT_COORDINATOR: the offsets topic does not exist yet.
-    #[error("there is no __consumer_offsets yet: find the coordinator of group {group:?} first, which creates it")]
+    #[error(
+        "there is no __consumer_offsets yet: find the coordinator of group {group:?} first, which creates it"
+    )]
     NoOffsetsTopic { group: String },
     /// COORDINATOR_NOT_AVAILABLE, which clients retry after a delay: the write queue is full.
     #[error(
         "{queued_bytes} bytes of records wait to be written, the limit is {limit_bytes}: send less, or retry later"
     )]
-    Busy { queued_bytes: usize, limit_bytes: usize },
+    Busy {
+        queued_bytes: usize,
+        limit_bytes: usize,
+    },
     /// COORDINATOR_NOT_AVAILABLE: a request to the controller failed.
     #[error(transparent)]
     Controller(#[from] ControllerError),
     #[error(transparent)]
     Transaction(#[from] millstream_txn::Error),
-    /// NOT_COORDINATOR: another node leads the transactional id's partition, or this node has not taken it over yet.
+    /// NOT_COORDINATOR: another node leads the transactional id's partition, or this node has not
+    /// taken it over yet.
     #[error(
         "partition {partition} of __transaction_state, which holds transactional id {id:?}, is not led by this node: find its coordinator again"
     )]
@@ -79,8 +86,8 @@ pub enum Error {
         /// Transactional id.
         id: String,
     },
-    /// NOT_COORDINATOR: another node leads the partition with the state of the share partition, or this node has not
-    /// taken it over yet.
+    /// NOT_COORDINATOR: another node leads the partition with the state of the share partition, or
+    /// this node has not taken it over yet.
     #[error(
         "partition {partition} of __share_group_state, which holds {key:?}, is not led by this node: find its coordinator again"
     )]
@@ -91,7 +98,9 @@ pub enum Error {
         partition: PartitionIndex,
     },
     /// COORDINATOR_LOAD_IN_PROGRESS: the state of the share partition is still loading.
-    #[error("partition {partition} of __share_group_state, which holds {key:?}, is still being loaded: try again")]
+    #[error(
+        "partition {partition} of __share_group_state, which holds {key:?}, is still being loaded: try again"
+    )]
     ShareLoadInProgress {
         /// Key of the share partition.
         key: String,
@@ -115,7 +124,9 @@ pub enum Error {
     #[error("transactional id {id:?} is reserved for a {kind}: use another transactional id")]
     ReservedTransactionalId { id: String, kind: String },
     /// A broken invariant: the reply does not match the request.
-    #[error("the coordinator sent the wrong kind of reply to {expected}; this is a bug in Millstream")]
+    #[error(
+        "the coordinator sent the wrong kind of reply to {expected}; this is a bug in Millstream"
+    )]
     WrongReply { expected: &'static str },
 }
 
@@ -125,9 +136,9 @@ impl Error {
         match self {
             Self::Group(error) => error.kind(),
             Self::Transaction(error) => error.kind(),
-            Self::NotCoordinator { .. } | Self::NotTxnCoordinator { .. } | Self::NotShareCoordinator { .. } => {
-                ErrorKind::NotLeader
-            }
+            Self::NotCoordinator { .. }
+            | Self::NotTxnCoordinator { .. }
+            | Self::NotShareCoordinator { .. } => ErrorKind::NotLeader,
             Self::LoadInProgress { .. }
             | Self::NoOffsetsTopic { .. }
             | Self::TxnLoadInProgress { .. }
@@ -154,7 +165,11 @@ pub struct JoinRefused {
 
 /// Names the requested group or transactional id for an error message. List requests have no name.
 fn name_clause(what: &str, name: &str) -> String {
-    if name.is_empty() { String::new() } else { format!(", which holds {what} {name:?},") }
+    if name.is_empty() {
+        String::new()
+    } else {
+        format!(", which holds {what} {name:?},")
+    }
 }
 
 #[cfg(test)]
@@ -163,9 +178,20 @@ mod tests {
 
     #[test]
     fn loading_error_names_the_group() {
-        let text =
-            |group: &str| Error::LoadInProgress { group: group.into(), partition: PartitionIndex(14) }.to_string();
-        assert!(text("bills").starts_with("partition 14 of __consumer_offsets, which holds group \"bills\", is still"));
-        assert!(text("").starts_with("partition 14 of __consumer_offsets is still"), "{}", text(""));
+        let text = |group: &str| {
+            Error::LoadInProgress {
+                group: group.into(),
+                partition: PartitionIndex(14),
+            }
+            .to_string()
+        };
+        assert!(text("bills").starts_with(
+            "partition 14 of __consumer_offsets, which holds group \"bills\", is still"
+        ));
+        assert!(
+            text("").starts_with("partition 14 of __consumer_offsets is still"),
+            "{}",
+            text("")
+        );
     }
 }

@@ -42,10 +42,16 @@ pub(crate) struct LedPartitions<S: Shard> {
 impl<S: Shard> LedPartitions<S> {
     /// Creates an empty set of partitions.
     pub(crate) fn new(ports: ShardPorts, config: S::Config, jobs: Arc<dyn JobRunner<S>>) -> Self {
-        Self { ports, config, jobs, led: RwLock::new(BTreeMap::new()) }
+        Self {
+            ports,
+            config,
+            jobs,
+            led: RwLock::new(BTreeMap::new()),
+        }
     }
 
-    /// Starts to lead partition `index`: replaces an existing slot, loads the log, and then serves requests.
+    /// Starts to lead partition `index`: replaces an existing slot, loads the log, and then serves
+    /// requests.
     pub(crate) fn elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.resigned(index);
         let clock = self.ports.runtime.clock.clone();
@@ -61,13 +67,17 @@ impl<S: Shard> LedPartitions<S> {
             changes: self.ports.changes.clone(),
         };
         tasks.spawn_until_stopped(S::ENTRY_NAME, driver.run());
-        self.led.write().insert(index, LedPartition { slot, log, tasks });
+        self.led
+            .write()
+            .insert(index, LedPartition { slot, log, tasks });
         self.ports.changes.send_modify(|count| *count += 1);
     }
 
     /// Stops leading partition `index`.
     pub(crate) fn resigned(&self, index: PartitionIndex) {
-        let Some(led) = self.led.write().remove(&index) else { return };
+        let Some(led) = self.led.write().remove(&index) else {
+            return;
+        };
         led.tasks.stop();
         led.slot.close();
         self.ports.changes.send_modify(|count| *count += 1);
@@ -84,7 +94,11 @@ impl<S: Shard> LedPartitions<S> {
 
     /// All slots, by partition.
     pub(crate) fn slots(&self) -> Vec<Arc<Slot<S>>> {
-        self.led.read().values().map(|led| led.slot.clone()).collect()
+        self.led
+            .read()
+            .values()
+            .map(|led| led.slot.clone())
+            .collect()
     }
 
     /// Slot of the partition that holds `name`.
@@ -94,17 +108,26 @@ impl<S: Shard> LedPartitions<S> {
 
     /// Slot and log of the partition that holds `name`.
     pub(crate) fn slot_and_log_of(&self, name: &str) -> Result<SlotAndLog<S>, Error> {
-        let partitions =
-            self.ports.controller.internal_topic(S::TOPIC).ok_or_else(|| S::unavailable(name, Unavailable::NoTopic))?;
+        let partitions = self
+            .ports
+            .controller
+            .internal_topic(S::TOPIC)
+            .ok_or_else(|| S::unavailable(name, Unavailable::NoTopic))?;
         let partition = partition_of(name, partitions);
         let board = self.led.read();
-        let led = board.get(&partition).ok_or_else(|| S::unavailable(name, Unavailable::NotLed(partition)))?;
+        let led = board
+            .get(&partition)
+            .ok_or_else(|| S::unavailable(name, Unavailable::NotLed(partition)))?;
         Ok((led.slot.clone(), led.log.clone()))
     }
 
     /// Returns the name of the internal topic if one of its partitions here is still being loaded.
     pub(crate) fn loading(&self) -> Option<&'static str> {
-        self.led.read().values().any(|led| !led.slot.has_finished_loading()).then_some(S::TOPIC)
+        self.led
+            .read()
+            .values()
+            .any(|led| !led.slot.has_finished_loading())
+            .then_some(S::TOPIC)
     }
 
     /// Returns whether the internal topic exists. Without it there is no state.
@@ -112,13 +135,16 @@ impl<S: Shard> LedPartitions<S> {
         self.ports.controller.internal_topic(S::TOPIC).is_some()
     }
 
-    /// Waits until this node serves `name`, or returns the reason after a timeout. Creates the topic if it does not
-    /// exist.
+    /// Waits until this node serves `name`, or returns the reason after a timeout. Creates the
+    /// topic if it does not exist.
     pub(crate) async fn wait_until_loaded(&self, name: &str) -> Result<(), Error> {
         self.partition_of(name).await?;
         let mut changes = self.ports.changes.subscribe();
         let loaded = async {
-            while !self.slot_of(name).is_ok_and(|slot| slot.has_finished_loading()) {
+            while !self
+                .slot_of(name)
+                .is_ok_and(|slot| slot.has_finished_loading())
+            {
                 if changes.changed().await.is_err() {
                     break;
                 }
@@ -136,7 +162,12 @@ impl<S: Shard> LedPartitions<S> {
     pub(crate) async fn partition_of(&self, name: &str) -> Result<PartitionIndex, Error> {
         let partitions = match self.ports.controller.internal_topic(S::TOPIC) {
             Some(partitions) => partitions,
-            None => self.ports.controller.ensure_internal_topic(S::TOPIC).await?,
+            None => {
+                self.ports
+                    .controller
+                    .ensure_internal_topic(S::TOPIC)
+                    .await?
+            }
         };
         Ok(partition_of(name, partitions))
     }

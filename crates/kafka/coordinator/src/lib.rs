@@ -1,8 +1,9 @@
-//! Runs the `group` and `txn` state machines on the internal topics: loads the partitions that this node leads, writes
-//! decisions, runs timers, sends transaction markers, and answers requests after the writes.
+//! Runs the `group` and `txn` state machines on the internal topics: loads the partitions that this
+//! node leads, writes decisions, runs timers, sends transaction markers, and answers requests after
+//! the writes.
 //!
-//! [`Service`] owns the tasks, and other crates use [`Handle`]. The ports in this crate connect it to the cluster and
-//! the log.
+//! [`Service`] owns the tasks, and other crates use [`Handle`]. The ports in this crate connect it
+//! to the cluster and the log.
 
 mod admin;
 mod append;
@@ -31,7 +32,9 @@ pub use config::Config;
 pub use error::{Error, JoinRefused};
 pub use handle::Handle;
 pub use millstream_group as group;
-pub use partitioner::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash, partition_of};
+pub use partitioner::{
+    OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash, partition_of,
+};
 pub use port::{Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants};
 pub use service::{Ports, Service};
 pub use transactions::TransactionalProducer;

@@ -9,10 +9,14 @@ use millstream_types::Offset;
 /// Type of a commit marker. The key of a control record is an i16 version and an i16 type.
 const COMMIT_MARKER: i16 = 1;
 
-/// Replays the whole log into `shard`. A new leader may have records that are not committed yet. The shard must not
-/// answer requests until these records are committed, because they could still be lost (KIP-207).
+/// Replays the whole log into `shard`. A new leader may have records that are not committed yet.
+/// The shard must not answer requests until these records are committed, because they could still
+/// be lost (KIP-207).
 pub(crate) async fn load<S: Shard>(log: &dyn CoordinatorLog, shard: S) -> Result<S, LogError> {
-    let mut loading = Loader { shard, next: Offset::ZERO };
+    let mut loading = Loader {
+        shard,
+        next: Offset::ZERO,
+    };
     loop {
         let batches = log.read(loading.next, LOAD_READ_BYTES).await?;
         if batches.is_empty() {
@@ -47,16 +51,19 @@ impl<S: Shard> Loader<S> {
 
     fn replay_record(&mut self, batch: &Batch, record: &RecordRef<'_>) -> Result<(), LogError> {
         if batch.is_control() {
-            let commits = record.key.and_then(|key| key.get(2..4)) == Some(COMMIT_MARKER.to_be_bytes().as_slice());
+            let commits = record.key.and_then(|key| key.get(2..4))
+                == Some(COMMIT_MARKER.to_be_bytes().as_slice());
             self.shard.replay_end(batch.producer_id(), commits);
             return Ok(());
         }
         let Some(key) = record.key else {
             return Err(corrupt(record.offset, &"the record has no key"));
         };
-        let change = S::decode(key, record.value, record.timestamp).map_err(|error| corrupt(record.offset, &error))?;
+        let change = S::decode(key, record.value, record.timestamp)
+            .map_err(|error| corrupt(record.offset, &error))?;
         if batch.is_transactional() {
-            self.shard.replay_in_transaction(batch.producer_id(), change);
+            self.shard
+                .replay_in_transaction(batch.producer_id(), change);
         } else {
             self.shard.replay(change);
         }

@@ -1,4 +1,5 @@
-//! Writes the markers at the end of a transaction, with retries until each partition has its marker.
+//! Writes the markers at the end of a transaction, with retries until each partition has its
+//! marker.
 
 use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
 use crate::led_partitions::LedPartitions;
@@ -14,8 +15,8 @@ use millstream_txn::{Ending, Marker, Partition, Shard, Version};
 use millstream_types::PartitionIndex;
 use std::sync::Arc;
 
-/// Writes markers to all partitions. A marker for the offsets topic goes through the queue of its group shard, so that
-/// the shard knows all earlier offsets when the transaction ends.
+/// Writes markers to all partitions. A marker for the offsets topic goes through the queue of its
+/// group shard, so that the shard knows all earlier offsets when the transaction ends.
 #[derive(Clone)]
 pub(crate) struct Markers {
     pub(crate) groups: Arc<LedPartitions<millstream_group::Shard>>,
@@ -30,7 +31,8 @@ impl Markers {
         version: Version,
     ) -> Result<(), MarkerError> {
         if partition.topic == OFFSETS_TOPIC {
-            self.write_offsets_marker(PartitionIndex(partition.index), marker, version).await
+            self.write_offsets_marker(PartitionIndex(partition.index), marker, version)
+                .await
         } else {
             self.participants.mark(partition, marker, version).await
         }
@@ -42,19 +44,29 @@ impl Markers {
         marker: &Marker,
         version: Version,
     ) -> Result<(), MarkerError> {
-        let retry = |why: &str| MarkerError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
-        let slot = self.groups.slot(index).ok_or_else(|| retry("this node does not lead it now"))?;
-        let producer = Producer { id: marker.producer, epoch: marker.epoch };
+        let retry =
+            |why: &str| MarkerError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
+        let slot = self
+            .groups
+            .slot(index)
+            .ok_or_else(|| retry("this node does not lead it now"))?;
+        let producer = Producer {
+            id: marker.producer,
+            epoch: marker.epoch,
+        };
         let transactional = Some(TransactionalWrite::Marker(*marker, version));
-        let receiver =
-            slot.begin_transactional("", transactional, |shard, waiter, _| shard.end_transaction(producer, waiter));
+        let receiver = slot.begin_transactional("", transactional, |shard, waiter, _| {
+            shard.end_transaction(producer, waiter)
+        });
         match receiver.map_err(|error| retry(&error.to_string()))?.await {
             Ok(Reply::Ended(Ok(()))) => Ok(()),
-            Ok(Reply::Ended(Err(WriteError::CoordinatorFenced))) => Err(MarkerError::Superseded(format!(
-                "partition {index} of {OFFSETS_TOPIC} has seen a later coordinator"
-            ))),
+            Ok(Reply::Ended(Err(WriteError::CoordinatorFenced))) => Err(MarkerError::Superseded(
+                format!("partition {index} of {OFFSETS_TOPIC} has seen a later coordinator"),
+            )),
             Ok(Reply::Ended(Err(WriteError::ProducerFenced | WriteError::NotInTransaction))) => {
-                Err(MarkerError::Refused(format!("partition {index} of {OFFSETS_TOPIC} has seen a newer epoch")))
+                Err(MarkerError::Refused(format!(
+                    "partition {index} of {OFFSETS_TOPIC} has seen a newer epoch"
+                )))
             }
             Ok(_) | Err(_) => Err(retry("the marker could not be written")),
         }
@@ -62,12 +74,26 @@ impl Markers {
 
     /// Writes the marker to every partition of a transaction, and reports each success to the slot.
     async fn end(self, ending: Ending, slot: Arc<Slot<Shard>>, clock: Arc<dyn Clock>) {
-        let marking = ending.partitions.iter().map(|partition| self.end_one(&ending, partition, &slot, &*clock));
+        let marking = ending
+            .partitions
+            .iter()
+            .map(|partition| self.end_one(&ending, partition, &slot, &*clock));
         join_all(marking).await;
     }
 
-    async fn end_one(&self, ending: &Ending, partition: &Partition, slot: &Slot<Shard>, clock: &dyn Clock) {
-        let Ending { id, marker, version, .. } = ending;
+    async fn end_one(
+        &self,
+        ending: &Ending,
+        partition: &Partition,
+        slot: &Slot<Shard>,
+        clock: &dyn Clock,
+    ) {
+        let Ending {
+            id,
+            marker,
+            version,
+            ..
+        } = ending;
         let Partition { topic, index } = partition;
         let mut backoff = MARKER_BACKOFF;
         loop {
@@ -99,6 +125,8 @@ impl JobRunner<Shard> for Markers {
         _: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
-        self.clone().end(ending, slot.clone(), clock.clone()).boxed()
+        self.clone()
+            .end(ending, slot.clone(), clock.clone())
+            .boxed()
     }
 }

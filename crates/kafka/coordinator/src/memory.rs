@@ -1,10 +1,14 @@
-//! In-memory implementations of the coordinator's ports, for tests and simulations. The log outlives its coordinator
-//! and can inject faults.
+//! In-memory implementations of the coordinator's ports, for tests and simulations. The log
+//! outlives its coordinator and can inject faults.
 
-use crate::port::{Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants};
+use crate::port::{
+    Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants,
+};
 use async_trait::async_trait;
 use millstream_record::{Batch, Limits, split};
-use millstream_txn::{Guard, Marker, Partition, Producers, Sequenced, VerificationRequest, Version};
+use millstream_txn::{
+    Guard, Marker, Partition, Producers, Sequenced, VerificationRequest, Version,
+};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -44,7 +48,8 @@ fn sequenced(batch: &Batch) -> Sequenced {
 fn marker_of(batch: &Batch) -> Option<Marker> {
     let mut marker = None;
     let read = batch.for_each_record(&Limits::default(), |record| {
-        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let key = record.key.unwrap_or_default();
+        let value = record.value.unwrap_or_default();
         marker = Marker::read(batch.producer_id(), batch.producer_epoch(), key, value);
     });
     read.ok().and(marker).filter(|_| batch.is_control())
@@ -71,7 +76,10 @@ impl MemoryLog {
         let mut records = Vec::new();
         for batch in &self.0.lock().batches {
             let read = batch.for_each_record(&Limits::default(), |record| {
-                records.push((record.key.unwrap_or_default().to_vec(), record.value.map(<[u8]>::to_vec)));
+                records.push((
+                    record.key.unwrap_or_default().to_vec(),
+                    record.value.map(<[u8]>::to_vec),
+                ));
             });
             // All batches in this log were built by `BatchBuilder`.
             debug_assert!(read.is_ok(), "{read:?}");
@@ -84,7 +92,12 @@ impl MemoryLog {
         self.0.lock().batches.len()
     }
 
-    fn check(&self, batch: &Batch, guard: Option<Guard>, version: Version) -> Result<(), millstream_txn::Error> {
+    fn check(
+        &self,
+        batch: &Batch,
+        guard: Option<Guard>,
+        version: Version,
+    ) -> Result<(), millstream_txn::Error> {
         let stored = self.0.lock();
         match marker_of(batch) {
             Some(marker) => stored.producers.check_marker(&marker, version),
@@ -95,14 +108,21 @@ impl MemoryLog {
     fn store(&self, batches: Vec<Batch>) -> Result<(), LogError> {
         let mut stored = self.0.lock();
         for batch in batches {
-            let placed: Vec<u8> = batch.with_offsets(Offset(stored.end), LeaderEpoch(0), None).concat();
-            let placed = split(placed.into()).map_err(|error| LogError::Corrupt(error.to_string()))?;
+            let placed: Vec<u8> = batch
+                .with_offsets(Offset(stored.end), LeaderEpoch(0), None)
+                .concat();
+            let placed =
+                split(placed.into()).map_err(|error| LogError::Corrupt(error.to_string()))?;
             let base = Offset(stored.end);
-            stored.end = placed.last().map_or(stored.end, |last| last.next_offset().0);
+            stored.end = placed
+                .last()
+                .map_or(stored.end, |last| last.next_offset().0);
             for batch in &placed {
                 match (marker_of(batch), batch.is_transactional()) {
                     (Some(marker), _) => drop(stored.producers.end(&marker, base, TimestampMs(0))),
-                    (None, true) => stored.producers.apply(&sequenced(batch), base, TimestampMs(0)),
+                    (None, true) => stored
+                        .producers
+                        .apply(&sequenced(batch), base, TimestampMs(0)),
                     (None, false) => {}
                 }
             }
@@ -125,12 +145,21 @@ impl CoordinatorLog for MemoryLog {
         self.store(batches)
     }
 
-    async fn append_transactional(&self, batch: Batch, guard: Option<Guard>, version: Version) -> Result<(), LogError> {
-        self.check(&batch, guard, version).map_err(LogError::Producer)?;
+    async fn append_transactional(
+        &self,
+        batch: Batch,
+        guard: Option<Guard>,
+        version: Version,
+    ) -> Result<(), LogError> {
+        self.check(&batch, guard, version)
+            .map_err(LogError::Producer)?;
         self.append(vec![batch]).await
     }
 
-    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
+    fn verify(
+        &self,
+        request: &VerificationRequest,
+    ) -> Result<Option<Guard>, millstream_txn::Error> {
         self.0.lock().producers.verify(request, TimestampMs(0))
     }
 
@@ -147,14 +176,20 @@ impl CoordinatorLog for MemoryLog {
     }
 
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError> {
-        self.0.lock().batches.retain(|batch| batch.next_offset() > offset);
+        self.0
+            .lock()
+            .batches
+            .retain(|batch| batch.next_offset() > offset);
         Ok(())
     }
 
     async fn read(&self, from: Offset, max_bytes: usize) -> Result<Vec<Batch>, LogError> {
         let stored = self.0.lock();
         let mut bytes = 0;
-        let wanted = stored.batches.iter().filter(|batch| batch.next_offset() > from);
+        let wanted = stored
+            .batches
+            .iter()
+            .filter(|batch| batch.next_offset() > from);
         Ok(wanted
             .take_while(|batch| {
                 let fits = bytes == 0 || bytes + batch.size() <= max_bytes;
@@ -179,11 +214,17 @@ struct Cluster {
 }
 
 impl MemoryController {
-    /// Creates a cluster without internal topics. New ones get `partitions` partitions, and producer ids are allocated
-    /// in blocks of `block`.
+    /// Creates a cluster without internal topics. New ones get `partitions` partitions, and
+    /// producer ids are allocated in blocks of `block`.
     #[must_use]
     pub fn new(partitions: i32, block: i64) -> Self {
-        let cluster = Cluster { partitions, topics: BTreeMap::new(), next_producer_id: 0, block, blocks: 0 };
+        let cluster = Cluster {
+            partitions,
+            topics: BTreeMap::new(),
+            next_producer_id: 0,
+            block,
+            blocks: 0,
+        };
         Self(Arc::new(Mutex::new(cluster)))
     }
 
@@ -240,7 +281,12 @@ impl MemoryParticipants {
 
 #[async_trait]
 impl Participants for MemoryParticipants {
-    async fn mark(&self, partition: &Partition, marker: &Marker, _version: Version) -> Result<(), MarkerError> {
+    async fn mark(
+        &self,
+        partition: &Partition,
+        marker: &Marker,
+        _version: Version,
+    ) -> Result<(), MarkerError> {
         let mut marked = self.0.lock();
         if let Some(fault) = marked.faults.pop_front() {
             return Err(fault);

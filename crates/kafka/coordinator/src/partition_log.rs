@@ -2,7 +2,9 @@
 
 use crate::port::{CoordinatorLog, LogError, MarkerError, Participants};
 use async_trait::async_trait;
-use millstream_partition::{AppendOptions, Error, Isolation, Origin, PartitionHandle, Partitions, ReadRequest};
+use millstream_partition::{
+    AppendOptions, Error, Isolation, Origin, PartitionHandle, Partitions, ReadRequest,
+};
 use millstream_record::Batch;
 use millstream_replica::Error as ReplicaError;
 use millstream_storage::Error as StorageError;
@@ -16,13 +18,25 @@ impl CoordinatorLog for PartitionHandle {
         appended.map(|_| ()).map_err(|error| append_error(&error))
     }
 
-    async fn append_transactional(&self, batch: Batch, guard: Option<Guard>, version: Version) -> Result<(), LogError> {
-        let options = AppendOptions { guard, version, ..AppendOptions::new(Origin::Coordinator) };
+    async fn append_transactional(
+        &self,
+        batch: Batch,
+        guard: Option<Guard>,
+        version: Version,
+    ) -> Result<(), LogError> {
+        let options = AppendOptions {
+            guard,
+            version,
+            ..AppendOptions::new(Origin::Coordinator)
+        };
         let appended = Self::append(self, vec![batch], options).await;
         appended.map(|_| ()).map_err(|error| append_error(&error))
     }
 
-    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
+    fn verify(
+        &self,
+        request: &VerificationRequest,
+    ) -> Result<Option<Guard>, millstream_txn::Error> {
         Self::verify(self, request)
     }
 
@@ -35,42 +49,72 @@ impl CoordinatorLog for PartitionHandle {
     }
 
     async fn committed(&self, end: Offset) -> Result<(), LogError> {
-        let committed = self.high_watermark().wait_for(|high_watermark| *high_watermark >= end).await.map(drop);
+        let committed = self
+            .high_watermark()
+            .wait_for(|high_watermark| *high_watermark >= end)
+            .await
+            .map(drop);
         committed.map_err(|_| LogError::NotLeader)
     }
 
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError> {
-        self.delete_records(offset).await.map(|_| ()).map_err(|error| read_error(&error))
+        self.delete_records(offset)
+            .await
+            .map(|_| ())
+            .map_err(|error| read_error(&error))
     }
 
     async fn read(&self, from: Offset, max_bytes: usize) -> Result<Vec<Batch>, LogError> {
         let bounds = self.bounds();
-        // State without its first records would look like groups and transactions that never existed.
-        self.log().check_not_missing(from..bounds.log_start).map_err(|error| LogError::Corrupt(error.to_string()))?;
+        // State without its first records would look like groups and transactions that never
+        // existed.
+        self.log()
+            .check_not_missing(from..bounds.log_start)
+            .map_err(|error| LogError::Corrupt(error.to_string()))?;
         let from = from.max(bounds.log_start);
         if from >= bounds.log_end {
             // A new leader must not serve state that the other replicas may not have yet.
-            self.committed(from).await.map_err(|error| read_error(&error))?;
+            self.committed(from)
+                .await
+                .map_err(|error| read_error(&error))?;
             return Ok(Vec::new());
         }
-        let (leader_epoch, isolation) = (LeaderEpoch::NONE, Isolation::LogEnd);
-        let request = ReadRequest { from, max_bytes, at_least_one: true, leader_epoch, isolation };
-        let (batches, _) = self.read_batches(request).await.map_err(|error| read_error(&error))?;
+        let leader_epoch = LeaderEpoch::NONE;
+        let isolation = Isolation::LogEnd;
+        let request = ReadRequest {
+            from,
+            max_bytes,
+            at_least_one: true,
+            leader_epoch,
+            isolation,
+        };
+        let (batches, _) = self
+            .read_batches(request)
+            .await
+            .map_err(|error| read_error(&error))?;
         Ok(batches)
     }
 }
 
 #[async_trait]
 impl Participants for Partitions {
-    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkerError> {
+    async fn mark(
+        &self,
+        partition: &Partition,
+        marker: &Marker,
+        version: Version,
+    ) -> Result<(), MarkerError> {
         let Partition { topic, index } = partition;
         let retry = |error: Error| MarkerError::Retry(error.to_string());
-        let Some(handle) = self.named(topic, PartitionIndex(*index)).map_err(retry)? else { return Ok(()) };
+        let Some(handle) = self.named(topic, PartitionIndex(*index)).map_err(retry)? else {
+            return Ok(());
+        };
         match handle.end_transaction(marker, version).await {
             Ok(_) => Ok(()),
-            Err(Error::Producer { source: source @ millstream_txn::Error::CoordinatorFenced { .. }, .. }) => {
-                Err(MarkerError::Superseded(source.to_string()))
-            }
+            Err(Error::Producer {
+                source: source @ millstream_txn::Error::CoordinatorFenced { .. },
+                ..
+            }) => Err(MarkerError::Superseded(source.to_string())),
             Err(Error::Producer { source, .. }) => Err(MarkerError::Refused(source.to_string())),
             Err(error) => Err(retry(error)),
         }
@@ -79,15 +123,17 @@ impl Participants for Partitions {
 
 fn append_error(error: &Error) -> LogError {
     match error {
-        Error::Replica { source: ReplicaError::NotEnoughReplicas { .. }, .. } | Error::Busy { .. } => {
-            LogError::Refused(error.to_string())
+        Error::Replica {
+            source: ReplicaError::NotEnoughReplicas { .. },
+            ..
         }
+        | Error::Busy { .. } => LogError::Refused(error.to_string()),
         Error::Producer { source, .. } => LogError::Producer(source.clone()),
         Error::Storage { source, .. } if matches!(**source, StorageError::BatchTooLarge { .. }) => {
             LogError::TooLarge(error.to_string())
         }
-        // After a loss of leadership, a timeout or a disk failure the outcome is unknown. Loading the log again
-        // resolves it.
+        // After a loss of leadership, a timeout or a disk failure the outcome is unknown. Loading
+        // the log again resolves it.
         _ if error.kind() == ErrorKind::NotLeader => LogError::NotLeader,
         _ => LogError::Unknown(error.to_string()),
     }

@@ -1,4 +1,5 @@
-//! Ports of the coordinator: the logs of its internal topics, the controller, and the partitions in transactions.
+//! Ports of the coordinator: the logs of its internal topics, the controller, and the partitions in
+//! transactions.
 
 use async_trait::async_trait;
 use millstream_record::Batch;
@@ -9,26 +10,33 @@ use std::ops::Range;
 /// Log of an internal topic's partition that this node leads.
 #[async_trait]
 pub trait CoordinatorLog: Send + Sync + 'static {
-    /// Appends the batches together. Returns after they are committed, which means that they are below the high
-    /// watermark.
+    /// Appends the batches together. Returns after they are committed, which means that they are
+    /// below the high watermark.
     ///
     /// # Errors
     /// The variant tells whether the batches may have been written.
     async fn append(&self, batches: Vec<Batch>) -> Result<(), LogError>;
 
-    /// Appends a batch of a transactional producer, or the marker that ends its transaction. Returns after it is
-    /// committed. A batch that may begin a transaction needs the `guard` from [`CoordinatorLog::verify`].
+    /// Appends a batch of a transactional producer, or the marker that ends its transaction.
+    /// Returns after it is committed. A batch that may begin a transaction needs the `guard` from
+    /// [`CoordinatorLog::verify`].
     ///
     /// # Errors
     /// As [`Self::append`], or `Producer`.
-    async fn append_transactional(&self, batch: Batch, guard: Option<Guard>, version: Version) -> Result<(), LogError>;
+    async fn append_transactional(
+        &self,
+        batch: Batch,
+        guard: Option<Guard>,
+        version: Version,
+    ) -> Result<(), LogError>;
 
-    /// Creates the append guard for a batch that starts a transaction in this partition. Returns `None` if the
-    /// transaction is already open here.
+    /// Creates the append guard for a batch that starts a transaction in this partition. Returns
+    /// `None` if the transaction is already open here.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`.
-    fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error>;
+    fn verify(&self, request: &VerificationRequest)
+    -> Result<Option<Guard>, millstream_txn::Error>;
 
     /// Epoch in which this node leads the partition.
     fn leader_epoch(&self) -> LeaderEpoch;
@@ -48,9 +56,10 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// As [`Self::append`]. The call can be repeated.
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError>;
 
-    /// Reads whole batches from `from` on: about `max_bytes`, and at least one batch unless `from` is the log end
-    /// offset. The first batch may begin before `from`. An offset below the log start offset is raised to it. At the log end
-    /// offset, the call returns after all records are committed.
+    /// Reads whole batches from `from` on: about `max_bytes`, and at least one batch unless `from`
+    /// is the log end offset. The first batch may begin before `from`. An offset below the log
+    /// start offset is raised to it. At the log end offset, the call returns after all records are
+    /// committed.
     ///
     /// # Errors
     /// As [`Self::append`], or `Corrupt`.
@@ -100,7 +109,12 @@ pub trait Participants: Send + Sync + 'static {
     ///
     /// # Errors
     /// The variant tells whether to retry.
-    async fn mark(&self, partition: &Partition, marker: &Marker, version: Version) -> Result<(), MarkerError>;
+    async fn mark(
+        &self,
+        partition: &Partition,
+        marker: &Marker,
+        version: Version,
+    ) -> Result<(), MarkerError>;
 }
 
 /// Failure of a request to the controller.
@@ -119,8 +133,8 @@ pub trait Controller: Send + Sync + 'static {
     /// Partition count of the internal topic `name`, or `None` if this node knows no such topic.
     fn internal_topic(&self, name: &str) -> Option<i32>;
 
-    /// Creates the internal topic `name` with its default partitions and options if it does not exist. Returns its
-    /// partition count.
+    /// Creates the internal topic `name` with its default partitions and options if it does not
+    /// exist. Returns its partition count.
     ///
     /// # Errors
     /// The request to the controller failed. The call can be repeated.

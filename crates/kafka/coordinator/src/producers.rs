@@ -16,7 +16,11 @@ pub(crate) struct ProducerIdSource {
 
 impl ProducerIdSource {
     pub(crate) fn new(controller: Arc<dyn Controller>) -> Self {
-        Self { controller, ids: Mutex::new(ProducerIds::new()), refill: tokio::sync::Mutex::new(()) }
+        Self {
+            controller,
+            ids: Mutex::new(ProducerIds::new()),
+            refill: tokio::sync::Mutex::new(()),
+        }
     }
 
     /// Returns a globally unique producer id.

@@ -1,4 +1,5 @@
-//! The coordinator of one node. It tracks the partitions of each internal topic that the node leads.
+//! The coordinator of one node. It tracks the partitions of each internal topic that the node
+//! leads.
 
 use crate::config::Config;
 use crate::handle::Handle;
@@ -16,23 +17,46 @@ use tokio::sync::watch;
 pub struct Service;
 
 impl Service {
-    /// Starts a coordinator without partitions. [`Handle::elected`] adds them. Its tasks stop together with those of
-    /// `runtime`.
+    /// Starts a coordinator without partitions. [`Handle::elected`] adds them. Its tasks stop
+    /// together with those of `runtime`.
     #[must_use]
     pub fn start(runtime: Runtime, config: Config, ports: Ports, metrics: &Metrics) -> Handle {
-        let Ports { controller, participants, cluster } = ports;
+        let Ports {
+            controller,
+            participants,
+            cluster,
+        } = ports;
         let shard_ports = ShardPorts {
             runtime: runtime.clone(),
             controller: controller.clone(),
             changes: Arc::new(watch::channel(0).0),
         };
         let rebalances = metrics.counter(&catalogue::GROUP_REBALANCES, &[]);
-        let shares = Arc::new(LedPartitions::new(shard_ports.clone(), config.shares, Arc::new(Pruner)));
-        let jobs = GroupJobRunner { rebalances, cluster: cluster.clone(), shares: shares.clone() };
-        let decided_by = GroupContext { config: config.group, cluster };
-        let groups = Arc::new(LedPartitions::new(shard_ports.clone(), decided_by, Arc::new(jobs)));
-        let markers = Markers { groups: groups.clone(), participants };
-        let transactions = LedPartitions::new(shard_ports, config.transactions, Arc::new(markers.clone()));
+        let shares = Arc::new(LedPartitions::new(
+            shard_ports.clone(),
+            config.shares,
+            Arc::new(Pruner),
+        ));
+        let jobs = GroupJobRunner {
+            rebalances,
+            cluster: cluster.clone(),
+            shares: shares.clone(),
+        };
+        let decided_by = GroupContext {
+            config: config.group,
+            cluster,
+        };
+        let groups = Arc::new(LedPartitions::new(
+            shard_ports.clone(),
+            decided_by,
+            Arc::new(jobs),
+        ));
+        let markers = Markers {
+            groups: groups.clone(),
+            participants,
+        };
+        let transactions =
+            LedPartitions::new(shard_ports, config.transactions, Arc::new(markers.clone()));
         Handle::new(Arc::new(Inner {
             groups,
             transactions,
@@ -41,7 +65,8 @@ impl Service {
             producer_ids: ProducerIdSource::new(controller.clone()),
             controller,
             commits: metrics.counter(&catalogue::OFFSET_COMMITS, &[]),
-            states: GroupState::ALL.map(|state| (state, metrics.gauge(&catalogue::GROUPS, &[state.name()]))),
+            states: GroupState::ALL
+                .map(|state| (state, metrics.gauge(&catalogue::GROUPS, &[state.name()]))),
             runtime,
         }))
     }

@@ -1,8 +1,8 @@
-//! State of one led partition of an internal topic, as seen by the slot and the driver. Decisions return writes,
-//! replies and jobs.
+//! State of one led partition of an internal topic, as seen by the slot and the driver. Decisions
+//! return writes, replies and jobs.
 //!
-//! The modules below implement [`Shard`] for each kind of coordinator. They share the code for waiting, queues, writes,
-//! loading and timers.
+//! The modules below implement [`Shard`] for each kind of coordinator. They share the code for
+//! waiting, queues, writes, loading and timers.
 
 mod groups;
 mod shares;
@@ -42,15 +42,16 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Converts the error of an append. Returns the error itself if the outcome is unknown or if it concerns the
-    /// producer.
+    /// Converts the error of an append. Returns the error itself if the outcome is unknown or if it
+    /// concerns the producer.
     fn of(error: LogError) -> Result<Self, LogError> {
         match error {
             LogError::TooLarge(_) => Ok(Self::TooLarge),
             LogError::Refused(_) => Ok(Self::NotAvailable),
-            other @ (LogError::NotLeader | LogError::Unknown(_) | LogError::Corrupt(_) | LogError::Producer(_)) => {
-                Err(other)
-            }
+            other @ (LogError::NotLeader
+            | LogError::Unknown(_)
+            | LogError::Corrupt(_)
+            | LogError::Producer(_)) => Err(other),
         }
     }
 }
@@ -66,8 +67,8 @@ pub(crate) struct ShardEffects<S: Shard> {
 pub(crate) trait QueuedWrite: Send + Sync + 'static {
     fn ticket(&self) -> Ticket;
     fn records(&self) -> &[StoredRecord];
-    /// Returns whether this write needs its own append, because it belongs to a transactional producer
-    /// ([`Shard::TransactionalWrite`]).
+    /// Returns whether this write needs its own append, because it belongs to a transactional
+    /// producer ([`Shard::TransactionalWrite`]).
     fn is_transactional(&self) -> bool;
 }
 
@@ -92,7 +93,11 @@ pub(crate) trait Shard: Sized + Send + 'static {
     type Job: Send + 'static;
 
     fn open(config: &Self::Config, epoch: LeaderEpoch) -> Self;
-    fn decode(key: &[u8], value: Option<&[u8]>, at: TimestampMs) -> Result<Self::Change, impl Display>;
+    fn decode(
+        key: &[u8],
+        value: Option<&[u8]>,
+        at: TimestampMs,
+    ) -> Result<Self::Change, impl Display>;
     fn replay(&mut self, change: Self::Change);
     /// Replays a record of a transaction whose marker has not been read yet.
     fn replay_in_transaction(&mut self, producer: ProducerId, change: Self::Change);
@@ -105,7 +110,12 @@ pub(crate) trait Shard: Sized + Send + 'static {
     fn unload(&mut self, now: Now) -> Self::Effects;
     fn tick(&mut self, now: Now) -> Self::Effects;
     fn next_deadline(&self) -> u64;
-    fn written(&mut self, ticket: Ticket, outcome: Result<(), Self::WriteError>, now: Now) -> Self::Effects;
+    fn written(
+        &mut self,
+        ticket: Ticket,
+        outcome: Result<(), Self::WriteError>,
+        now: Now,
+    ) -> Self::Effects;
     /// Handles the outcome of a write that needed its own append.
     fn transactional_written(
         &mut self,
@@ -125,7 +135,8 @@ pub(crate) trait Shard: Sized + Send + 'static {
         transactional: Self::TransactionalWrite,
         now: TimestampMs,
     ) -> Result<(), LogError>;
-    /// Converts an error after which the log is unchanged. Returns the error itself if the outcome is unknown.
+    /// Converts an error after which the log is unchanged. Returns the error itself if the outcome
+    /// is unknown.
     fn refused(error: LogError) -> Result<Self::WriteError, LogError> {
         Refusal::of(error).map(Into::into)
     }

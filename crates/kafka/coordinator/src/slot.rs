@@ -1,4 +1,5 @@
-//! One led partition of an internal topic: its shard behind a short lock, the write queue and the waiting requests.
+//! One led partition of an internal topic: its shard behind a short lock, the write queue and the
+//! waiting requests.
 
 use crate::config::QUEUED_BYTES_MAX;
 use crate::error::Error;
@@ -35,7 +36,8 @@ impl<S: Shard> Queued<S> {
 }
 
 struct State<S: Shard> {
-    /// Set when this node no longer leads the partition. Further requests to the slot get NOT_COORDINATOR.
+    /// Set when this node no longer leads the partition. Further requests to the slot get
+    /// NOT_COORDINATOR.
     is_closed: bool,
     /// `None` while the log is loading.
     shard: Option<S>,
@@ -52,10 +54,17 @@ struct State<S: Shard> {
 impl<S: Shard> State<S> {
     /// Queues writes and jobs, and sends replies. A reply without a receiver is discarded.
     fn queue_effects(&mut self, effects: S::Effects, transactional: Option<S::TransactionalWrite>) {
-        let ShardEffects { writes, replies, jobs } = S::split_effects(effects);
+        let ShardEffects {
+            writes,
+            replies,
+            jobs,
+        } = S::split_effects(effects);
         for write in writes {
             let transactional = transactional.filter(|_| write.is_transactional());
-            let queued = Queued { write, transactional };
+            let queued = Queued {
+                write,
+                transactional,
+            };
             self.queued_bytes += queued.bytes();
             self.queue.push_back(queued);
         }
@@ -81,7 +90,13 @@ impl<S: Shard> Slot<S> {
             queued_bytes: 0,
             jobs: Vec::new(),
         };
-        Self { index, clock, state: Mutex::new(state), wake: Notify::new(), state_changed: Notify::new() }
+        Self {
+            index,
+            clock,
+            state: Mutex::new(state),
+            wake: Notify::new(),
+            state_changed: Notify::new(),
+        }
     }
 
     pub(crate) const fn index(&self) -> PartitionIndex {
@@ -94,8 +109,8 @@ impl<S: Shard> Slot<S> {
         state.shard.is_some() || state.damage.is_some()
     }
 
-    /// Starts a request about `name`. The reply arrives through the receiver. Dropping the receiver discards the reply,
-    /// but not the request's writes.
+    /// Starts a request about `name`. The reply arrives through the receiver. Dropping the receiver
+    /// discards the reply, but not the request's writes.
     pub(crate) fn begin(
         &self,
         name: &str,
@@ -115,9 +130,14 @@ impl<S: Shard> Slot<S> {
         let mut state = self.state.lock();
         let state = &mut *state;
         if state.queued_bytes > QUEUED_BYTES_MAX {
-            return Err(Error::Busy { queued_bytes: state.queued_bytes, limit_bytes: QUEUED_BYTES_MAX });
+            return Err(Error::Busy {
+                queued_bytes: state.queued_bytes,
+                limit_bytes: QUEUED_BYTES_MAX,
+            });
         }
-        let Some(shard) = &mut state.shard else { return Err(self.not_loaded(name, state)) };
+        let Some(shard) = &mut state.shard else {
+            return Err(self.not_loaded(name, state));
+        };
         let waiter = Waiter(state.waiter_count);
         state.waiter_count += 1;
         let (answer, receiver) = oneshot::channel();
@@ -129,7 +149,11 @@ impl<S: Shard> Slot<S> {
     }
 
     /// Runs a request that can be answered immediately.
-    pub(crate) fn query<T>(&self, name: &str, answer: impl FnOnce(&mut S, Now) -> T) -> Result<T, Error> {
+    pub(crate) fn query<T>(
+        &self,
+        name: &str,
+        answer: impl FnOnce(&mut S, Now) -> T,
+    ) -> Result<T, Error> {
         let now = self.now();
         let mut state = self.state.lock();
         match &mut state.shard {
@@ -138,9 +162,12 @@ impl<S: Shard> Slot<S> {
         }
     }
 
-    /// As [`Self::query`], for requests about all partitions. Returns `None` if the log is damaged, so that the other
-    /// partitions stay available.
-    pub(crate) fn query_unless_damaged<T>(&self, answer: impl FnOnce(&mut S, Now) -> T) -> Result<Option<T>, Error> {
+    /// As [`Self::query`], for requests about all partitions. Returns `None` if the log is damaged,
+    /// so that the other partitions stay available.
+    pub(crate) fn query_unless_damaged<T>(
+        &self,
+        answer: impl FnOnce(&mut S, Now) -> T,
+    ) -> Result<Option<T>, Error> {
         match self.query("", answer) {
             Err(Error::Damaged { .. }) => Ok(None),
             answer => answer.map(Some),
@@ -150,21 +177,30 @@ impl<S: Shard> Slot<S> {
     fn not_loaded(&self, name: &str, state: &State<S>) -> Error {
         match &state.damage {
             _ if state.is_closed => S::unavailable(name, Unavailable::NotLed(self.index)),
-            Some(cause) => Error::Damaged { topic: S::TOPIC, partition: self.index, cause: cause.clone() },
+            Some(cause) => Error::Damaged {
+                topic: S::TOPIC,
+                partition: self.index,
+                cause: cause.clone(),
+            },
             None => S::unavailable(name, Unavailable::Loading(self.index)),
         }
     }
 
-    /// Records why the log cannot be loaded. Requests fail with [`Error::Damaged`] until it is loaded.
+    /// Records why the log cannot be loaded. Requests fail with [`Error::Damaged`] until it is
+    /// loaded.
     pub(crate) fn set_damaged(&self, cause: String) {
         self.state.lock().damage = Some(cause);
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { wall: self.clock.now(), elapsed_ms: u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX) }
+        Now {
+            wall: self.clock.now(),
+            elapsed_ms: u64::try_from(self.clock.elapsed().as_millis()).unwrap_or(u64::MAX),
+        }
     }
 
-    /// Installs the loaded shard and starts to accept requests, unless the slot was closed meanwhile.
+    /// Installs the loaded shard and starts to accept requests, unless the slot was closed
+    /// meanwhile.
     pub(crate) fn install(&self, mut shard: S) {
         let effects = shard.loaded(self.now());
         let mut state = self.state.lock();
@@ -192,7 +228,8 @@ impl<S: Shard> Slot<S> {
         state.queue.clear();
         state.queued_bytes = 0;
         state.jobs.clear();
-        // The shard has answered the requests that it knows. All other waiting requests notice that their sender was dropped.
+        // The shard has answered the requests that it knows. All other waiting requests notice that
+        // their sender was dropped.
         state.waiters.clear();
         drop(state);
         self.state_changed.notify_waiters();
@@ -231,17 +268,24 @@ impl<S: Shard> Slot<S> {
     /// Time until the next timer.
     pub(crate) fn until_next_timer(&self) -> Duration {
         let now = self.now();
-        let deadline = self.state.lock().shard.as_ref().map_or(u64::MAX, Shard::next_deadline);
+        let deadline = self
+            .state
+            .lock()
+            .shard
+            .as_ref()
+            .map_or(u64::MAX, Shard::next_deadline);
         Duration::from_millis(deadline.saturating_sub(now.elapsed_ms))
     }
 
-    /// Takes writes from the queue in order: about `bytes_max`, and at least one. A write that needs its own append is
-    /// taken alone.
+    /// Takes writes from the queue in order: about `bytes_max`, and at least one. A write that
+    /// needs its own append is taken alone.
     pub(crate) fn take_writes(&self, bytes_max: usize) -> Vec<Queued<S>> {
         let mut state = self.state.lock();
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while let Some(front) = state.queue.front() {
-            let (next, is_transactional) = (front.bytes(), front.transactional.is_some());
+            let next = front.bytes();
+            let is_transactional = front.transactional.is_some();
             if !taken.is_empty() && (is_transactional || bytes + next > bytes_max) {
                 break;
             }

@@ -1,5 +1,5 @@
-//! Requests to the transaction coordinator from clients, from partitions that transactions write to, and from
-//! administrators.
+//! Requests to the transaction coordinator from clients, from partitions that transactions write
+//! to, and from administrators.
 
 use crate::config::ADD_RETRY_MAX;
 use crate::error::Error;
@@ -10,8 +10,8 @@ use crate::reserved;
 use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
 use millstream_txn::{
-    AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker, NO_SEQUENCE, Now,
-    Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
+    AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker,
+    NO_SEQUENCE, Now, Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
 use millstream_types::PartitionIndex;
 use std::collections::BTreeSet;
@@ -29,25 +29,27 @@ pub struct TransactionalProducer {
 }
 
 impl Handle {
-    /// Starts to lead partition `index` of `__transaction_state`. Its transactions are available after `log` is loaded.
+    /// Starts to lead partition `index` of `__transaction_state`. Its transactions are available
+    /// after `log` is loaded.
     pub fn txn_elected(&self, index: PartitionIndex, log: Arc<dyn CoordinatorLog>) {
         self.inner.transactions.elected(index, log);
     }
 
-    /// Stops leading partition `index` of `__transaction_state`. Waiting requests get NOT_COORDINATOR.
+    /// Stops leading partition `index` of `__transaction_state`. Waiting requests get
+    /// NOT_COORDINATOR.
     pub fn txn_resigned(&self, index: PartitionIndex) {
         self.inner.transactions.resigned(index);
     }
 
-    /// Returns whether this node has taken over partition `index` of `__transaction_state`. This happens shortly after
-    /// the metadata name it as the leader.
+    /// Returns whether this node has taken over partition `index` of `__transaction_state`. This
+    /// happens shortly after the metadata name it as the leader.
     #[must_use]
     pub fn txn_coordinates(&self, index: PartitionIndex) -> bool {
         self.inner.transactions.leads(index)
     }
 
-    /// Partition of `__transaction_state` whose leader coordinates `id` (FindCoordinator). Creates the topic if it does
-    /// not exist.
+    /// Partition of `__transaction_state` whose leader coordinates `id` (FindCoordinator). Creates
+    /// the topic if it does not exist.
     ///
     /// # Errors
     /// `Controller` if the topic could not be created.
@@ -55,12 +57,12 @@ impl Handle {
         self.inner.transactions.partition_of(id).await
     }
 
-    /// InitProducerId with a transactional id. `expected` is the current identity of a client that recovers from an
-    /// error.
+    /// InitProducerId with a transactional id. `expected` is the current identity of a client that
+    /// recovers from an error.
     ///
     /// # Errors
-    /// The same as in Kafka. After `ConcurrentTransactions` the client retries. Aborting an open transaction also
-    /// returns this error.
+    /// The same as in Kafka. After `ConcurrentTransactions` the client retries. Aborting an open
+    /// transaction also returns this error.
     pub async fn init_transactional(
         &self,
         id: &str,
@@ -77,9 +79,17 @@ impl Handle {
         timeout_ms: i32,
         expected: Option<Identity>,
     ) -> Result<Identity, Error> {
-        let mut request = InitRequest { id: id.to_owned(), timeout_ms, expected, fresh: None };
+        let mut request = InitRequest {
+            id: id.to_owned(),
+            timeout_ms,
+            expected,
+            fresh: None,
+        };
         loop {
-            match self.decide(id, |shard, waiter, now| shard.init(&request, waiter, now)).await {
+            match self
+                .decide(id, |shard, waiter, now| shard.init(&request, waiter, now))
+                .await
+            {
                 Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
                     request.fresh = Some(self.inner.producer_ids.next().await?);
                 }
@@ -88,8 +98,8 @@ impl Handle {
         }
     }
 
-    /// Checks that this node coordinates the transactional id. AddOffsetsToTxn needs this before it creates the offsets
-    /// topic.
+    /// Checks that this node coordinates the transactional id. AddOffsetsToTxn needs this before it
+    /// creates the offsets topic.
     ///
     /// # Errors
     /// The id is not coordinated here.
@@ -106,9 +116,22 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
         partitions: BTreeSet<Partition>,
     ) -> Result<(), Error> {
-        let TransactionalProducer { id, identity, version } = transactional_producer.clone();
-        let request = AddRequest { id, identity, partitions, version };
-        self.decide(&transactional_producer.id, |shard, waiter, now| shard.add(&request, waiter, now)).await.map(|_| ())
+        let TransactionalProducer {
+            id,
+            identity,
+            version,
+        } = transactional_producer.clone();
+        let request = AddRequest {
+            id,
+            identity,
+            partitions,
+            version,
+        };
+        self.decide(&transactional_producer.id, |shard, waiter, now| {
+            shard.add(&request, waiter, now)
+        })
+        .await
+        .map(|_| ())
     }
 
     /// Subset of `partitions` that belongs to the open transaction.
@@ -122,12 +145,16 @@ impl Handle {
     ) -> Result<BTreeSet<Partition>, Error> {
         let TransactionalProducer { id, identity, .. } = transactional_producer;
         check_id(id)?;
-        Ok(self.inner.transactions.slot_of(id)?.query(id, |shard, _| shard.verify(id, *identity, partitions))??)
+        Ok(self
+            .inner
+            .transactions
+            .slot_of(id)?
+            .query(id, |shard, _| shard.verify(id, *identity, partitions))??)
     }
 
-    /// Verifies partitions before their first write in a transaction. Adds the partitions if the client relies on
-    /// brokers to add them (KIP-890); otherwise checks that the client has added them. Waits briefly for the end of the
-    /// previous transaction.
+    /// Verifies partitions before their first write in a transaction. Adds the partitions if the
+    /// client relies on brokers to add them (KIP-890); otherwise checks that the client has added
+    /// them. Waits briefly for the end of the previous transaction.
     ///
     /// # Errors
     /// The same as in Kafka, and `NotAdded`.
@@ -149,7 +176,10 @@ impl Handle {
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
         match transactional_producer.version {
-            Version::EpochBump => self.add_partitions(transactional_producer, partitions.clone()).await,
+            Version::EpochBump => {
+                self.add_partitions(transactional_producer, partitions.clone())
+                    .await
+            }
             Version::Classic => self.check_added(transactional_producer, partitions),
         }
     }
@@ -160,14 +190,22 @@ impl Handle {
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
         let added = self.added_partitions(transactional_producer, partitions)?;
-        partitions.iter().find(|partition| !added.contains(partition)).map_or(Ok(()), |Partition { topic, index }| {
-            let id = transactional_producer.id.clone();
-            Err(TxnError::NotAdded { id, topic: topic.clone(), partition: *index }.into())
-        })
+        partitions
+            .iter()
+            .find(|partition| !added.contains(partition))
+            .map_or(Ok(()), |Partition { topic, index }| {
+                let id = transactional_producer.id.clone();
+                Err(TxnError::NotAdded {
+                    id,
+                    topic: topic.clone(),
+                    partition: *index,
+                }
+                .into())
+            })
     }
 
-    /// EndTxn. Returns the identity for the next transaction after the decision is stored. The markers are written
-    /// afterwards.
+    /// EndTxn. Returns the identity for the next transaction after the decision is stored. The
+    /// markers are written afterwards.
     ///
     /// # Errors
     /// The same as in Kafka.
@@ -176,10 +214,25 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
         outcome: Outcome,
     ) -> Result<Identity, Error> {
-        let TransactionalProducer { id, identity, version } = transactional_producer.clone();
-        let mut request = EndRequest { id, identity, outcome, version, fresh: None };
+        let TransactionalProducer {
+            id,
+            identity,
+            version,
+        } = transactional_producer.clone();
+        let mut request = EndRequest {
+            id,
+            identity,
+            outcome,
+            version,
+            fresh: None,
+        };
         loop {
-            match self.decide(&transactional_producer.id, |shard, waiter, now| shard.end(&request, waiter, now)).await {
+            match self
+                .decide(&transactional_producer.id, |shard, waiter, now| {
+                    shard.end(&request, waiter, now)
+                })
+                .await
+            {
                 Err(Error::Transaction(TxnError::IdsExhausted)) if request.fresh.is_none() => {
                     request.fresh = Some(self.inner.producer_ids.next().await?);
                 }
@@ -188,17 +241,20 @@ impl Handle {
         }
     }
 
-    /// TxnOffsetCommit. The offsets take effect when the transaction commits. Returns after they are stored.
+    /// TxnOffsetCommit. The offsets take effect when the transaction commits. Returns after they
+    /// are stored.
     ///
     /// # Errors
-    /// Those of Kafka for groups and for transactions. `GroupIdNotFound` becomes ILLEGAL_GENERATION.
+    /// Those of Kafka for groups and for transactions. `GroupIdNotFound` becomes
+    /// ILLEGAL_GENERATION.
     pub async fn commit_in_transaction(
         &self,
         transactional_producer: &TransactionalProducer,
         request: CommitRequest,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
         reserved::check_group(&request.group)?;
-        self.commit_in_transaction_unchecked(transactional_producer, request).await
+        self.commit_in_transaction_unchecked(transactional_producer, request)
+            .await
     }
 
     pub(crate) async fn commit_in_transaction_unchecked(
@@ -210,12 +266,24 @@ impl Handle {
         let (slot, log) = self.inner.groups.slot_and_log_of(&group)?;
         let Identity { producer, epoch } = transactional_producer.identity;
         let bumps = transactional_producer.version.bumps();
-        let guard = log.verify(&VerificationRequest { producer, epoch, first_sequence: NO_SEQUENCE, bumps })?;
+        let guard = log.verify(&VerificationRequest {
+            producer,
+            epoch,
+            first_sequence: NO_SEQUENCE,
+            bumps,
+        })?;
         if guard.is_some() {
-            let partition = Partition { topic: OFFSETS_TOPIC.to_owned(), index: slot.index().0 };
-            self.join_transaction(transactional_producer, &[partition].into_iter().collect()).await?;
+            let partition = Partition {
+                topic: OFFSETS_TOPIC.to_owned(),
+                index: slot.index().0,
+            };
+            self.join_transaction(transactional_producer, &[partition].into_iter().collect())
+                .await?;
         }
-        let producer = Producer { id: producer, epoch };
+        let producer = Producer {
+            id: producer,
+            epoch,
+        };
         let transactional = Some(TransactionalWrite::Offsets(producer, guard));
         let receiver = slot.begin_transactional(&group, transactional, |shard, waiter, now| {
             shard.commit_in_transaction(request, producer, waiter, now)
@@ -223,7 +291,8 @@ impl Handle {
         self.offsets_reply(&group, receiver).await
     }
 
-    /// WriteTxnMarkers, for one partition: from a coordinator, or from an operator who ends a hanging transaction.
+    /// WriteTxnMarkers, for one partition: from a coordinator, or from an operator who ends a
+    /// hanging transaction.
     ///
     /// # Errors
     /// The variant tells whether to retry.
@@ -242,20 +311,31 @@ impl Handle {
     /// `TransactionalIdNotFound`, or an error that the id is not served here.
     pub fn describe_transaction(&self, id: &str) -> Result<Transaction, Error> {
         check_id(id)?;
-        Ok(self.inner.transactions.slot_of(id)?.query(id, |shard, _| shard.describe(id).cloned())??)
+        Ok(self
+            .inner
+            .transactions
+            .slot_of(id)?
+            .query(id, |shard, _| shard.describe(id).cloned())??)
     }
 
-    /// ListTransactions: transactions that this node coordinates, by id. Those in damaged partitions are left out.
+    /// ListTransactions: transactions that this node coordinates, by id. Those in damaged
+    /// partitions are left out.
     ///
     /// # Errors
-    /// `TxnLoadInProgress` while any partition is loading, because clients would take a partial list for the complete
-    /// one.
-    pub fn list_transactions(&self, filter: &ListFilter) -> Result<Vec<(Arc<str>, Transaction)>, Error> {
+    /// `TxnLoadInProgress` while any partition is loading, because clients would take a partial
+    /// list for the complete one.
+    pub fn list_transactions(
+        &self,
+        filter: &ListFilter,
+    ) -> Result<Vec<(Arc<str>, Transaction)>, Error> {
         let mut listed = Vec::new();
         for slot in self.inner.transactions.slots() {
             let found = slot.query_unless_damaged(|shard, now| {
                 let found = shard.list(filter, now.wall);
-                found.into_iter().map(|(id, transaction)| (id, transaction.clone())).collect::<Vec<_>>()
+                found
+                    .into_iter()
+                    .map(|(id, transaction)| (id, transaction.clone()))
+                    .collect::<Vec<_>>()
             })?;
             listed.extend(found.unwrap_or_default());
         }
@@ -271,11 +351,17 @@ impl Handle {
         check_id(id)?;
         let receiver = self.inner.transactions.slot_of(id)?.begin(id, decide)?;
         // The slot was unloaded while the request was waiting.
-        let answer = receiver.await.map_err(|_| TxnError::NotCoordinator { id: id.to_owned() })?;
+        let answer = receiver
+            .await
+            .map_err(|_| TxnError::NotCoordinator { id: id.to_owned() })?;
         Ok(answer?)
     }
 }
 
 fn check_id(id: &str) -> Result<(), Error> {
-    if id.is_empty() { Err(TxnError::EmptyTransactionalId.into()) } else { Ok(()) }
+    if id.is_empty() {
+        Err(TxnError::EmptyTransactionalId.into())
+    } else {
+        Ok(())
+    }
 }

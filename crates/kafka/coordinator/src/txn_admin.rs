@@ -1,5 +1,5 @@
-//! Transaction requests from tasks of this node. Unlike requests from clients, they wait while the previous transaction
-//! completes instead of returning an error.
+//! Transaction requests from tasks of this node. Unlike requests from clients, they wait while the
+//! previous transaction completes instead of returning an error.
 
 use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
@@ -12,17 +12,21 @@ use std::future::Future;
 use std::time::Duration;
 
 impl Handle {
-    /// InitProducerId. Creates the topic if necessary, waits for the id to load, and waits until the open transaction
-    /// of a previous producer has ended.
+    /// InitProducerId. Creates the topic if necessary, waits for the id to load, and waits until
+    /// the open transaction of a previous producer has ended.
     ///
     /// # Errors
     /// As [`Handle::init_transactional`].
     pub async fn init_as_admin(&self, id: &str, timeout_ms: i32) -> Result<Identity, Error> {
         self.inner.transactions.wait_until_loaded(id).await?;
-        self.retry_while_concurrent(id, INTERNAL_WAIT, || self.init_unchecked(id, timeout_ms, None)).await
+        self.retry_while_concurrent(id, INTERNAL_WAIT, || {
+            self.init_unchecked(id, timeout_ms, None)
+        })
+        .await
     }
 
-    /// Aborts the open transaction of an id and fences its producer. Does nothing for an unknown id.
+    /// Aborts the open transaction of an id and fences its producer. Does nothing for an unknown
+    /// id.
     ///
     /// # Errors
     /// As [`Handle::init_transactional`].
@@ -53,12 +57,14 @@ impl Handle {
         .await
     }
 
-    /// TxnOffsetCommit and EndTxn: commits the open transaction together with these offsets. Returns the identity for
-    /// the next transaction after every partition has its marker, so that readers of committed records see the result.
-    /// If the markers take too long, the transaction is committed nevertheless.
+    /// TxnOffsetCommit and EndTxn: commits the open transaction together with these offsets.
+    /// Returns the identity for the next transaction after every partition has its marker, so that
+    /// readers of committed records see the result. If the markers take too long, the transaction
+    /// is committed nevertheless.
     ///
     /// # Errors
-    /// As [`Handle::commit_in_transaction`], including the error of any partition, and as [`Handle::end_transaction`].
+    /// As [`Handle::commit_in_transaction`], including the error of any partition, and as
+    /// [`Handle::end_transaction`].
     pub async fn commit_transaction_as_admin(
         &self,
         transactional_producer: &TransactionalProducer,
@@ -66,13 +72,24 @@ impl Handle {
     ) -> Result<Identity, Error> {
         let id = &transactional_producer.id;
         self.inner.groups.wait_until_loaded(&offsets.group).await?;
-        let commit = || self.commit_in_transaction_unchecked(transactional_producer, offsets.clone());
-        let answers = self.retry_while_concurrent(id, INTERNAL_WAIT, commit).await?;
-        answers.into_iter().flat_map(|topic| topic.partitions).try_for_each(|partition| partition.result)?;
-        let identity = self
-            .retry_while_concurrent(id, INTERNAL_WAIT, || self.end_transaction(transactional_producer, Outcome::Commit))
+        let commit =
+            || self.commit_in_transaction_unchecked(transactional_producer, offsets.clone());
+        let answers = self
+            .retry_while_concurrent(id, INTERNAL_WAIT, commit)
             .await?;
-        if let Err(error) = self.retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) }).await {
+        answers
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .try_for_each(|partition| partition.result)?;
+        let identity = self
+            .retry_while_concurrent(id, INTERNAL_WAIT, || {
+                self.end_transaction(transactional_producer, Outcome::Commit)
+            })
+            .await?;
+        if let Err(error) = self
+            .retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) })
+            .await
+        {
             tracing::warn!(transactional_id = %id, %error, "a transaction is committed, but some partitions do not have its marker yet");
         }
         Ok(identity)
@@ -107,7 +124,10 @@ impl Handle {
             tokio::pin!(state_changed);
             state_changed.as_mut().enable();
             let answer = attempt().await;
-            let is_busy = matches!(answer, Err(Error::Transaction(TxnError::ConcurrentTransactions { .. })));
+            let is_busy = matches!(
+                answer,
+                Err(Error::Transaction(TxnError::ConcurrentTransactions { .. }))
+            );
             if !is_busy || clock.elapsed().saturating_sub(started) >= limit {
                 return answer;
             }

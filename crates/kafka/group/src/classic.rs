@@ -1,5 +1,5 @@
-//! Membership of a group of the classic protocol: members, protocol votes, leader and generation. The modules below
-//! handle requests and timers.
+//! Membership of a group of the classic protocol: members, protocol votes, leader and generation.
+//! The modules below handle requests and timers.
 
 mod join;
 mod leave;
@@ -55,8 +55,8 @@ pub(crate) struct Classic {
     subscribed: Option<BTreeSet<String>>,
     /// Set while the log holds a record of this group.
     pub(crate) is_stored: bool,
-    /// Set after the first committed offset. As in Kafka, such a group stays listed until the next check for expired
-    /// offsets, even if it has no offsets left.
+    /// Set after the first committed offset. As in Kafka, such a group stays listed until the next
+    /// check for expired offsets, even if it has no offsets left.
     pub(crate) had_commits: bool,
 }
 
@@ -93,11 +93,18 @@ impl Classic {
         group.is_stored = true;
         (group.generation, group.loaded_generation) = (stored.generation, Some(stored.generation));
         group.protocol = stored.protocol;
-        group.state = if stored.members.is_empty() { ClassicState::Empty } else { ClassicState::Stable };
+        group.state = if stored.members.is_empty() {
+            ClassicState::Empty
+        } else {
+            ClassicState::Stable
+        };
         let protocol_type = Some(stored.protocol_type).filter(|text| !text.is_empty());
         let protocol = group.protocol.clone();
         for member in stored.members {
-            group.add(Member::from_stored(member, protocol.as_deref()), protocol_type.as_deref().unwrap_or_default());
+            group.add(
+                Member::from_stored(member, protocol.as_deref()),
+                protocol_type.as_deref().unwrap_or_default(),
+            );
         }
         group.protocol_type = protocol_type;
         group.leader = stored.leader.map(Arc::from);
@@ -137,10 +144,14 @@ impl Classic {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Returns whether the group has no stored record, no committed offset and no assigned member id.
+    /// Returns whether the group has no stored record, no committed offset and no assigned member
+    /// id.
     pub(crate) fn has_no_state(&self) -> bool {
         let is_known = self.is_stored || self.had_commits;
-        !is_known && self.state == ClassicState::Empty && self.generation == 0 && self.pending.is_empty()
+        !is_known
+            && self.state == ClassicState::Empty
+            && self.generation == 0
+            && self.pending.is_empty()
     }
 
     /// Returns whether an assigned member id has not joined yet.
@@ -148,9 +159,12 @@ impl Classic {
         !self.pending.is_empty()
     }
 
-    /// Returns whether the group reads `topic`. A group with unknown subscriptions may read any topic.
+    /// Returns whether the group reads `topic`. A group with unknown subscriptions may read any
+    /// topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.subscribed.as_ref().map_or(self.is_consumer(), |topics| topics.contains(topic))
+        self.subscribed
+            .as_ref()
+            .map_or(self.is_consumer(), |topics| topics.contains(topic))
     }
 
     pub(crate) fn knows_subscriptions(&self) -> bool {
@@ -173,7 +187,9 @@ impl Classic {
     pub(crate) fn renew_session(&self, id: &str, context: &mut Context<'_>) {
         if let Some(member) = self.members.get(id) {
             let deadline = context.now.elapsed_ms.saturating_add(member.session_ms());
-            context.timers.set(&self.id, Timer::Session(member.id.clone()), deadline);
+            context
+                .timers
+                .set(&self.id, Timer::Session(member.id.clone()), deadline);
         }
     }
 
@@ -190,9 +206,15 @@ impl Classic {
 
     /// Checks that `member` exists and, if it is static, that it owns the instance id.
     pub(crate) fn check_member(&self, member: &str, instance: Option<&str>) -> Result<(), Error> {
-        let unknown = |name: &str| Error::UnknownMemberId { group: self.id.to_string(), member: name.to_owned() };
+        let unknown = |name: &str| Error::UnknownMemberId {
+            group: self.id.to_string(),
+            member: name.to_owned(),
+        };
         if let Some(instance) = instance {
-            let current = self.statics.get(instance).ok_or_else(|| unknown(instance))?;
+            let current = self
+                .statics
+                .get(instance)
+                .ok_or_else(|| unknown(instance))?;
             if **current != *member {
                 return Err(Error::FencedInstanceId {
                     group: self.id.to_string(),
@@ -202,22 +224,34 @@ impl Classic {
                 });
             }
         }
-        if self.members.contains_key(member) { Ok(()) } else { Err(unknown(member)) }
+        if self.members.contains_key(member) {
+            Ok(())
+        } else {
+            Err(unknown(member))
+        }
     }
 
     pub(crate) fn check_generation(&self, generation: i32) -> Result<(), Error> {
         if generation == self.generation {
             return Ok(());
         }
-        Err(Error::IllegalGeneration { group: self.id.to_string(), sent: generation, current: self.generation })
+        Err(Error::IllegalGeneration {
+            group: self.id.to_string(),
+            sent: generation,
+            current: self.generation,
+        })
     }
 
     fn not_available(&self) -> Error {
-        Error::CoordinatorNotAvailable { group: self.id.to_string() }
+        Error::CoordinatorNotAvailable {
+            group: self.id.to_string(),
+        }
     }
 
     fn rebalancing(&self) -> Error {
-        Error::RebalanceInProgress { group: self.id.to_string() }
+        Error::RebalanceInProgress {
+            group: self.id.to_string(),
+        }
     }
 
     fn transition(&mut self, to: ClassicState, now: Now) {
@@ -235,11 +269,17 @@ impl Classic {
     }
 
     fn rebalance_timeout_ms(&self) -> u64 {
-        let longest = self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0);
+        let longest = self
+            .members
+            .values()
+            .map(|member| member.rebalance_timeout_ms)
+            .max()
+            .unwrap_or(0);
         u64::try_from(longest).unwrap_or(0)
     }
 
-    /// Adds a member without a waiting join. The first member sets the protocol type and becomes leader.
+    /// Adds a member without a waiting join. The first member sets the protocol type and becomes
+    /// leader.
     fn add(&mut self, member: Member, protocol_type: &str) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
@@ -257,14 +297,19 @@ impl Classic {
 
     /// Removes a member or an assigned id together with its timer.
     fn remove(&mut self, id: &str, context: &mut Context<'_>) -> Option<Member> {
-        context.timers.cancel(&self.id, Timer::Session(Arc::from(id)));
+        context
+            .timers
+            .cancel(&self.id, Timer::Session(Arc::from(id)));
         self.pending.remove(id);
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;
         self.uncount_protocols(&member.protocols);
         self.joining -= usize::from(member.joining.is_some());
         if let Some(instance) = &member.instance
-            && self.statics.get(instance).is_some_and(|holder| *holder == member.id)
+            && self
+                .statics
+                .get(instance)
+                .is_some_and(|holder| *holder == member.id)
         {
             self.statics.remove(instance);
         }
@@ -299,28 +344,41 @@ impl Classic {
         before
     }
 
-    /// Returns whether a member with these protocols can join: all members must have at least one protocol in common.
+    /// Returns whether a member with these protocols can join: all members must have at least one
+    /// protocol in common.
     fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.state == ClassicState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_deref() == Some(protocol_type)
-            && protocols
-                .iter()
-                .any(|protocol| self.supported.get(&protocol.name).copied().unwrap_or(0) == self.members.len())
+            && protocols.iter().any(|protocol| {
+                self.supported.get(&protocol.name).copied().unwrap_or(0) == self.members.len()
+            })
     }
 
-    /// Protocol with the most votes among those that every member supports; on a tie, the first by name.
+    /// Protocol with the most votes among those that every member supports; on a tie, the first by
+    /// name.
     fn select_protocol(&self) -> Option<String> {
         let everyone = self.members.len();
-        let candidates: BTreeSet<&str> =
-            self.supported.iter().filter(|(_, count)| **count == everyone).map(|(name, _)| name.as_str()).collect();
+        let candidates: BTreeSet<&str> = self
+            .supported
+            .iter()
+            .filter(|(_, count)| **count == everyone)
+            .map(|(name, _)| name.as_str())
+            .collect();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for vote in self.members.values().filter_map(|member| member.vote(&candidates)) {
+        for vote in self
+            .members
+            .values()
+            .filter_map(|member| member.vote(&candidates))
+        {
             *votes.entry(vote).or_default() += 1;
         }
         let most = votes.values().max().copied()?;
-        votes.iter().find(|(_, count)| **count == most).map(|(name, _)| (*name).to_owned())
+        votes
+            .iter()
+            .find(|(_, count)| **count == most)
+            .map(|(name, _)| (*name).to_owned())
     }
 
     /// Topics that any member subscribes to, or `None` if the protocol does not reveal them.
@@ -360,7 +418,11 @@ impl Classic {
             protocol: self.protocol.clone(),
             leader: self.leader.as_deref().map(str::to_owned),
             state_since: self.state_since,
-            members: self.members.values().map(|member| member.to_stored(protocol, assignment(member))).collect(),
+            members: self
+                .members
+                .values()
+                .map(|member| member.to_stored(protocol, assignment(member)))
+                .collect(),
         }
     }
 }

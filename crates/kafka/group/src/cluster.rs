@@ -27,7 +27,8 @@ pub struct GroupOverrides {
     pub share_assignment_interval_ms: Option<i32>,
 }
 
-/// Source of the current cluster state. Each decision takes one snapshot, so that the state does not change within it.
+/// Source of the current cluster state. Each decision takes one snapshot, so that the state does
+/// not change within it.
 pub trait ClusterWatch: Send + Sync + 'static {
     /// Current snapshot.
     fn latest(&self) -> Arc<dyn Cluster>;

@@ -62,7 +62,12 @@ pub enum Migration {
 }
 
 impl Migration {
-    pub const ALL: [Self; 4] = [Self::Bidirectional, Self::Upgrade, Self::Downgrade, Self::Disabled];
+    pub const ALL: [Self; 4] = [
+        Self::Bidirectional,
+        Self::Upgrade,
+        Self::Downgrade,
+        Self::Disabled,
+    ];
 
     /// Kafka's name.
     #[must_use]
@@ -93,7 +98,9 @@ impl FromStr for Migration {
     type Err = UnknownMigrationPolicy;
 
     fn from_str(name: &str) -> Result<Self, UnknownMigrationPolicy> {
-        let found = Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name));
+        let found = Self::ALL
+            .into_iter()
+            .find(|policy| policy.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| UnknownMigrationPolicy(name.to_owned()))
     }
 }
@@ -101,18 +108,30 @@ impl FromStr for Migration {
 impl ConsumerConfig {
     /// Session timeout of a group with the configs `overrides`, clamped to the broker's limits.
     pub(crate) fn session_ms(&self, overrides: GroupOverrides) -> i32 {
-        clamp(overrides.session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
+        clamp(
+            overrides
+                .session_timeout_ms
+                .unwrap_or(self.session_timeout_ms),
+            &self.session_timeout_ms_range,
+        )
     }
 
     /// Heartbeat interval of a group, clamped to the broker's limits.
     pub(crate) fn heartbeat_ms(&self, overrides: GroupOverrides) -> i32 {
-        clamp(overrides.heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms), &self.heartbeat_interval_ms_range)
+        clamp(
+            overrides
+                .heartbeat_interval_ms
+                .unwrap_or(self.heartbeat_interval_ms),
+            &self.heartbeat_interval_ms_range,
+        )
     }
 
     /// Assignment interval of a group, clamped to the broker's limits.
     pub(crate) fn assignment_ms(&self, overrides: GroupOverrides) -> i32 {
         clamp(
-            overrides.assignment_interval_ms.unwrap_or(self.assignment_interval_ms),
+            overrides
+                .assignment_interval_ms
+                .unwrap_or(self.assignment_interval_ms),
             &self.assignment_interval_ms_range,
         )
     }
@@ -140,18 +159,27 @@ pub struct ShareConfig {
 impl ShareConfig {
     /// Session timeout of a group with the configs `overrides`, clamped to the broker's limits.
     pub(crate) fn session_ms(&self, overrides: GroupOverrides) -> i32 {
-        clamp(overrides.share_session_timeout_ms.unwrap_or(self.session_timeout_ms), &self.session_timeout_ms_range)
+        clamp(
+            overrides
+                .share_session_timeout_ms
+                .unwrap_or(self.session_timeout_ms),
+            &self.session_timeout_ms_range,
+        )
     }
 
     /// Heartbeat interval of a group, clamped to the broker's limits.
     pub(crate) fn heartbeat_ms(&self, overrides: GroupOverrides) -> i32 {
-        let ms = overrides.share_heartbeat_interval_ms.unwrap_or(self.heartbeat_interval_ms);
+        let ms = overrides
+            .share_heartbeat_interval_ms
+            .unwrap_or(self.heartbeat_interval_ms);
         clamp(ms, &self.heartbeat_interval_ms_range)
     }
 
     /// Assignment interval of a group, clamped to the broker's limits.
     pub(crate) fn assignment_ms(&self, overrides: GroupOverrides) -> i32 {
-        let ms = overrides.share_assignment_interval_ms.unwrap_or(self.assignment_interval_ms);
+        let ms = overrides
+            .share_assignment_interval_ms
+            .unwrap_or(self.assignment_interval_ms);
         clamp(ms, &self.assignment_interval_ms_range)
     }
 }
@@ -193,7 +221,8 @@ impl Default for ConsumerConfig {
 /// Maximum wait of a new member for its first generation. It has no id for heartbeats until then.
 pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 300_000;
 
-/// Maximum number of requests that wait for a group's records to be written. Further ones must retry.
+/// Maximum number of requests that wait for a group's records to be written. Further ones must
+/// retry.
 pub(crate) const PARKED_MAX: usize = 20_000;
 
 /// Maximum length of stored member, client and instance names: Kafka's strings have 16-bit lengths.

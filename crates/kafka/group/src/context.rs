@@ -84,11 +84,22 @@ impl Context<'_> {
     }
 
     pub(crate) fn refuse_join(&mut self, waiter: Waiter, member: &str, error: Error) {
-        self.reply(waiter, Reply::Join(Err(JoinRefused { member: member.to_owned(), error })));
+        self.reply(
+            waiter,
+            Reply::Join(Err(JoinRefused {
+                member: member.to_owned(),
+                error,
+            })),
+        );
     }
 
-    /// Requests a write of `changes`, followed by `then`. Returns `then` if the changes do not fit Kafka's layout.
-    pub(crate) fn write(&mut self, changes: Vec<Change>, then: Continuation) -> Result<(), Continuation> {
+    /// Requests a write of `changes`, followed by `then`. Returns `then` if the changes do not fit
+    /// Kafka's layout.
+    pub(crate) fn write(
+        &mut self,
+        changes: Vec<Change>,
+        then: Continuation,
+    ) -> Result<(), Continuation> {
         self.write_in(None, changes, then)
     }
 
@@ -99,10 +110,25 @@ impl Context<'_> {
         changes: Vec<Change>,
         then: Continuation,
     ) -> Result<(), Continuation> {
-        let Some(records) = changes.iter().map(Change::encode).collect::<Option<Vec<_>>>() else { return Err(then) };
+        let Some(records) = changes
+            .iter()
+            .map(Change::encode)
+            .collect::<Option<Vec<_>>>()
+        else {
+            return Err(then);
+        };
         let ticket = Ticket(self.pending.next_ticket());
-        self.effects.writes.push(Write { ticket, records, transaction });
-        self.pending.queue.push_back(PendingWrite { ticket, changes, then, held: Vec::new() });
+        self.effects.writes.push(Write {
+            ticket,
+            records,
+            transaction,
+        });
+        self.pending.queue.push_back(PendingWrite {
+            ticket,
+            changes,
+            then,
+            held: Vec::new(),
+        });
         Ok(())
     }
 
@@ -123,7 +149,9 @@ pub(crate) fn write_error(group: &str, cause: WriteError) -> Error {
         WriteError::NotLeader => Error::NotCoordinator { group },
         WriteError::TooLarge => Error::RecordTooLarge { group },
         // Only transaction markers can fail this way, and their writer gets the cause itself.
-        WriteError::ProducerFenced | WriteError::CoordinatorFenced => Error::ProducerFenced { group },
+        WriteError::ProducerFenced | WriteError::CoordinatorFenced => {
+            Error::ProducerFenced { group }
+        }
         WriteError::NotInTransaction => Error::NotInTransaction { group },
     }
 }

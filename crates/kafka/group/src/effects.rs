@@ -3,19 +3,20 @@
 use crate::Error;
 use crate::consumer::regex::Resolve;
 use crate::request::{
-    AlteredTopic, ByTopic, DeletedTopic, HeartbeatResponse, JoinRefused, JoinResponse, LeaveResult, PartitionResult,
-    PersisterRequest, SyncResponse,
+    AlteredTopic, ByTopic, DeletedTopic, HeartbeatResponse, JoinRefused, JoinResponse, LeaveResult,
+    PartitionResult, PersisterRequest, SyncResponse,
 };
 use millstream_record::StoredRecord;
 use millstream_types::{ProducerEpoch, ProducerId, Ticket, Waiter};
 
-/// Records of one atomic write. The shell appends writes in the order of the requests and reports the outcomes in the
-/// same order.
+/// Records of one atomic write. The shell appends writes in the order of the requests and reports
+/// the outcomes in the same order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     /// Identifies the write in the reported outcome.
     pub ticket: Ticket,
-    /// Records to append. Empty for the end of a transaction, because the caller supplies the marker.
+    /// Records to append. Empty for the end of a transaction, because the caller supplies the
+    /// marker.
     pub records: Vec<StoredRecord>,
     /// Producer of the transaction that the records belong to.
     pub transaction: Option<Producer>,
@@ -67,14 +68,19 @@ impl Reply {
         match self {
             Self::Join(answer) => {
                 let member = answer.map_or_else(|refused| refused.member, |joined| joined.member);
-                Self::Join(Err(JoinRefused { member, error: error.clone() }))
+                Self::Join(Err(JoinRefused {
+                    member,
+                    error: error.clone(),
+                }))
             }
             Self::Sync(_) => Self::Sync(Err(error.clone())),
             Self::Heartbeat(_) => Self::Heartbeat(Err(error.clone())),
             Self::Leave(_) => Self::Leave(Err(error.clone())),
             Self::Offsets(_) => Self::Offsets(Err(error.clone())),
             Self::Deleted(answers) => {
-                let failed = answers.into_iter().map(|(group, result)| (group, result.and(Err(error.clone()))));
+                let failed = answers
+                    .into_iter()
+                    .map(|(group, result)| (group, result.and(Err(error.clone()))));
                 Self::Deleted(failed.collect())
             }
             Self::SharesDeleted(_) => Self::SharesDeleted(Err(error.clone())),
@@ -101,7 +107,10 @@ pub struct Effects {
 
 impl Effects {
     pub(crate) fn answer(waiter: Waiter, reply: Reply) -> Self {
-        Self { replies: vec![(waiter, reply)], ..Self::default() }
+        Self {
+            replies: vec![(waiter, reply)],
+            ..Self::default()
+        }
     }
 
     /// Appends the effects of a later decision.
@@ -116,6 +125,9 @@ impl Effects {
     /// Returns whether there is nothing to do.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty() && self.replies.is_empty() && self.resolve.is_empty() && self.shares.is_empty()
+        self.writes.is_empty()
+            && self.replies.is_empty()
+            && self.resolve.is_empty()
+            && self.shares.is_empty()
     }
 }

@@ -10,8 +10,11 @@ pub enum Error {
         "offsets of group {group:?} came from a producer that a newer instance has replaced: nothing was committed"
     )]
     ProducerFenced { group: String },
-    /// INVALID_TXN_STATE: the transaction has ended, or does not contain the group's offsets partition.
-    #[error("offsets of group {group:?} came in a transaction that is not open here: abort it and begin a new one")]
+    /// INVALID_TXN_STATE: the transaction has ended, or does not contain the group's offsets
+    /// partition.
+    #[error(
+        "offsets of group {group:?} came in a transaction that is not open here: abort it and begin a new one"
+    )]
     NotInTransaction { group: String },
     /// UNKNOWN_MEMBER_ID.
     #[error("{}", unknown_member(group, member))]
@@ -85,7 +88,8 @@ pub enum Error {
     /// NOT_COORDINATOR.
     #[error("this node no longer coordinates group {group:?}: find its coordinator again")]
     NotCoordinator { group: String },
-    /// UNKNOWN_SERVER_ERROR: the group's metadata exceeds the record size limit of the offsets topic.
+    /// UNKNOWN_SERVER_ERROR: the group's metadata exceeds the record size limit of the offsets
+    /// topic.
     #[error(
         "the metadata of group {group:?} exceeds the record size limit of __consumer_offsets: use fewer members or shorter metadata"
     )]
@@ -103,7 +107,9 @@ pub enum Error {
     #[error("invalid heartbeat in group {group:?}: {why}")]
     InvalidRequest { group: String, why: &'static str },
     /// FENCED_MEMBER_EPOCH: the member must revoke its partitions and join again.
-    #[error("member epoch {sent} is not the member's current one ({current}): revoke all partitions and join again")]
+    #[error(
+        "member epoch {sent} is not the member's current one ({current}): revoke all partitions and join again"
+    )]
     FencedMemberEpoch {
         /// Epoch in the request.
         sent: i32,
@@ -129,12 +135,15 @@ pub enum Error {
         instance: String,
     },
     /// UNSUPPORTED_ASSIGNOR.
-    #[error("group {group:?} can't use the server's assignor {assignor:?}: expected uniform or range")]
+    #[error(
+        "group {group:?} can't use the server's assignor {assignor:?}: expected uniform or range"
+    )]
     UnsupportedAssignor { group: String, assignor: String },
     /// INVALID_REGULAR_EXPRESSION.
     #[error("the regular expression {regex:?} is not one in RE2's syntax, or is too large")]
     InvalidRegularExpression { regex: String },
-    /// UNSUPPORTED_VERSION: members of the consumer protocol must commit with a version that contains their epoch.
+    /// UNSUPPORTED_VERSION: members of the consumer protocol must commit with a version that
+    /// contains their epoch.
     #[error(
         "members of group {group:?} that use the consumer protocol have to commit with OffsetCommit version 9 or later"
     )]
@@ -156,29 +165,40 @@ pub enum Error {
         /// `offset.metadata.max.bytes`.
         max: usize,
     },
-    /// INVALID_REQUEST: the acknowledgement contradicts itself or contains records that were not delivered.
+    /// INVALID_REQUEST: the acknowledgement contradicts itself or contains records that were not
+    /// delivered.
     #[error("invalid acknowledgement: {why}")]
     InvalidAcknowledgement { why: String },
     /// INVALID_RECORD_STATE.
     #[error("the member does not hold these records: {why}")]
     InvalidRecordState { why: String },
     /// FENCED_STATE_EPOCH: the state of the share partition was initialized again.
-    #[error("state epoch {sent} of a share partition is behind the current one ({current}): read its state again")]
+    #[error(
+        "state epoch {sent} of a share partition is behind the current one ({current}): read its state again"
+    )]
     FencedStateEpoch {
         /// Epoch in the request.
         sent: i32,
         current: i32,
     },
     /// FENCED_LEADER_EPOCH: the share partition has a newer leader.
-    #[error("leader epoch {sent} of a share partition is behind the current one ({current}): another broker leads it")]
+    #[error(
+        "leader epoch {sent} of a share partition is behind the current one ({current}): another broker leads it"
+    )]
     FencedShareLeader {
         /// Epoch in the request.
         sent: i32,
         current: i32,
     },
     /// INVALID_REQUEST: the state of the share partition was never initialized.
-    #[error("the state of partition {partition} of topic {topic} in share group {group:?} was not initialized")]
-    NoShareState { group: String, topic: TopicId, partition: i32 },
+    #[error(
+        "the state of partition {partition} of topic {topic} in share group {group:?} was not initialized"
+    )]
+    NoShareState {
+        group: String,
+        topic: TopicId,
+        partition: i32,
+    },
     /// UNKNOWN_TOPIC_OR_PARTITION: the partition does not exist or has no share offset.
     #[error("{what} of topic {topic:?} in share group {group:?} can't be found")]
     UnknownShareOffset {
@@ -188,14 +208,22 @@ pub enum Error {
         what: &'static str,
     },
     /// A record of the offsets topic is malformed.
-    #[error("a record of __consumer_offsets is damaged at {field} (stored at {timestamp} ms): {why}")]
-    CorruptRecord { field: &'static str, timestamp: TimestampMs, why: &'static str },
+    #[error(
+        "a record of __consumer_offsets is damaged at {field} (stored at {timestamp} ms): {why}"
+    )]
+    CorruptRecord {
+        field: &'static str,
+        timestamp: TimestampMs,
+        why: &'static str,
+    },
 }
 
 /// An administrator, or a consumer that assigns itself partitions, commits without a member id.
 fn unknown_member(group: &str, member: &str) -> String {
     if member.is_empty() {
-        return format!("group {group:?} has members, so only they can commit its offsets: stop them first");
+        return format!(
+            "group {group:?} has members, so only they can commit its offsets: stop them first"
+        );
     }
     format!("group {group:?} has no member {member:?}: join again with an empty member id")
 }

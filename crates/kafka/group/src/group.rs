@@ -1,5 +1,5 @@
-//! One group: its membership under one of the protocols, its offsets, and the requests that wait for its records to be
-//! written.
+//! One group: its membership under one of the protocols, its offsets, and the requests that wait
+//! for its records to be written.
 
 mod share;
 
@@ -14,8 +14,8 @@ use crate::effects::{Reply, WriteError};
 use crate::layout::Committed;
 use crate::offsets::Offsets;
 use crate::request::{
-    AlterShares, ConsumerHeartbeatRequest, GroupType, HeartbeatResponse, JoinRequest, LeaveRequest, PersisterResponse,
-    ShareHeartbeatRequest, SyncRequest, UNKNOWN_MEMBER,
+    AlterShares, ConsumerHeartbeatRequest, GroupType, HeartbeatResponse, JoinRequest, LeaveRequest,
+    PersisterResponse, ShareHeartbeatRequest, SyncRequest, UNKNOWN_MEMBER,
 };
 use crate::state::ClassicState;
 use crate::timers::Timer;
@@ -62,7 +62,10 @@ impl MembershipEvent {
             | Self::Share(..)
             | Self::AlterShares(..)
             | Self::DeleteShares(..) => true,
-            Self::Timeout(_) | Self::Resolved(_) | Self::PersisterCompleted(_) | Self::TopicsDeleted(_) => false,
+            Self::Timeout(_)
+            | Self::Resolved(_)
+            | Self::PersisterCompleted(_)
+            | Self::TopicsDeleted(_) => false,
         }
     }
 
@@ -71,15 +74,25 @@ impl MembershipEvent {
         match self {
             Self::Heartbeat(_, waiter) => Some((waiter, Reply::Heartbeat(Err(error.clone())))),
             Self::Join(request, waiter) => {
-                let refused = JoinRefused { member: request.member, error: error.clone() };
+                let refused = JoinRefused {
+                    member: request.member,
+                    error: error.clone(),
+                };
                 Some((waiter, Reply::Join(Err(refused))))
             }
             Self::Sync(_, waiter) => Some((waiter, Reply::Sync(Err(error.clone())))),
             Self::Leave(_, waiter) => Some((waiter, Reply::Leave(Err(error.clone())))),
             Self::Share(_, waiter) => Some((waiter, Reply::Heartbeat(Err(error.clone())))),
-            Self::AlterShares(_, waiter) => Some((waiter, Reply::SharesAltered(Err(error.clone())))),
-            Self::DeleteShares(_, waiter) => Some((waiter, Reply::SharesDeleted(Err(error.clone())))),
-            Self::Timeout(_) | Self::Resolved(_) | Self::PersisterCompleted(_) | Self::TopicsDeleted(_) => None,
+            Self::AlterShares(_, waiter) => {
+                Some((waiter, Reply::SharesAltered(Err(error.clone()))))
+            }
+            Self::DeleteShares(_, waiter) => {
+                Some((waiter, Reply::SharesDeleted(Err(error.clone()))))
+            }
+            Self::Timeout(_)
+            | Self::Resolved(_)
+            | Self::PersisterCompleted(_)
+            | Self::TopicsDeleted(_) => None,
         }
     }
 }
@@ -98,8 +111,15 @@ pub(crate) struct Group {
 impl Group {
     pub(crate) fn new(classic: Classic, offsets: Offsets) -> Self {
         let id = classic.id.clone();
-        let (before, parked) = (None, VecDeque::new());
-        Self { id, membership: Membership::Classic(Box::new(classic)), offsets, before, parked }
+        let before = None;
+        let parked = VecDeque::new();
+        Self {
+            id,
+            membership: Membership::Classic(Box::new(classic)),
+            offsets,
+            before,
+            parked,
+        }
     }
 
     pub(crate) fn classic(&self) -> Option<&Classic> {
@@ -169,7 +189,9 @@ impl Group {
             classic.had_commits |= committed.is_some();
         }
         match (producer, committed) {
-            (Some(producer), Some(committed)) => self.offsets.hold(producer, topic, partition, committed),
+            (Some(producer), Some(committed)) => {
+                self.offsets.hold(producer, topic, partition, committed)
+            }
             (_, committed) => self.offsets.replay(topic, partition, committed),
         }
     }
@@ -177,7 +199,9 @@ impl Group {
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.membership {
             Membership::Classic(classic) => classic.is_subscribed_to(topic),
-            Membership::Consumer(consumer) | Membership::Share(consumer) => consumer.is_subscribed_to(topic),
+            Membership::Consumer(consumer) | Membership::Share(consumer) => {
+                consumer.is_subscribed_to(topic)
+            }
         }
     }
 
@@ -196,7 +220,9 @@ impl Group {
     }
 
     fn not_available(&self) -> Error {
-        Error::CoordinatorNotAvailable { group: self.id.to_string() }
+        Error::CoordinatorNotAvailable {
+            group: self.id.to_string(),
+        }
     }
 
     /// Returns whether the last decision must be written before the next one.
@@ -217,19 +243,27 @@ impl Group {
         // The write could not start: undo the conversion and answer the parked requests.
         self.undo_upgrade(context);
         let error = write_error(&self.id, WriteError::TooLarge);
-        for (waiter, reply) in std::mem::take(&mut self.parked).into_iter().filter_map(|event| event.refused(&error)) {
+        for (waiter, reply) in std::mem::take(&mut self.parked)
+            .into_iter()
+            .filter_map(|event| event.refused(&error))
+        {
             context.reply(waiter, reply);
         }
     }
 
     fn decide(&mut self, event: MembershipEvent, context: &mut Context<'_>) {
         match event {
-            MembershipEvent::Heartbeat(request, waiter) => self.heartbeat(&request, waiter, context),
+            MembershipEvent::Heartbeat(request, waiter) => {
+                self.heartbeat(&request, waiter, context)
+            }
             MembershipEvent::Join(request, waiter) => self.join(request, waiter, context),
             MembershipEvent::Sync(request, waiter) => match &mut self.membership {
                 Membership::Classic(classic) => classic.sync(request, waiter, context),
                 Membership::Share(_) => {
-                    let error = Error::UnknownMemberId { group: request.group, member: request.member };
+                    let error = Error::UnknownMemberId {
+                        group: request.group,
+                        member: request.member,
+                    };
                     context.reply(waiter, Reply::Sync(Err(error)));
                 }
                 Membership::Consumer(consumer) => {
@@ -243,8 +277,15 @@ impl Group {
                     context.reply_when_written(waiter, Reply::Leave(answer));
                 }
                 Membership::Share(_) => {
-                    let member = request.members.into_iter().next().map_or_else(String::new, |leaving| leaving.member);
-                    let error = Error::UnknownMemberId { group: request.group, member };
+                    let member = request
+                        .members
+                        .into_iter()
+                        .next()
+                        .map_or_else(String::new, |leaving| leaving.member);
+                    let error = Error::UnknownMemberId {
+                        group: request.group,
+                        member,
+                    };
                     context.reply(waiter, Reply::Leave(Err(error)));
                 }
                 Membership::Consumer(consumer) => {
@@ -270,7 +311,9 @@ impl Group {
         match (&mut self.membership, timer) {
             (Membership::Classic(classic), Timer::Join) => classic.join_expired(context),
             (Membership::Classic(classic), Timer::Sync) => classic.sync_expired(context),
-            (Membership::Classic(classic), Timer::Session(member)) => classic.session_expired(&member, context),
+            (Membership::Classic(classic), Timer::Session(member)) => {
+                classic.session_expired(&member, context)
+            }
             (Membership::Consumer(consumer), Timer::Revocation(member)) => {
                 consumer.revocation_expired(&member, context)
             }
@@ -280,22 +323,39 @@ impl Group {
             ) => {
                 consumer.expired(&member, context);
             }
-            (Membership::Share(share), Timer::Session(member)) => share.share_expired(&member, context),
+            (Membership::Share(share), Timer::Session(member)) => {
+                share.share_expired(&member, context)
+            }
             // Timer of the group's previous protocol.
-            (Membership::Classic(_), Timer::Revocation(_) | Timer::Rejoin(_) | Timer::MemberSync(_))
+            (
+                Membership::Classic(_),
+                Timer::Revocation(_) | Timer::Rejoin(_) | Timer::MemberSync(_),
+            )
             | (Membership::Consumer(_), Timer::Join | Timer::Sync)
             | (
                 Membership::Share(_),
-                Timer::Join | Timer::Sync | Timer::Revocation(_) | Timer::Rejoin(_) | Timer::MemberSync(_),
+                Timer::Join
+                | Timer::Sync
+                | Timer::Revocation(_)
+                | Timer::Rejoin(_)
+                | Timer::MemberSync(_),
             ) => {}
         }
     }
 
-    fn heartbeat(&mut self, request: &ConsumerHeartbeatRequest, waiter: Waiter, context: &mut Context<'_>) {
+    fn heartbeat(
+        &mut self,
+        request: &ConsumerHeartbeatRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         let classic = match &mut self.membership {
             Membership::Classic(classic) => classic,
             Membership::Share(_) => {
-                let error = Error::OtherProtocol { group: request.group.clone(), wanted: GroupType::Consumer.name() };
+                let error = Error::OtherProtocol {
+                    group: request.group.clone(),
+                    wanted: GroupType::Consumer.name(),
+                };
                 return context.reply(waiter, Reply::Heartbeat(Err(error)));
             }
             Membership::Consumer(consumer) => {
@@ -312,7 +372,10 @@ impl Group {
             Ok((mut consumer, answer)) => {
                 classic.prepare_upgrade(context);
                 consumer.answer(waiter, Reply::Heartbeat(Ok(answer)));
-                let before = std::mem::replace(&mut self.membership, Membership::Consumer(Box::new(consumer)));
+                let before = std::mem::replace(
+                    &mut self.membership,
+                    Membership::Consumer(Box::new(consumer)),
+                );
                 if let Membership::Classic(classic) = before {
                     self.before = Some(classic);
                 }
@@ -323,21 +386,33 @@ impl Group {
     fn join(&mut self, request: JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         match &mut self.membership {
             Membership::Classic(classic) => classic.join(&request, waiter, context),
-            Membership::Share(_) => context.refuse_join(waiter, UNKNOWN_MEMBER, inconsistent_protocol(request)),
+            Membership::Share(_) => {
+                context.refuse_join(waiter, UNKNOWN_MEMBER, inconsistent_protocol(request))
+            }
             Membership::Consumer(consumer) if consumer.is_empty() => {
-                // A group without members is deleted first, so that the join recreates it with the new member's protocol.
+                // A group without members is deleted first, so that the join recreates it with the
+                // new member's protocol.
                 consumer.delete(Vec::new());
-                self.parked.push_front(MembershipEvent::Join(request, waiter));
+                self.parked
+                    .push_front(MembershipEvent::Join(request, waiter));
             }
             Membership::Consumer(consumer) => match consumer.join(&request, context) {
                 JoinOutcome::Answered(answer) => consumer.answer(waiter, Reply::Join(answer)),
-                JoinOutcome::Downgrading => self.parked.push_front(MembershipEvent::Join(request, waiter)),
+                JoinOutcome::Downgrading => self
+                    .parked
+                    .push_front(MembershipEvent::Join(request, waiter)),
             },
         }
     }
 
-    /// Handles the outcome of a write: completes or undoes the conversion, then handles the parked requests together.
-    pub(crate) fn written(&mut self, next: Next, outcome: Result<(), WriteError>, context: &mut Context<'_>) {
+    /// Handles the outcome of a write: completes or undoes the conversion, then handles the parked
+    /// requests together.
+    pub(crate) fn written(
+        &mut self,
+        next: Next,
+        outcome: Result<(), WriteError>,
+        context: &mut Context<'_>,
+    ) {
         if let Some(consumer) = self.consumer_or_share_mut() {
             consumer.write_completed(outcome, context);
         }
@@ -356,7 +431,9 @@ impl Group {
             }
         }
         while !self.awaits_write() {
-            let Some(event) = self.parked.pop_front() else { break };
+            let Some(event) = self.parked.pop_front() else {
+                break;
+            };
             self.decide(event, context);
         }
         self.flush(context);
@@ -377,7 +454,9 @@ impl Group {
 
     /// Stops coordinating the group. Waiting requests get NOT_COORDINATOR.
     pub(crate) fn unload(&mut self, context: &mut Context<'_>) {
-        let error = Error::NotCoordinator { group: self.id.to_string() };
+        let error = Error::NotCoordinator {
+            group: self.id.to_string(),
+        };
         for event in std::mem::take(&mut self.parked) {
             if let Some((waiter, reply)) = event.refused(&error) {
                 context.reply(waiter, reply);
@@ -393,12 +472,16 @@ fn inconsistent_protocol(request: JoinRequest) -> Error {
     Error::InconsistentGroupProtocol {
         group: request.group,
         protocol_type: request.protocol_type,
-        protocols: request.protocols.into_iter().map(|protocol| protocol.name).collect(),
+        protocols: request
+            .protocols
+            .into_iter()
+            .map(|protocol| protocol.name)
+            .collect(),
     }
 }
 
-/// Converts a classic group for the first heartbeat of a member with the consumer protocol, and returns the response to
-/// it.
+/// Converts a classic group for the first heartbeat of a member with the consumer protocol, and
+/// returns the response to it.
 fn upgraded(
     classic: &Classic,
     request: &ConsumerHeartbeatRequest,
@@ -409,7 +492,10 @@ fn upgraded(
         return Err(Error::CoordinatorNotAvailable { group: group() });
     }
     if request.epoch != JOIN_EPOCH {
-        return Err(Error::OtherProtocol { group: group(), wanted: GroupType::Consumer.name() });
+        return Err(Error::OtherProtocol {
+            group: group(),
+            wanted: GroupType::Consumer.name(),
+        });
     }
     let mut consumer = Consumer::from_classic(classic, context)?;
     let answer = consumer.heartbeat(request, context)?;

@@ -1,4 +1,5 @@
-//! The records of `__consumer_offsets`, byte for byte as Kafka 4.3 writes them, and decoding of all older versions. Stored: never renumber.
+//! The records of `__consumer_offsets`, byte for byte as Kafka 4.3 writes them, and decoding of all
+//! older versions. Stored: never renumber.
 //!
 //! ```text
 //! key    i16 0|1  group topic partition:i32              an offset (0 was written before Kafka 0.9)
@@ -7,8 +8,8 @@
 //!        i16 0..4 type generation:i32 protocol? leader? [since:i64 2+] members [tags 4+]
 //! ```
 //!
-//! Strings have an i16 length; from version 4 a varint of length + 1 (0 is null). The submodules define the records of KIP-848 and of share
-//! groups. Other keys are ignored.
+//! Strings have an i16 length; from version 4 a varint of length + 1 (0 is null). The submodules
+//! define the records of KIP-848 and of share groups. Other keys are ignored.
 
 mod consumer;
 mod decode;
@@ -85,9 +86,15 @@ pub enum Change {
         stored: Option<StoredGroup>,
     },
     /// A record of a group of the consumer protocol.
-    Consumer { group: String, change: ConsumerChange },
+    Consumer {
+        group: String,
+        change: ConsumerChange,
+    },
     /// A record of a share group.
-    Share { group: String, change: ConsumerChange },
+    Share {
+        group: String,
+        change: ConsumerChange,
+    },
     /// Record of an unknown type with the given key version. It is ignored.
     Other(i16),
 }
@@ -97,7 +104,11 @@ impl Change {
     ///
     /// # Errors
     /// `CorruptRecord` with the field at which decoding failed.
-    pub fn decode(key: &[u8], value: Option<&[u8]>, timestamp: TimestampMs) -> Result<Self, crate::Error> {
+    pub fn decode(
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: TimestampMs,
+    ) -> Result<Self, crate::Error> {
         decode::change(key, value, timestamp)
     }
 
@@ -113,7 +124,8 @@ impl Change {
         }
     }
 
-    /// Encodes the change. Returns `None` for [`Change::Other`] and for strings that are too long for Kafka's layout.
+    /// Encodes the change. Returns `None` for [`Change::Other`] and for strings that are too long
+    /// for Kafka's layout.
     #[must_use]
     pub fn encode(&self) -> Option<StoredRecord> {
         encode::change(self)

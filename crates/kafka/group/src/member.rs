@@ -18,7 +18,8 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// Join that waits for the next generation. Only `Classic` sets this field, because `Classic` counts the waiting joins.
+    /// Join that waits for the next generation. Only `Classic` sets this field, because `Classic`
+    /// counts the waiting joins.
     pub(crate) joining: Option<Waiter>,
     /// Sync that waits for the leader's assignment.
     pub(crate) syncing: Option<Waiter>,
@@ -54,7 +55,10 @@ impl Member {
             rebalance_timeout_ms: stored.rebalance_timeout_ms,
             session_timeout_ms: stored.session_timeout_ms,
             protocols: protocol
-                .map(|name| Protocol { name: name.to_owned(), metadata: stored.subscription })
+                .map(|name| Protocol {
+                    name: name.to_owned(),
+                    metadata: stored.subscription,
+                })
                 .into_iter()
                 .collect(),
             assignment: stored.assignment,
@@ -89,19 +93,26 @@ impl Member {
 
     /// Subscription under the member's preferred protocol, or empty without protocols.
     pub(crate) fn first_metadata(&self) -> Bytes {
-        self.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default()
+        self.protocols
+            .first()
+            .map(|protocol| protocol.metadata.clone())
+            .unwrap_or_default()
     }
 
     /// Preferred protocol among `candidates`.
     pub(crate) fn vote<'a>(&'a self, candidates: &BTreeSet<&str>) -> Option<&'a str> {
-        self.protocols.iter().map(|protocol| protocol.name.as_str()).find(|name| candidates.contains(name))
+        self.protocols
+            .iter()
+            .map(|protocol| protocol.name.as_str())
+            .find(|name| candidates.contains(name))
     }
 
     pub(crate) fn session_ms(&self) -> u64 {
         u64::try_from(self.session_timeout_ms).unwrap_or(0)
     }
 
-    /// Returns whether a join or sync waits. After its first generation, such a member needs no heartbeats.
+    /// Returns whether a join or sync waits. After its first generation, such a member needs no
+    /// heartbeats.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }

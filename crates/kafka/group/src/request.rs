@@ -3,9 +3,12 @@
 mod consumer;
 mod share;
 
-pub use consumer::{ConsumerDescription, ConsumerHeartbeatRequest, DescribedConsumer, HeartbeatResponse};
+pub use consumer::{
+    ConsumerDescription, ConsumerHeartbeatRequest, DescribedConsumer, HeartbeatResponse,
+};
 pub use share::{
-    AlterShares, AlteredTopic, DeletedTopic, PersisterRequest, PersisterResponse, ShareHeartbeatRequest, ShareStart,
+    AlterShares, AlteredTopic, DeletedTopic, PersisterRequest, PersisterResponse,
+    ShareHeartbeatRequest, ShareStart,
 };
 
 use crate::GroupState;
@@ -232,8 +235,8 @@ pub struct FetchedOffset {
     pub leader_epoch: LeaderEpoch,
     /// Metadata text of the client.
     pub metadata: String,
-    /// Set if an open transaction may change the offset and the request refuses such offsets. Offset and leader epoch
-    /// are -1.
+    /// Set if an open transaction may change the offset and the request refuses such offsets.
+    /// Offset and leader epoch are -1.
     pub is_unstable: bool,
 }
 

@@ -2,9 +2,11 @@
 
 const KINDS: [&str; 5] = ["function", "stream", "view", "connector", "rule"];
 
-/// Returns the kind and the name of the deployment that owns an id of the form `millstream-KIND-NAME`. Only the node
-/// changes such a group, and its offsets never expire.
+/// Returns the kind and the name of the deployment that owns an id of the form
+/// `millstream-KIND-NAME`. Only the node changes such a group, and its offsets never expire.
 #[must_use]
 pub fn deployment_of(id: &str) -> Option<(&str, &str)> {
-    id.strip_prefix("millstream-")?.split_once('-').filter(|(kind, _)| KINDS.contains(kind))
+    id.strip_prefix("millstream-")?
+        .split_once('-')
+        .filter(|(kind, _)| KINDS.contains(kind))
 }

@@ -1,7 +1,9 @@
-//! The groups of one partition of `__consumer_offsets`. Each request, timer and finished write causes one decision.
+//! The groups of one partition of `__consumer_offsets`. Each request, timer and finished write
+//! causes one decision.
 //!
-//! Joins, syncs and leaves of the classic protocol change the group immediately, as in Kafka; a reload forgets them. Stored state (offsets,
-//! generations, deletions) changes only after its records are written.
+//! Joins, syncs and leaves of the classic protocol change the group immediately, as in Kafka; a
+//! reload forgets them. Stored state (offsets, generations, deletions) changes only after its
+//! records are written.
 
 mod admin;
 mod commit;
@@ -21,7 +23,9 @@ use crate::effects::{Effects, Reply, WriteError};
 use crate::group::{Group, Membership, MembershipEvent};
 use crate::layout::Change;
 use crate::offsets::Offsets;
-use crate::request::{GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, SyncRequest, UNKNOWN_MEMBER};
+use crate::request::{
+    GroupType, HeartbeatRequest, JoinRequest, LeaveRequest, SyncRequest, UNKNOWN_MEMBER,
+};
 use crate::timers::Timers;
 use millstream_types::{Now, ProducerId, Ticket, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,42 +62,78 @@ impl Shard {
     /// Applies one record during loading, in log order.
     pub fn replay(&mut self, change: Change) {
         match change {
-            Change::Offset { group, topic, partition, committed } => {
+            Change::Offset {
+                group,
+                topic,
+                partition,
+                committed,
+            } => {
                 if committed.is_some() || self.groups.contains_key(group.as_str()) {
-                    self.group_or_new(&group, None).offset_stored(None, &topic, partition, committed);
+                    self.group_or_new(&group, None)
+                        .offset_stored(None, &topic, partition, committed);
                 }
             }
-            Change::Group { group, stored: Some(stored) } => {
+            Change::Group {
+                group,
+                stored: Some(stored),
+            } => {
                 let id: Arc<str> = group.into();
-                let offsets = self.groups.remove(&id).map(|group| group.offsets).unwrap_or_default();
-                self.groups.insert(id.clone(), Group::new(Classic::loaded(id, stored), offsets));
+                let offsets = self
+                    .groups
+                    .remove(&id)
+                    .map(|group| group.offsets)
+                    .unwrap_or_default();
+                self.groups
+                    .insert(id.clone(), Group::new(Classic::loaded(id, stored), offsets));
             }
-            Change::Group { group, stored: None } => {
-                // Offsets that were committed after the deletion of a group survive its tombstone: a group without
-                // members holds them. A group of the consumer protocol has its own records.
-                if let Some(classic) = self.groups.get_mut(group.as_str()).and_then(Group::classic_mut) {
+            Change::Group {
+                group,
+                stored: None,
+            } => {
+                // Offsets that were committed after the deletion of a group survive its tombstone:
+                // a group without members holds them. A group of the consumer protocol has its own
+                // records.
+                if let Some(classic) = self
+                    .groups
+                    .get_mut(group.as_str())
+                    .and_then(Group::classic_mut)
+                {
                     *classic = Classic::new(classic.id.clone(), None);
                 }
             }
-            Change::Consumer { group, change } => self.replay_consumer_or_share(&group, GroupType::Consumer, change),
-            Change::Share { group, change } => self.replay_consumer_or_share(&group, GroupType::Share, change),
+            Change::Consumer { group, change } => {
+                self.replay_consumer_or_share(&group, GroupType::Consumer, change)
+            }
+            Change::Share { group, change } => {
+                self.replay_consumer_or_share(&group, GroupType::Share, change)
+            }
             Change::Other(_) => {}
         }
     }
 
     fn replay_consumer_or_share(&mut self, id: &str, kind: GroupType, change: ConsumerChange) {
         let is_end = change == ConsumerChange::Group(None);
-        // A tombstone for an unknown group belongs to a group that was deleted or converted to the classic protocol.
-        if change.is_removal() && self.groups.get(id).is_none_or(|group| group.group_type() != kind) {
+        // A tombstone for an unknown group belongs to a group that was deleted or converted to the
+        // classic protocol.
+        if change.is_removal()
+            && self
+                .groups
+                .get(id)
+                .is_none_or(|group| group.group_type() != kind)
+        {
             return;
         }
         let group = self.group_or_new(id, None);
         if group.group_type() != kind {
             let consumer = Box::new(Consumer::new(group.id.clone(), kind));
-            group.membership =
-                if kind == GroupType::Share { Membership::Share(consumer) } else { Membership::Consumer(consumer) };
+            group.membership = if kind == GroupType::Share {
+                Membership::Share(consumer)
+            } else {
+                Membership::Consumer(consumer)
+            };
         }
-        if let Membership::Consumer(consumer) | Membership::Share(consumer) = &mut group.membership {
+        if let Membership::Consumer(consumer) | Membership::Share(consumer) = &mut group.membership
+        {
             consumer.stored.apply(change);
         }
         if is_end {
@@ -104,12 +144,16 @@ impl Shard {
     /// Ends loading: session timers start, and groups above the size limit rebalance.
     pub fn loaded(&mut self, now: Now) -> Effects {
         self.groups.retain(|_, group| !group.is_unused());
-        self.cleanup_at = now.elapsed_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
+        self.cleanup_at = now
+            .elapsed_ms
+            .saturating_add(self.config.offsets_retention_check_interval_ms);
         self.with_context(now, |groups, context| {
             for group in groups.values_mut() {
                 match &mut group.membership {
                     Membership::Classic(classic) => classic.start_sessions(context),
-                    Membership::Consumer(consumer) | Membership::Share(consumer) => consumer.loaded(context),
+                    Membership::Consumer(consumer) | Membership::Share(consumer) => {
+                        consumer.loaded(context)
+                    }
                 }
             }
         })
@@ -123,8 +167,17 @@ impl Shard {
             }
         });
         for pending_write in std::mem::take(&mut self.pending.queue) {
-            let name = pending_write.changes.first().and_then(Change::group).unwrap_or_default();
-            fail_held(name, pending_write.held, WriteError::NotLeader, &mut effects);
+            let name = pending_write
+                .changes
+                .first()
+                .and_then(Change::group)
+                .unwrap_or_default();
+            fail_held(
+                name,
+                pending_write.held,
+                WriteError::NotLeader,
+                &mut effects,
+            );
         }
         self.groups.clear();
         self.held.clear();
@@ -135,7 +188,10 @@ impl Shard {
     /// JoinGroup.
     pub fn join(&mut self, request: &JoinRequest, waiter: Waiter, now: Now) -> Effects {
         if let Err(error) = self.check_join(request) {
-            let refused = crate::JoinRefused { member: request.member.clone(), error };
+            let refused = crate::JoinRefused {
+                member: request.member.clone(),
+                error,
+            };
             return Effects::answer(waiter, Reply::Join(Err(refused)));
         }
         let group = self.group_or_new(&request.group, Some(now)).id.clone();
@@ -148,9 +204,14 @@ impl Shard {
         if request.group.is_empty() {
             return Err(Error::InvalidGroupId);
         }
-        let (min_ms, max_ms) = (self.config.session_timeout_ms_min, self.config.session_timeout_ms_max);
+        let min_ms = self.config.session_timeout_ms_min;
+        let max_ms = self.config.session_timeout_ms_max;
         if !(min_ms..=max_ms).contains(&request.session_timeout_ms) {
-            return Err(Error::InvalidSessionTimeout { sent_ms: request.session_timeout_ms, min_ms, max_ms });
+            return Err(Error::InvalidSessionTimeout {
+                sent_ms: request.session_timeout_ms,
+                min_ms,
+                max_ms,
+            });
         }
         // Only a member without an id can create a group.
         if request.member != UNKNOWN_MEMBER && !self.groups.contains_key(request.group.as_str()) {
@@ -183,10 +244,26 @@ impl Shard {
             return Err(Error::InvalidGroupId);
         }
         let mut effects = Effects::default();
-        let Self { config, cluster, groups, timers, pending, .. } = self;
-        let group = groups.get(request.group.as_str()).ok_or_else(|| unknown(&request.group, &request.member))?;
+        let Self {
+            config,
+            cluster,
+            groups,
+            timers,
+            pending,
+            ..
+        } = self;
+        let group = groups
+            .get(request.group.as_str())
+            .ok_or_else(|| unknown(&request.group, &request.member))?;
         let cluster = &*cluster.latest();
-        let context = &mut Context { now, config, cluster, timers, pending, effects: &mut effects };
+        let context = &mut Context {
+            now,
+            config,
+            cluster,
+            timers,
+            pending,
+            effects: &mut effects,
+        };
         match &group.membership {
             Membership::Classic(classic) => classic.heartbeat(request, context),
             Membership::Consumer(consumer) => consumer.classic_heartbeat(request, context),
@@ -198,7 +275,13 @@ impl Shard {
     pub fn leave(&mut self, request: &LeaveRequest, waiter: Waiter, now: Now) -> Effects {
         let error = match self.groups.get_key_value(request.group.as_str()) {
             _ if request.group.is_empty() => Error::InvalidGroupId,
-            None => unknown(&request.group, request.members.first().map_or("", |member| member.member.as_str())),
+            None => unknown(
+                &request.group,
+                request
+                    .members
+                    .first()
+                    .map_or("", |member| member.member.as_str()),
+            ),
             Some((id, _)) => {
                 let id = id.clone();
                 return self.with_group(&id, now, |group, context| {
@@ -214,13 +297,18 @@ impl Shard {
         const TIMERS_MAX: usize = 1_000;
         let mut effects = Effects::default();
         for _ in 0..TIMERS_MAX {
-            let Some((id, timer)) = self.timers.pop_due(now.elapsed_ms) else { break };
-            let fired = self
-                .with_group(&id, now, |group, context| group.handle_event(MembershipEvent::Timeout(timer), context));
+            let Some((id, timer)) = self.timers.pop_due(now.elapsed_ms) else {
+                break;
+            };
+            let fired = self.with_group(&id, now, |group, context| {
+                group.handle_event(MembershipEvent::Timeout(timer), context)
+            });
             effects.extend(fired);
         }
         if self.cleanup_at <= now.elapsed_ms {
-            self.cleanup_at = now.elapsed_ms.saturating_add(self.config.offsets_retention_check_interval_ms);
+            self.cleanup_at = now
+                .elapsed_ms
+                .saturating_add(self.config.offsets_retention_check_interval_ms);
             effects.extend(self.expire_offsets(now));
         }
         effects
@@ -229,15 +317,39 @@ impl Shard {
     /// Time of the next `tick`, in elapsed milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> u64 {
-        self.timers.next().map_or(self.cleanup_at, |at| at.min(self.cleanup_at))
+        self.timers
+            .next()
+            .map_or(self.cleanup_at, |at| at.min(self.cleanup_at))
     }
 
     /// Handles the outcome of a write. Outcomes arrive in the order of the writes.
-    pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    pub fn written(
+        &mut self,
+        ticket: Ticket,
+        outcome: Result<(), WriteError>,
+        now: Now,
+    ) -> Effects {
         let mut effects = Effects::default();
-        while self.pending.queue.front().is_some_and(|first| first.ticket <= ticket) {
-            let Some(PendingWrite { changes, then, held, .. }) = self.pending.queue.pop_front() else { break };
-            let name = changes.first().and_then(Change::group).unwrap_or_default().to_owned();
+        while self
+            .pending
+            .queue
+            .front()
+            .is_some_and(|first| first.ticket <= ticket)
+        {
+            let Some(PendingWrite {
+                changes,
+                then,
+                held,
+                ..
+            }) = self.pending.queue.pop_front()
+            else {
+                break;
+            };
+            let name = changes
+                .first()
+                .and_then(Change::group)
+                .unwrap_or_default()
+                .to_owned();
             let held_by = match &then {
                 Continuation::Hold(producer) => Some(*producer),
                 Continuation::Nothing
@@ -265,15 +377,29 @@ impl Shard {
     ) -> Vec<Arc<str>> {
         let mut touched: Vec<Arc<str>> = Vec::new();
         for change in changes {
-            let Some(group) = change.group().and_then(|id| self.groups.get_mut(id)) else { continue };
+            let Some(group) = change.group().and_then(|id| self.groups.get_mut(id)) else {
+                continue;
+            };
             if touched.last() != Some(&group.id) {
                 touched.push(group.id.clone());
             }
             match (change, outcome) {
-                (Change::Offset { topic, partition, committed, .. }, outcome) => {
+                (
+                    Change::Offset {
+                        topic,
+                        partition,
+                        committed,
+                        ..
+                    },
+                    outcome,
+                ) => {
                     if outcome.is_ok() {
                         if let Some(producer) = held_by {
-                            self.held.entry(producer).or_default().insert((group.id.clone(), topic.clone(), partition));
+                            self.held.entry(producer).or_default().insert((
+                                group.id.clone(),
+                                topic.clone(),
+                                partition,
+                            ));
                         }
                         group.offset_stored(held_by, &topic, partition, committed);
                     }
@@ -281,7 +407,9 @@ impl Shard {
                 }
                 (Change::Group { stored, .. }, outcome) => {
                     // A group that changes its protocol is handled after the write.
-                    let Some(classic) = group.classic_mut() else { continue };
+                    let Some(classic) = group.classic_mut() else {
+                        continue;
+                    };
                     match (stored, outcome) {
                         (Some(_), Ok(())) => classic.is_stored = true,
                         (None, Ok(())) => *classic = Classic::new(classic.id.clone(), None),
@@ -295,16 +423,23 @@ impl Shard {
         touched
     }
 
-    fn run_continuation(&mut self, then: Continuation, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    fn run_continuation(
+        &mut self,
+        then: Continuation,
+        outcome: Result<(), WriteError>,
+        now: Now,
+    ) -> Effects {
         match then {
             Continuation::Nothing | Continuation::Hold(_) => Effects::default(),
-            Continuation::Assign { group, generation, assignments } => {
-                self.with_group(&group, now, |group, context| {
-                    if let Some(classic) = group.classic_mut() {
-                        classic.assignment_written(generation, &assignments, outcome, context);
-                    }
-                })
-            }
+            Continuation::Assign {
+                group,
+                generation,
+                assignments,
+            } => self.with_group(&group, now, |group, context| {
+                if let Some(classic) = group.classic_mut() {
+                    classic.assignment_written(generation, &assignments, outcome, context);
+                }
+            }),
             Continuation::Replaced(replaced) => {
                 let id = replaced.group.clone();
                 self.with_group(&id, now, |group, context| {
@@ -314,15 +449,22 @@ impl Shard {
                 })
             }
             Continuation::Consumer { group, next } => {
-                self.with_group(&group, now, |group, context| group.written(next, outcome, context))
+                self.with_group(&group, now, |group, context| {
+                    group.written(next, outcome, context)
+                })
             }
         }
     }
 
     fn group_or_new(&mut self, id: &str, now: Option<Now>) -> &mut Group {
-        let id: Arc<str> = self.groups.get_key_value(id).map_or_else(|| Arc::from(id), |(id, _)| id.clone());
+        let id: Arc<str> = self
+            .groups
+            .get_key_value(id)
+            .map_or_else(|| Arc::from(id), |(id, _)| id.clone());
         let classic = || Classic::new(id.clone(), now.map(|now| now.wall));
-        self.groups.entry(id.clone()).or_insert_with(|| Group::new(classic(), Offsets::default()))
+        self.groups
+            .entry(id.clone())
+            .or_insert_with(|| Group::new(classic(), Offsets::default()))
     }
 
     fn with_context(
@@ -331,14 +473,36 @@ impl Shard {
         act: impl FnOnce(&mut BTreeMap<Arc<str>, Group>, &mut Context<'_>),
     ) -> Effects {
         let mut effects = Effects::default();
-        let Self { config, cluster, groups, timers, pending, .. } = self;
+        let Self {
+            config,
+            cluster,
+            groups,
+            timers,
+            pending,
+            ..
+        } = self;
         let cluster = &*cluster.latest();
-        act(groups, &mut Context { now, config, cluster, timers, pending, effects: &mut effects });
+        act(
+            groups,
+            &mut Context {
+                now,
+                config,
+                cluster,
+                timers,
+                pending,
+                effects: &mut effects,
+            },
+        );
         effects
     }
 
     /// Runs one decision for the group `id` and removes the group if nothing is left of it.
-    fn with_group(&mut self, id: &Arc<str>, now: Now, act: impl FnOnce(&mut Group, &mut Context<'_>)) -> Effects {
+    fn with_group(
+        &mut self,
+        id: &Arc<str>,
+        now: Now,
+        act: impl FnOnce(&mut Group, &mut Context<'_>),
+    ) -> Effects {
         let effects = self.with_context(now, |groups, context| {
             if let Some(group) = groups.get_mut(id) {
                 act(group, context);
@@ -356,7 +520,10 @@ impl Shard {
 }
 
 fn unknown(group: &str, member: &str) -> Error {
-    Error::UnknownMemberId { group: group.to_owned(), member: member.to_owned() }
+    Error::UnknownMemberId {
+        group: group.to_owned(),
+        member: member.to_owned(),
+    }
 }
 
 /// Answers requests whose records could not be written.

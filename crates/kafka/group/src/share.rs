@@ -1,4 +1,5 @@
-//! Share groups (KIP-932) as pure decisions: delivery state, locks and delivery counts of a partition's records, and the state to store.
+//! Share groups (KIP-932) as pure decisions: delivery state, locks and delivery counts of a
+//! partition's records, and the state to store.
 //!
 //! ```text
 //!              acquired (delivery count + 1)              accepted
@@ -10,8 +11,9 @@
 //!                                                +-------------------------+
 //! ```
 //!
-//! Every transition out of `Acquired` is stored before it takes effect. Until then no other member gets the record, and after a failed write
-//! its member holds it again. `Acquired` itself is not stored: after a crash the record is available again.
+//! Every transition out of `Acquired` is stored before it takes effect. Until then no other member
+//! gets the record, and after a failed write its member holds it again. `Acquired` itself is not
+//! stored: after a crash the record is available again.
 
 mod acknowledgement;
 mod acquire;
@@ -32,5 +34,6 @@ pub use partition::{Limits, SharePartition};
 pub use settle::{Cause, DeadLetterRange, StateWrite};
 pub use shard::{StateConfig, StateEffects, StateReply, StateShard};
 pub use stored::{
-    InvalidShareKey, ShareKey, ShareState, ShareStates, StateChange, StateUpdate, Summary, UNKNOWN, WriteState,
+    InvalidShareKey, ShareKey, ShareState, ShareStates, StateChange, StateUpdate, Summary, UNKNOWN,
+    WriteState,
 };

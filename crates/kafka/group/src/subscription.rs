@@ -1,5 +1,6 @@
-//! Kafka's ConsumerProtocolSubscription and ConsumerProtocolAssignment, which consumers of the classic protocol exchange. The coordinator
-//! decodes subscriptions and, in groups of the consumer protocol, encodes assignments. Later versions only append fields.
+//! Kafka's ConsumerProtocolSubscription and ConsumerProtocolAssignment, which consumers of the
+//! classic protocol exchange. The coordinator decodes subscriptions and, in groups of the consumer
+//! protocol, encodes assignments. Later versions only append fields.
 //!
 //! ```text
 //! subscription  i16 version | [topic] | user data | 1: owned [(topic, [partition])] | 2: generation i32 | 3: rack
@@ -37,12 +38,25 @@ impl Subscription {
     pub fn read(metadata: &[u8]) -> Result<Self, Malformed> {
         let (mut reader, version, topics) = read_header(metadata)?;
         skip_user_data(&mut reader)?;
-        let owned = if version >= 1 { read_partitions(&mut reader)? } else { PartitionsByName::new() };
+        let owned = if version >= 1 {
+            read_partitions(&mut reader)?
+        } else {
+            PartitionsByName::new()
+        };
         if version >= 2 {
             reader.i32("generation")?;
         }
-        let rack = if version >= 3 { reader.nullable("rack")? } else { None };
-        Ok(Self { version, topics, owned, rack })
+        let rack = if version >= 3 {
+            reader.nullable("rack")?
+        } else {
+            None
+        };
+        Ok(Self {
+            version,
+            topics,
+            owned,
+            rack,
+        })
     }
 }
 
@@ -51,10 +65,17 @@ fn read_header(metadata: &[u8]) -> Result<(StoredReader<'_>, i16, BTreeSet<Strin
     let mut reader = StoredReader::plain(metadata);
     let version = reader.i16("version")?;
     if version < 0 {
-        return Err(Malformed { field: "version", why: "it is negative" });
+        return Err(Malformed {
+            field: "version",
+            why: "it is negative",
+        });
     }
     let topics = reader.each("topics", |reader| reader.string("topic"))?;
-    Ok((reader, version.min(VERSION_MAX), topics.into_iter().collect()))
+    Ok((
+        reader,
+        version.min(VERSION_MAX),
+        topics.into_iter().collect(),
+    ))
 }
 
 /// Skips the user data and returns whether there was any.
@@ -73,14 +94,16 @@ fn read_partitions(reader: &mut StoredReader<'_>) -> Result<PartitionsByName, Ma
     Ok(topics.into_iter().collect())
 }
 
-/// Adds the topics of `metadata` to `topics`. Returns `None` if it is not a consumer's subscription.
+/// Adds the topics of `metadata` to `topics`. Returns `None` if it is not a consumer's
+/// subscription.
 pub fn add_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
     let (_, _, read) = read_header(metadata).ok()?;
     topics.extend(read);
     Some(())
 }
 
-/// Decodes the partitions of an assignment and returns whether it has user data. An empty assignment has no partitions.
+/// Decodes the partitions of an assignment and returns whether it has user data. An empty
+/// assignment has no partitions.
 ///
 /// # Errors
 /// See [`Subscription::read`].
@@ -95,8 +118,8 @@ pub fn read_assignment(assignment: &[u8]) -> Result<(PartitionsByName, bool), Ma
     Ok((partitions, has_user_data))
 }
 
-/// Encodes an assignment in the version of the member's subscription. Returns `None` if a name is too long for the
-/// layout.
+/// Encodes an assignment in the version of the member's subscription. Returns `None` if a name is
+/// too long for the layout.
 #[must_use]
 pub fn write_assignment(version: i16, partitions: &PartitionsByName) -> Option<Bytes> {
     let mut out = StoredWriter::plain(version);
@@ -127,14 +150,23 @@ mod tests {
     #[test]
     fn topics_are_read_without_the_later_fields() {
         let mut topics = BTreeSet::new();
-        assert_eq!(add_topics(&subscription(&["a", "bc"]), &mut topics), Some(()));
+        assert_eq!(
+            add_topics(&subscription(&["a", "bc"]), &mut topics),
+            Some(())
+        );
         assert_eq!(topics.into_iter().collect::<Vec<_>>(), ["a", "bc"]);
     }
 
     #[test]
     fn a_count_beyond_the_bytes_is_refused() {
-        assert_eq!(add_topics(&[0, 0, 0x7f, 0xff, 0xff, 0xff], &mut BTreeSet::new()), None);
-        assert_eq!(add_topics(&[0, 0, 0xff, 0xff, 0xff, 0xff], &mut BTreeSet::new()), None);
+        assert_eq!(
+            add_topics(&[0, 0, 0x7f, 0xff, 0xff, 0xff], &mut BTreeSet::new()),
+            None
+        );
+        assert_eq!(
+            add_topics(&[0, 0, 0xff, 0xff, 0xff, 0xff], &mut BTreeSet::new()),
+            None
+        );
     }
 
     #[test]
@@ -142,7 +174,9 @@ mod tests {
         let mut bytes = subscription(&["a"]);
         bytes[1] = 3;
         // owned: "a" with partitions 0 and 2; generation 7; rack "r"
-        bytes.extend([0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 7, 0, 1, b'r']);
+        bytes.extend([
+            0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 7, 0, 1, b'r',
+        ]);
         let read = Subscription::read(&bytes).unwrap();
         assert_eq!(read.owned["a"], [0, 2].into_iter().collect());
         assert_eq!((read.version, read.rack.as_deref()), (3, Some("r")));
@@ -150,10 +184,15 @@ mod tests {
 
     #[test]
     fn an_assignment_is_read_back() {
-        let partitions: PartitionsByName = [("a".to_owned(), [0, 5].into_iter().collect())].into_iter().collect();
+        let partitions: PartitionsByName = [("a".to_owned(), [0, 5].into_iter().collect())]
+            .into_iter()
+            .collect();
         let written = write_assignment(1, &partitions).unwrap();
         assert_eq!(read_assignment(&written).unwrap(), (partitions, false));
-        assert_eq!(read_assignment(&[]).unwrap(), (PartitionsByName::new(), false));
+        assert_eq!(
+            read_assignment(&[]).unwrap(),
+            (PartitionsByName::new(), false)
+        );
     }
 
     proptest! {

@@ -1,4 +1,5 @@
-//! Timers of a shard, one deadline per key. Postponing a deadline costs only a lookup, so heartbeats are cheap.
+//! Timers of a shard, one deadline per key. Postponing a deadline costs only a lookup, so
+//! heartbeats are cheap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,12 +44,21 @@ impl Timers {
             Some(entry) if entry.queued <= deadline => entry.deadline = deadline,
             Some(entry) => {
                 self.queue.remove(&(entry.queued, key.clone()));
-                *entry = Entry { deadline, queued: deadline };
+                *entry = Entry {
+                    deadline,
+                    queued: deadline,
+                };
                 self.queue.insert((deadline, key));
             }
             None => {
                 self.queue.insert((deadline, key.clone()));
-                self.entries.insert(key, Entry { deadline, queued: deadline });
+                self.entries.insert(
+                    key,
+                    Entry {
+                        deadline,
+                        queued: deadline,
+                    },
+                );
             }
         }
     }

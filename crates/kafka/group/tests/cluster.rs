@@ -25,7 +25,9 @@ impl TestCluster {
         known.version += 1;
         known.made += 1;
         let id = TopicId(Uuid::from_u128(known.made));
-        known.topics.insert(name.to_owned(), Topic { id, partitions });
+        known
+            .topics
+            .insert(name.to_owned(), Topic { id, partitions });
         id
     }
 
@@ -62,7 +64,10 @@ impl Cluster for ClusterState {
     }
 
     fn name_of(&self, id: TopicId) -> Option<String> {
-        self.topics.iter().find(|(_, topic)| topic.id == id).map(|(name, _)| name.clone())
+        self.topics
+            .iter()
+            .find(|(_, topic)| topic.id == id)
+            .map(|(name, _)| name.clone())
     }
 
     fn names(&self) -> Vec<String> {

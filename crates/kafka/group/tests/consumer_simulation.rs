@@ -1,12 +1,12 @@
-//! Seeded simulation with many members of the consumer protocol. Requests and responses are lost, duplicated or
-//! delayed; members crash, pause and leave; topics grow; writes are slow or fail; and the coordinator crashes. After
-//! every step the guarantees of KIP-848 are checked.
+//! Seeded simulation with many members of the consumer protocol. Requests and responses are lost,
+//! duplicated or delayed; members crash, pause and leave; topics grow; writes are slow or fail; and
+//! the coordinator crashes. After every step the guarantees of KIP-848 are checked.
 
 use crate::harness::{GROUP, Harness};
 use crate::rng::Rng;
 use millstream_group::{
-    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest, GroupState,
-    HeartbeatResponse, OffsetCommit, Partitions, Waiter, WriteError,
+    ByTopic, CommitRequest, Config, ConsumerConfig, ConsumerHeartbeatRequest, Error, FetchRequest,
+    GroupState, HeartbeatResponse, OffsetCommit, Partitions, Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,8 @@ struct Client {
     owned: Partitions,
     /// Assigned partitions. The client revokes others when it processes the assignment.
     assigned: Partitions,
-    /// Set if the client joins or if the response to its last heartbeat was lost. The next heartbeat then contains all
-    /// fields.
+    /// Set if the client joins or if the response to its last heartbeat was lost. The next
+    /// heartbeat then contains all fields.
     sends_full_heartbeat: bool,
     pending_heartbeat: Option<Waiter>,
     /// The response will be lost.
@@ -61,16 +61,32 @@ impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
         let members_max = if rng.below(5) == 0 { 3 } else { 100 };
-        let consumer = ConsumerConfig { members_max, ..ConsumerConfig::default() };
-        let mut harness = Harness::new(Config { consumer, ..Config::default() });
+        let consumer = ConsumerConfig {
+            members_max,
+            ..ConsumerConfig::default()
+        };
+        let mut harness = Harness::new(Config {
+            consumer,
+            ..Config::default()
+        });
         harness.writes_at_once = false;
         for name in TOPICS {
-            harness.test_cluster.create_topic(name, i32::try_from(1 + rng.below(6)).unwrap());
+            harness
+                .test_cluster
+                .create_topic(name, i32::try_from(1 + rng.below(6)).unwrap());
         }
         let count = 2 + rng.below(4);
-        let (committed, unconfirmed) = (BTreeMap::new(), BTreeMap::new());
-        let mut simulation =
-            Self { harness, rng, clients: Vec::new(), names: 0, committed, unconfirmed, seen: Coverage::default() };
+        let committed = BTreeMap::new();
+        let unconfirmed = BTreeMap::new();
+        let mut simulation = Self {
+            harness,
+            rng,
+            clients: Vec::new(),
+            names: 0,
+            committed,
+            unconfirmed,
+            seen: Coverage::default(),
+        };
         for index in 0..count {
             let instance = (simulation.rng.below(3) == 0).then(|| format!("i{index}"));
             let client = simulation.new_client(instance);
@@ -157,7 +173,10 @@ impl Simulation {
     fn die(&mut self, index: usize, epoch: i32) {
         self.seen.died += 1;
         if epoch < 0 && self.clients[index].epoch > 0 {
-            let request = ConsumerHeartbeatRequest { epoch, ..self.request(index) };
+            let request = ConsumerHeartbeatRequest {
+                epoch,
+                ..self.request(index)
+            };
             self.harness.begin_heartbeat(request);
         }
         self.clients[index].is_alive = false;
@@ -178,7 +197,11 @@ impl Simulation {
         };
         if client.sends_full_heartbeat {
             request.rebalance_timeout_ms = Some(30_000);
-            let names = if client.by_pattern { &TOPICS[..1] } else { &TOPICS[..] };
+            let names = if client.by_pattern {
+                &TOPICS[..1]
+            } else {
+                &TOPICS[..]
+            };
             request.topics = Some(names.iter().map(|name| (*name).to_owned()).collect());
             request.regex = client.by_pattern.then(|| "u".to_owned());
         }
@@ -195,8 +218,8 @@ impl Simulation {
             self.clients[index].sends_full_heartbeat = true;
             return;
         }
-        // A full heartbeat is repeated on a new connection, and both arrive. Other heartbeats are never repeated
-        // unchanged.
+        // A full heartbeat is repeated on a new connection, and both arrive. Other heartbeats are
+        // never repeated unchanged.
         if fate <= 3 && self.clients[index].sends_full_heartbeat {
             self.harness.begin_heartbeat(request.clone());
         }
@@ -207,7 +230,9 @@ impl Simulation {
 
     fn collect(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].pending_heartbeat.filter(|waiter| !self.harness.is_waiting(*waiter));
+            let answered = self.clients[index]
+                .pending_heartbeat
+                .filter(|waiter| !self.harness.is_waiting(*waiter));
             if let Some(waiter) = answered {
                 let answer = self.harness.heartbeat_response(waiter);
                 self.clients[index].pending_heartbeat = None;
@@ -219,15 +244,25 @@ impl Simulation {
                 }
             }
         }
-        let settled: Vec<Waiter> =
-            self.unconfirmed.keys().copied().filter(|waiter| !self.harness.is_waiting(*waiter)).collect();
+        let settled: Vec<Waiter> = self
+            .unconfirmed
+            .keys()
+            .copied()
+            .filter(|waiter| !self.harness.is_waiting(*waiter))
+            .collect();
         for waiter in settled {
             let (partition, offset) = self.unconfirmed.remove(&waiter).unwrap();
-            let is_committed = self.harness.offsets(waiter).is_ok_and(|topics| topics[0].partitions[0].result.is_ok());
+            let is_committed = self
+                .harness
+                .offsets(waiter)
+                .is_ok_and(|topics| topics[0].partitions[0].result.is_ok());
             if is_committed {
                 self.seen.commits += 1;
                 let newest = self.committed.entry(partition).or_insert(offset);
-                assert!(*newest <= offset, "the offset of {partition:?} goes back from {newest} to {offset}");
+                assert!(
+                    *newest <= offset,
+                    "the offset of {partition:?} goes back from {newest} to {offset}"
+                );
                 *newest = offset;
             } else {
                 self.seen.refused_commits += 1;
@@ -242,14 +277,19 @@ impl Simulation {
                 client.epoch = response.epoch;
                 client.sends_full_heartbeat = false;
                 if let Some(assigned) = response.assignment {
-                    // The client owns new partitions immediately, and revokes others when it processes the assignment.
+                    // The client owns new partitions immediately, and revokes others when it
+                    // processes the assignment.
                     for (topic, partitions) in &assigned {
                         client.owned.entry(*topic).or_default().extend(partitions);
                     }
                     client.assigned = assigned;
                 }
             }
-            Err(Error::FencedMemberEpoch { .. } | Error::UnknownMemberId { .. } | Error::GroupIdNotFound { .. }) => {
+            Err(
+                Error::FencedMemberEpoch { .. }
+                | Error::UnknownMemberId { .. }
+                | Error::GroupIdNotFound { .. },
+            ) => {
                 self.seen.fenced += 1;
                 client.epoch = 0;
                 client.owned.clear();
@@ -265,7 +305,8 @@ impl Simulation {
     fn revoke(&mut self, index: usize) {
         let client = &mut self.clients[index];
         let kept = within(&client.owned, &client.assigned);
-        // The client revokes partitions only without a pending commit, which could still change its position.
+        // The client revokes partitions only without a pending commit, which could still change its
+        // position.
         if client.committing.is_none() && kept != client.owned {
             self.seen.revocations += 1;
             client.owned = kept;
@@ -280,22 +321,33 @@ impl Simulation {
             }
             return;
         }
-        let all: Vec<(TopicId, i32)> =
-            self.clients[index].owned.iter().flat_map(|(topic, of)| of.iter().map(|one| (*topic, *one))).collect();
+        let all: Vec<(TopicId, i32)> = self.clients[index]
+            .owned
+            .iter()
+            .flat_map(|(topic, of)| of.iter().map(|one| (*topic, *one)))
+            .collect();
         if all.is_empty() || self.clients[index].epoch <= 0 {
             return;
         }
         let (topic, partition) = all[usize::try_from(self.rng.below(all.len() as u64)).unwrap()];
-        let (member, epoch) = (self.clients[index].member.clone(), self.clients[index].epoch);
-        let Some(name) = self.harness.name_of(topic) else { return };
-        let wanted = Some(vec![ByTopic { topic: name.clone(), partitions: vec![partition] }]);
+        let member = self.clients[index].member.clone();
+        let epoch = self.clients[index].epoch;
+        let Some(name) = self.harness.name_of(topic) else {
+            return;
+        };
+        let wanted = Some(vec![ByTopic {
+            topic: name.clone(),
+            partitions: vec![partition],
+        }]);
         let fetch = FetchRequest {
             group: GROUP.into(),
             member: Some((member.clone(), epoch)),
             topics: wanted,
             require_stable: false,
         };
-        let Ok(fetched) = self.harness.shard.fetch(&fetch) else { return };
+        let Ok(fetched) = self.harness.shard.fetch(&fetch) else {
+            return;
+        };
         let offset = fetched[0].partitions[0].offset.0.max(0) + 1;
         let commit = OffsetCommit {
             partition,
@@ -311,10 +363,14 @@ impl Simulation {
             generation: epoch,
             has_member_epoch: true,
             retention_ms: None,
-            topics: vec![ByTopic { topic: name, partitions: vec![commit] }],
+            topics: vec![ByTopic {
+                topic: name,
+                partitions: vec![commit],
+            }],
         };
         let waiter = self.harness.commit(request);
-        self.unconfirmed.insert(waiter, ((topic, partition), offset));
+        self.unconfirmed
+            .insert(waiter, ((topic, partition), offset));
         self.clients[index].committing = Some((waiter, topic, partition, offset));
     }
 
@@ -324,7 +380,11 @@ impl Simulation {
         let before = self.harness.shard.describe_consumer(GROUP);
         self.harness.reload();
         if is_settled {
-            assert_eq!(self.harness.shard.describe_consumer(GROUP).ok(), before.ok(), "replay restores the same state");
+            assert_eq!(
+                self.harness.shard.describe_consumer(GROUP).ok(),
+                before.ok(),
+                "replay restores the same state"
+            );
         }
         // All connections of the node are closed.
         for client in &mut self.clients {
@@ -338,22 +398,39 @@ impl Simulation {
 
     /// Checks that no two members own the same partition, and that the coordinator knows the owner.
     fn check_owners(&self) {
-        let Ok(group) = self.harness.shard.describe_consumer(GROUP) else { return };
-        let known: BTreeSet<&str> = group.members.iter().map(|member| member.member.as_str()).collect();
+        let Ok(group) = self.harness.shard.describe_consumer(GROUP) else {
+            return;
+        };
+        let known: BTreeSet<&str> = group
+            .members
+            .iter()
+            .map(|member| member.member.as_str())
+            .collect();
         let mut owners: BTreeMap<(TopicId, i32), &str> = BTreeMap::new();
         // A removed member may not know about its removal yet. Its commits are rejected.
-        for client in self.clients.iter().filter(|client| client.is_alive && known.contains(client.member.as_str())) {
+        for client in self
+            .clients
+            .iter()
+            .filter(|client| client.is_alive && known.contains(client.member.as_str()))
+        {
             for (topic, partitions) in &client.owned {
                 for one in partitions {
                     let before = owners.insert((*topic, *one), &client.member);
-                    assert_eq!(before, None, "partition {one} of {topic:?} has two owners: {}", client.member);
+                    assert_eq!(
+                        before, None,
+                        "partition {one} of {topic:?} has two owners: {}",
+                        client.member
+                    );
                 }
             }
         }
         let mut assigned = BTreeSet::new();
         for (topic, partitions) in group.members.iter().flat_map(|member| &member.assignment) {
             for one in partitions {
-                assert!(assigned.insert((*topic, *one)), "partition {one} of {topic:?} is assigned twice");
+                assert!(
+                    assigned.insert((*topic, *one)),
+                    "partition {one} of {topic:?} is assigned twice"
+                );
             }
         }
     }
@@ -395,22 +472,50 @@ impl Simulation {
     fn check_converged(&self) {
         let max = self.harness.config.consumer.members_max;
         let Ok(group) = self.harness.shard.describe_consumer(GROUP) else {
-            assert!(self.clients.iter().all(|client| !client.is_alive), "live members exist without a group");
+            assert!(
+                self.clients.iter().all(|client| !client.is_alive),
+                "live members exist without a group"
+            );
             return;
         };
-        let alive = self.clients.iter().filter(|client| client.is_alive).count().min(max);
+        let alive = self
+            .clients
+            .iter()
+            .filter(|client| client.is_alive)
+            .count()
+            .min(max);
         assert_eq!(group.members.len(), alive);
         if alive == 0 {
             assert_eq!(group.state, GroupState::Empty);
             return;
         }
         assert_eq!(group.state, GroupState::Stable);
-        let given: usize = group.members.iter().flat_map(|member| member.assignment.values()).map(BTreeSet::len).sum();
-        let all: i32 = TOPICS.iter().map(|name| self.harness.partitions_of(name)).sum();
-        assert_eq!(given, usize::try_from(all).unwrap(), "every partition has an owner");
+        let given: usize = group
+            .members
+            .iter()
+            .flat_map(|member| member.assignment.values())
+            .map(BTreeSet::len)
+            .sum();
+        let all: i32 = TOPICS
+            .iter()
+            .map(|name| self.harness.partitions_of(name))
+            .sum();
+        assert_eq!(
+            given,
+            usize::try_from(all).unwrap(),
+            "every partition has an owner"
+        );
         for member in &group.members {
-            let client = self.clients.iter().find(|client| client.member == member.member && client.is_alive).unwrap();
-            assert_eq!((client.epoch, &client.owned), (member.epoch, &member.assignment), "client and server agree");
+            let client = self
+                .clients
+                .iter()
+                .find(|client| client.member == member.member && client.is_alive)
+                .unwrap();
+            assert_eq!(
+                (client.epoch, &client.owned),
+                (member.epoch, &member.assignment),
+                "client and server agree"
+            );
         }
     }
 }
@@ -418,9 +523,17 @@ impl Simulation {
 fn within(owned: &Partitions, assigned: &Partitions) -> Partitions {
     let kept = owned.iter().map(|(topic, partitions)| {
         let wanted = assigned.get(topic);
-        (*topic, partitions.iter().copied().filter(|one| wanted.is_some_and(|of| of.contains(one))).collect())
+        (
+            *topic,
+            partitions
+                .iter()
+                .copied()
+                .filter(|one| wanted.is_some_and(|of| of.contains(one)))
+                .collect(),
+        )
     });
-    kept.filter(|(_, partitions): &(TopicId, BTreeSet<i32>)| !partitions.is_empty()).collect()
+    kept.filter(|(_, partitions): &(TopicId, BTreeSet<i32>)| !partitions.is_empty())
+        .collect()
 }
 
 fn run(seed: u64) -> (Coverage, usize) {
@@ -434,9 +547,15 @@ fn run(seed: u64) -> (Coverage, usize) {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how many seeds is the caller's to say, not the crate's to decide by"
+)]
 fn invariants_hold_for_many_seeds() {
-    let seeds = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
+    let seeds = std::env::var("MILLSTREAM_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(150);
     let mut total = Coverage::default();
     for seed in 0..seeds {
         let (seen, _) = run(seed);
@@ -451,10 +570,16 @@ fn invariants_hold_for_many_seeds() {
         total.died += seen.died;
     }
     // A simulation in which little happens proves little, so each event has a minimum count.
-    let by_seed = |count: usize, floor: usize| count * 10 >= floor * usize::try_from(seeds).unwrap();
-    let enough = by_seed(total.heartbeats, 300) && by_seed(total.lost, 20) && by_seed(total.commits, 50);
-    let faults = by_seed(total.fenced, 5) && by_seed(total.reloads, 20) && by_seed(total.failed_writes, 5);
-    assert!(enough && faults && total.revocations > 0 && total.died > 0 && total.refused_commits > 0, "{total:?}");
+    let by_seed =
+        |count: usize, floor: usize| count * 10 >= floor * usize::try_from(seeds).unwrap();
+    let enough =
+        by_seed(total.heartbeats, 300) && by_seed(total.lost, 20) && by_seed(total.commits, 50);
+    let faults =
+        by_seed(total.fenced, 5) && by_seed(total.reloads, 20) && by_seed(total.failed_writes, 5);
+    assert!(
+        enough && faults && total.revocations > 0 && total.died > 0 && total.refused_commits > 0,
+        "{total:?}"
+    );
 }
 
 #[test]

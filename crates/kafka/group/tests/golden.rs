@@ -8,7 +8,9 @@ pub fn records(mut file: &[u8]) -> Vec<Stored> {
     let mut field = || -> Option<Option<Vec<u8>>> {
         let (length, after) = file.split_first_chunk::<4>()?;
         file = after;
-        let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else { return Some(None) };
+        let Ok(length) = usize::try_from(i32::from_be_bytes(*length)) else {
+            return Some(None);
+        };
         let (bytes, after) = file.split_at(length);
         file = after;
         Some(Some(bytes.to_vec()))

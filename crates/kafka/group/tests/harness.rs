@@ -1,12 +1,13 @@
-//! A shard with a clock and a log, for tests. The test decides whether writes succeed, wait or fail.
+//! A shard with a clock and a log, for tests. The test decides whether writes succeed, wait or
+//! fail.
 
 use bytes::Bytes;
 use millstream_group::{
-    ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error, FetchRequest,
-    HeartbeatRequest, HeartbeatResponse, JoinRefused, JoinRequest, JoinResponse, LeaveRequest, LeaveResult,
-    LeavingMember, Now, OffsetCommit, PartitionResult, Partitions, PersisterRequest, PersisterResponse, Protocol,
-    RegexMatches, Reply, Resolve, Shard, ShareHeartbeatRequest, StoredRecord, SyncRequest, SyncResponse, Ticket,
-    Waiter, WriteError,
+    ByTopic, Change, ClusterWatch, CommitRequest, Config, ConsumerHeartbeatRequest, Effects, Error,
+    FetchRequest, HeartbeatRequest, HeartbeatResponse, JoinRefused, JoinRequest, JoinResponse,
+    LeaveRequest, LeaveResult, LeavingMember, Now, OffsetCommit, PartitionResult, Partitions,
+    PersisterRequest, PersisterResponse, Protocol, RegexMatches, Reply, Resolve, Shard,
+    ShareHeartbeatRequest, StoredRecord, SyncRequest, SyncResponse, Ticket, Waiter, WriteError,
 };
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -47,7 +48,10 @@ pub fn join_request(id: &str) -> JoinRequest {
         client_id: "client".into(),
         client_host: "/127.0.0.1".into(),
         protocol_type: "consumer".into(),
-        protocols: vec![Protocol { name: "range".into(), metadata: subscription(&["t"]) }],
+        protocols: vec![Protocol {
+            name: "range".into(),
+            metadata: subscription(&["t"]),
+        }],
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 60_000,
         requires_known_member: false,
@@ -84,7 +88,10 @@ pub fn commit_request(topic: &str, offset: i64) -> CommitRequest {
         generation: -1,
         has_member_epoch: true,
         retention_ms: None,
-        topics: vec![ByTopic { topic: topic.into(), partitions: vec![commit] }],
+        topics: vec![ByTopic {
+            topic: topic.into(),
+            partitions: vec![commit],
+        }],
     }
 }
 
@@ -111,7 +118,10 @@ impl Harness {
     }
 
     pub fn now(&self) -> Now {
-        Now { wall: TimestampMs(WALL_START + i64::try_from(self.now_ms).unwrap()), elapsed_ms: self.now_ms }
+        Now {
+            wall: TimestampMs(WALL_START + i64::try_from(self.now_ms).unwrap()),
+            elapsed_ms: self.now_ms,
+        }
     }
 
     fn waiter(&mut self) -> Waiter {
@@ -127,7 +137,10 @@ impl Harness {
         self.shares.extend(effects.shares);
         for (waiter, reply) in effects.replies {
             assert!(waiter.0 <= self.waiters, "a reply to nobody");
-            assert!(self.replies.insert(waiter, reply).is_none(), "{waiter:?} is answered twice");
+            assert!(
+                self.replies.insert(waiter, reply).is_none(),
+                "{waiter:?} is answered twice"
+            );
         }
         while self.writes_at_once && !self.held.is_empty() {
             self.settle(Ok(()));
@@ -163,7 +176,9 @@ impl Harness {
     pub fn reload(&mut self) {
         let mut shard = Shard::new(self.config.clone(), Arc::new(self.test_cluster.clone()));
         for record in &self.log {
-            shard.replay(Change::decode(&record.key, record.value.as_deref(), TimestampMs(0)).unwrap());
+            shard.replay(
+                Change::decode(&record.key, record.value.as_deref(), TimestampMs(0)).unwrap(),
+            );
         }
         self.shard = shard;
         self.held.clear();
@@ -182,7 +197,12 @@ impl Harness {
         waiter
     }
 
-    pub fn sync(&mut self, member: &str, generation: i32, assignments: &[(&str, &'static [u8])]) -> Waiter {
+    pub fn sync(
+        &mut self,
+        member: &str,
+        generation: i32,
+        assignments: &[(&str, &'static [u8])],
+    ) -> Waiter {
         self.sync_with(SyncRequest {
             group: GROUP.into(),
             member: member.into(),
@@ -190,7 +210,10 @@ impl Harness {
             generation,
             protocol_type: None,
             protocol: None,
-            assignments: assignments.iter().map(|(id, bytes)| ((*id).into(), Bytes::from_static(bytes))).collect(),
+            assignments: assignments
+                .iter()
+                .map(|(id, bytes)| ((*id).into(), Bytes::from_static(bytes)))
+                .collect(),
         })
     }
 
@@ -202,7 +225,12 @@ impl Harness {
     }
 
     pub fn heartbeat(&mut self, member: &str, generation: i32) -> Result<(), Error> {
-        let request = HeartbeatRequest { group: GROUP.into(), member: member.into(), instance: None, generation };
+        let request = HeartbeatRequest {
+            group: GROUP.into(),
+            member: member.into(),
+            instance: None,
+            generation,
+        };
         self.shard.heartbeat(&request, self.now())
     }
 
@@ -222,7 +250,10 @@ impl Harness {
         }
     }
 
-    pub fn consumer_heartbeat(&mut self, request: ConsumerHeartbeatRequest) -> Result<HeartbeatResponse, Error> {
+    pub fn consumer_heartbeat(
+        &mut self,
+        request: ConsumerHeartbeatRequest,
+    ) -> Result<HeartbeatResponse, Error> {
         let waiter = self.begin_heartbeat(request);
         self.heartbeat_response(waiter)
     }
@@ -241,32 +272,59 @@ impl Harness {
 
     /// Completes the last requested change of share partition state, with an error if `fails`.
     pub fn complete_persister_request(&mut self, fails: bool) -> PersisterRequest {
-        self.complete_persister_request_with(fails.then(|| Error::CoordinatorNotAvailable { group: GROUP.into() }))
+        self.complete_persister_request_with(fails.then(|| Error::CoordinatorNotAvailable {
+            group: GROUP.into(),
+        }))
     }
 
     /// Completes the last requested change of share partition state, or rejects it with this error.
     pub fn complete_persister_request_with(&mut self, refused: Option<Error>) -> PersisterRequest {
-        let work = self.shares.pop().expect("the share coordinator is asked something");
+        let work = self
+            .shares
+            .pop()
+            .expect("the share coordinator is asked something");
         let mut partitions = Partitions::new();
         let group = match &work {
             PersisterRequest::Initialize { group, starts, .. } => {
                 for one in starts {
-                    partitions.entry(one.topic).or_default().insert(one.partition);
+                    partitions
+                        .entry(one.topic)
+                        .or_default()
+                        .insert(one.partition);
                 }
                 group.clone()
             }
-            PersisterRequest::Delete { group, partitions: all }
-            | PersisterRequest::Forget { group, partitions: all } => {
+            PersisterRequest::Delete {
+                group,
+                partitions: all,
+            }
+            | PersisterRequest::Forget {
+                group,
+                partitions: all,
+            } => {
                 partitions.clone_from(all);
                 group.clone()
             }
         };
         let response = match refused {
-            None => PersisterResponse { done: partitions, ..PersisterResponse::default() },
+            None => PersisterResponse {
+                done: partitions,
+                ..PersisterResponse::default()
+            },
             Some(error) => {
-                let each = |of: BTreeSet<i32>| of.into_iter().map(|partition| (partition, error.clone())).collect();
-                let failed = partitions.into_iter().map(|(topic, of)| (topic, each(of))).collect();
-                PersisterResponse { failed, ..PersisterResponse::default() }
+                let each = |of: BTreeSet<i32>| {
+                    of.into_iter()
+                        .map(|partition| (partition, error.clone()))
+                        .collect()
+                };
+                let failed = partitions
+                    .into_iter()
+                    .map(|(topic, of)| (topic, each(of)))
+                    .collect();
+                PersisterResponse {
+                    failed,
+                    ..PersisterResponse::default()
+                }
             }
         };
         let effects = self.shard.persister_completed(&group, response, self.now());
@@ -275,7 +333,11 @@ impl Harness {
     }
 
     pub fn partitions_of(&self, topic: &str) -> i32 {
-        self.test_cluster.latest().topic(topic).expect("the topic is there").partitions
+        self.test_cluster
+            .latest()
+            .topic(topic)
+            .expect("the topic is there")
+            .partitions
     }
 
     pub fn name_of(&self, topic: millstream_types::TopicId) -> Option<String> {
@@ -284,10 +346,16 @@ impl Harness {
 
     /// Completes the requested pattern matches.
     pub fn match_patterns(&mut self) {
-        for Resolve { group, patterns, .. } in std::mem::take(&mut self.resolve) {
+        for Resolve {
+            group, patterns, ..
+        } in std::mem::take(&mut self.resolve)
+        {
             let cluster = self.test_cluster.latest();
             let topics = millstream_group::resolve(&patterns, &cluster.names());
-            let matched = RegexMatches { version: cluster.version(), topics };
+            let matched = RegexMatches {
+                version: cluster.version(),
+                topics,
+            };
             let effects = self.shard.resolved(&group, matched, self.now());
             self.absorb(effects);
         }
@@ -296,10 +364,20 @@ impl Harness {
     pub fn begin_leave(&mut self, members: &[(&str, Option<&str>)]) -> Waiter {
         let members = members
             .iter()
-            .map(|(member, instance)| LeavingMember { member: (*member).into(), instance: instance.map(str::to_owned) })
+            .map(|(member, instance)| LeavingMember {
+                member: (*member).into(),
+                instance: instance.map(str::to_owned),
+            })
             .collect();
         let waiter = self.waiter();
-        let effects = self.shard.leave(&LeaveRequest { group: GROUP.into(), members }, waiter, self.now());
+        let effects = self.shard.leave(
+            &LeaveRequest {
+                group: GROUP.into(),
+                members,
+            },
+            waiter,
+            self.now(),
+        );
         self.absorb(effects);
         waiter
     }
@@ -342,9 +420,16 @@ impl Harness {
 
     /// Committed offset of partition 0 of `topic`, or -1.
     pub fn fetched(&self, topic: &str) -> i64 {
-        let topics = Some(vec![ByTopic { topic: topic.to_owned(), partitions: vec![0] }]);
-        let fetched =
-            self.shard.fetch(&FetchRequest { group: GROUP.into(), topics, member: None, require_stable: false });
+        let topics = Some(vec![ByTopic {
+            topic: topic.to_owned(),
+            partitions: vec![0],
+        }]);
+        let fetched = self.shard.fetch(&FetchRequest {
+            group: GROUP.into(),
+            topics,
+            member: None,
+            require_stable: false,
+        });
         fetched.unwrap()[0].partitions[0].offset.0
     }
 
@@ -388,7 +473,8 @@ impl Harness {
         !self.replies.contains_key(&waiter)
     }
 
-    /// Creates a stable group with `count` members. Returns their ids, the leader's first, and the generation.
+    /// Creates a stable group with `count` members. Returns their ids, the leader's first, and the
+    /// generation.
     pub fn stable(&mut self, count: usize) -> (Vec<String>, i32) {
         let joins: Vec<Waiter> = (0..count).map(|_| self.join(join_request(""))).collect();
         self.advance(self.config.initial_rebalance_delay_ms * if count > 1 { 2 } else { 1 });
@@ -399,7 +485,9 @@ impl Harness {
         let generation = joined[0].generation;
         for id in ids.iter().rev() {
             let assignments: Vec<(&str, &'static [u8])> = if *id == leader {
-                ids.iter().map(|id| (id.as_str(), b"part".as_slice())).collect()
+                ids.iter()
+                    .map(|id| (id.as_str(), b"part".as_slice()))
+                    .collect()
             } else {
                 Vec::new()
             };

@@ -4,8 +4,8 @@ use crate::golden::{Stored, records};
 use bytes::Bytes;
 use millstream_group::layout::{Change, Committed, StoredGroup, StoredMember};
 use millstream_group::{
-    ClassicMember, ConsumerChange, Current, GroupEpoch, MemberMetadata, MemberState, Owned, Partitions, Protocol,
-    Resolved, ShareTopics, SharedTopic, TargetEpoch,
+    ClassicMember, ConsumerChange, Current, GroupEpoch, MemberMetadata, MemberState, Owned,
+    Partitions, Protocol, Resolved, ShareTopics, SharedTopic, TargetEpoch,
 };
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use proptest::prelude::*;
@@ -29,20 +29,28 @@ fn committed(epoch: i32, expires_at: Option<i64>) -> Committed {
 }
 
 fn offset(committed: Option<Committed>) -> Change {
-    Change::Offset { group: "grüppe".into(), topic: "a.topic".into(), partition: 7, committed }
+    Change::Offset {
+        group: "grüppe".into(),
+        topic: "a.topic".into(),
+        partition: 7,
+        committed,
+    }
 }
 
 fn group(version: i16) -> Change {
-    let member = |id: &str, instance: Option<&str>, client: &str, host: &str, timeouts: (i32, i32)| StoredMember {
-        member: id.into(),
-        instance: instance.filter(|_| version >= 3).map(str::to_owned),
-        client_id: client.into(),
-        client_host: host.into(),
-        rebalance_timeout_ms: if version >= 1 { timeouts.0 } else { timeouts.1 },
-        session_timeout_ms: timeouts.1,
-        subscription: Bytes::new(),
-        assignment: Bytes::new(),
-    };
+    let member =
+        |id: &str, instance: Option<&str>, client: &str, host: &str, timeouts: (i32, i32)| {
+            StoredMember {
+                member: id.into(),
+                instance: instance.filter(|_| version >= 3).map(str::to_owned),
+                client_id: client.into(),
+                client_host: host.into(),
+                rebalance_timeout_ms: if version >= 1 { timeouts.0 } else { timeouts.1 },
+                session_timeout_ms: timeouts.1,
+                subscription: Bytes::new(),
+                assignment: Bytes::new(),
+            }
+        };
     let first = StoredMember {
         subscription: Bytes::from_static(&[1, 2, 3]),
         assignment: Bytes::from_static(&[4, 5]),
@@ -56,7 +64,10 @@ fn group(version: i16) -> Change {
         state_since: (version >= 2).then_some(TimestampMs(1_767_225_600_001)),
         members: vec![first, member("m-2", None, "", "/::1", (1, 6_000))],
     };
-    Change::Group { group: "grüppe".into(), stored: Some(stored) }
+    Change::Group {
+        group: "grüppe".into(),
+        stored: Some(stored),
+    }
 }
 
 fn expected() -> Vec<Change> {
@@ -66,7 +77,10 @@ fn expected() -> Vec<Change> {
         metadata: String::new(),
         committed_at: TimestampMs(2),
         expires_at: None,
-        topic_id: TopicId(Uuid::from_u64_pair(0x0123_4567_89ab_cdef, 0x1122_3344_5566_7788)),
+        topic_id: TopicId(Uuid::from_u64_pair(
+            0x0123_4567_89ab_cdef,
+            0x1122_3344_5566_7788,
+        )),
     };
     let legacy = Committed {
         offset: Offset(9),
@@ -92,12 +106,29 @@ fn expected() -> Vec<Change> {
         offset(Some(committed(5, None))),
         offset(Some(named)),
         offset(None),
-        Change::Offset { group: "g".into(), topic: "t".into(), partition: 0, committed: Some(legacy) },
+        Change::Offset {
+            group: "g".into(),
+            topic: "t".into(),
+            partition: 0,
+            committed: Some(legacy),
+        },
     ];
     expected.extend((0..=4).map(group));
-    expected.push(Change::Group { group: "grüppe".into(), stored: Some(empty) });
-    expected.push(Change::Group { group: "grüppe".into(), stored: None });
-    expected.push(consumer("x", ConsumerChange::Group(Some(GroupEpoch { epoch: 1, metadata_hash: 0 }))));
+    expected.push(Change::Group {
+        group: "grüppe".into(),
+        stored: Some(empty),
+    });
+    expected.push(Change::Group {
+        group: "grüppe".into(),
+        stored: None,
+    });
+    expected.push(consumer(
+        "x",
+        ConsumerChange::Group(Some(GroupEpoch {
+            epoch: 1,
+            metadata_hash: 0,
+        })),
+    ));
     expected.extend(consumer_group_changes());
     expected.extend(share_group_changes());
     expected.push(Change::Other(17));
@@ -105,7 +136,10 @@ fn expected() -> Vec<Change> {
 }
 
 fn consumer(group: &str, change: ConsumerChange) -> Change {
-    Change::Consumer { group: group.into(), change }
+    Change::Consumer {
+        group: group.into(),
+        change,
+    }
 }
 
 fn topic(last: u64) -> TopicId {
@@ -129,7 +163,10 @@ fn two_members() -> (MemberMetadata, MemberMetadata) {
         assignor: Some("uniform".into()),
         classic: None,
     };
-    let range = Protocol { name: "range".into(), metadata: Bytes::from_static(&[1, 2, 3]) };
+    let range = Protocol {
+        name: "range".into(),
+        metadata: Bytes::from_static(&[1, 2, 3]),
+    };
     // Fields that are not set in Kafka's classes are empty strings.
     let empty = || Some(String::new());
     let classic = MemberMetadata {
@@ -140,17 +177,24 @@ fn two_members() -> (MemberMetadata, MemberMetadata) {
         client_host: "/::1".into(),
         topics: names(&["a"]),
         rebalance_timeout_ms: -1,
-        classic: Some(ClassicMember { session_timeout_ms: 45_000, protocols: vec![range] }),
+        classic: Some(ClassicMember {
+            session_timeout_ms: 45_000,
+            protocols: vec![range],
+        }),
         ..MemberMetadata::default()
     };
     (new, classic)
 }
 
 fn consumer_group_changes() -> Vec<Change> {
-    let (first, second) = (topic(0x1122_3344_5566_7788), topic(0x1122_3344_5566_7789));
-    let (one, two): (Arc<str>, Arc<str>) = ("m-1".into(), "m-2".into());
+    let first = topic(0x1122_3344_5566_7788);
+    let second = topic(0x1122_3344_5566_7789);
+    let one: Arc<str> = "m-1".into();
+    let two: Arc<str> = "m-2".into();
     let (new, classic) = two_members();
-    let owned = |topic, partitions: &[(i32, i32)]| Owned::from([(topic, partitions.iter().copied().collect())]);
+    let owned = |topic, partitions: &[(i32, i32)]| {
+        Owned::from([(topic, partitions.iter().copied().collect())])
+    };
     let unrevoked = Current {
         epoch: 7,
         previous_epoch: 6,
@@ -168,9 +212,19 @@ fn consumer_group_changes() -> Vec<Change> {
     };
     let target = Partitions::from([(first, [0, 2].into()), (second, [1].into())]);
     let at = TimestampMs(1_767_225_600_000);
-    let resolved = Resolved { topics: names(&["xa", "xb"]), version: 12, at };
+    let resolved = Resolved {
+        topics: names(&["xa", "xb"]),
+        version: 12,
+        at,
+    };
     let regex: Arc<str> = "x.*".into();
-    let mut changes = vec![consumer("grüppe", ConsumerChange::Group(Some(GroupEpoch { epoch: 7, metadata_hash: -5 })))];
+    let mut changes = vec![consumer(
+        "grüppe",
+        ConsumerChange::Group(Some(GroupEpoch {
+            epoch: 7,
+            metadata_hash: -5,
+        })),
+    )];
     let rest = [
         ConsumerChange::Group(None),
         ConsumerChange::Topics(true),
@@ -193,7 +247,8 @@ fn consumer_group_changes() -> Vec<Change> {
 }
 
 fn share_group_changes() -> Vec<Change> {
-    let (first, second) = (topic(0x1122_3344_5566_7788), topic(0x1122_3344_5566_7789));
+    let first = topic(0x1122_3344_5566_7788);
+    let second = topic(0x1122_3344_5566_7789);
     let one: Arc<str> = "m-1".into();
     let member = share_member();
     let current = Current {
@@ -204,7 +259,10 @@ fn share_group_changes() -> Vec<Change> {
         revoking: Owned::new(),
     };
     let shared = |partitions: &[i32]| {
-        let topic = SharedTopic { name: "a".into(), partitions: partitions.iter().copied().collect() };
+        let topic = SharedTopic {
+            name: "a".into(),
+            partitions: partitions.iter().copied().collect(),
+        };
         [(first, topic)].into()
     };
     let shares = ShareTopics {
@@ -213,18 +271,48 @@ fn share_group_changes() -> Vec<Change> {
         deleting: [(second, "b".to_owned())].into(),
     };
     let target = Partitions::from([(first, [0, 2].into()), (second, [1].into())]);
-    let of = |group: &str, change| Change::Share { group: group.into(), change };
+    let of = |group: &str, change| Change::Share {
+        group: group.into(),
+        change,
+    };
     vec![
-        of("s", ConsumerChange::Group(Some(GroupEpoch { epoch: 1, metadata_hash: 0 }))),
-        of("s", ConsumerChange::Member(one.clone(), Some(Arc::new(member)))),
+        of(
+            "s",
+            ConsumerChange::Group(Some(GroupEpoch {
+                epoch: 1,
+                metadata_hash: 0,
+            })),
+        ),
+        of(
+            "s",
+            ConsumerChange::Member(one.clone(), Some(Arc::new(member))),
+        ),
         of("s", ConsumerChange::Member(one.clone(), None)),
-        of("grüppe", ConsumerChange::Group(Some(GroupEpoch { epoch: 7, metadata_hash: -5 }))),
+        of(
+            "grüppe",
+            ConsumerChange::Group(Some(GroupEpoch {
+                epoch: 7,
+                metadata_hash: -5,
+            })),
+        ),
         of("s", ConsumerChange::Group(None)),
-        of("s", ConsumerChange::TargetEpoch(Some(TargetEpoch { epoch: 7, at: TimestampMs(1_767_225_600_000) }))),
+        of(
+            "s",
+            ConsumerChange::TargetEpoch(Some(TargetEpoch {
+                epoch: 7,
+                at: TimestampMs(1_767_225_600_000),
+            })),
+        ),
         of("s", ConsumerChange::TargetEpoch(None)),
-        of("s", ConsumerChange::Target(one.clone(), Some(Arc::new(target)))),
+        of(
+            "s",
+            ConsumerChange::Target(one.clone(), Some(Arc::new(target))),
+        ),
         of("s", ConsumerChange::Target(one.clone(), None)),
-        of("s", ConsumerChange::Current(one.clone(), Some(Arc::new(current)))),
+        of(
+            "s",
+            ConsumerChange::Current(one.clone(), Some(Arc::new(current))),
+        ),
         of("s", ConsumerChange::Current(one, None)),
         of("s", ConsumerChange::Shares(Some(Arc::new(shares)))),
         of("s", ConsumerChange::Shares(None)),
@@ -247,34 +335,53 @@ fn decode((key, value): &Stored) -> Result<Change, millstream_group::Error> {
 
 #[test]
 fn every_version_kafka_wrote_is_read() {
-    let read: Vec<Change> = golden().iter().map(|record| decode(record).unwrap()).collect();
+    let read: Vec<Change> = golden()
+        .iter()
+        .map(|record| decode(record).unwrap())
+        .collect();
     assert_eq!(read, expected());
 }
 
 #[test]
 fn encoding_matches_kafkas() {
-    // Records that Kafka 4.3 would write: an offset with an expiration time (1), without one (4), with a topic id (5),
-    // its tombstone (6), a generation (11), an empty group (13) and its tombstone (14).
-    let (golden, changes) = (golden(), expected());
-    // Records of the consumer protocol, except the one that only Kafka 4.0 wrote (18) and the one without assignment
-    // epochs (28).
+    // Records that Kafka 4.3 would write: an offset with an expiration time (1), without one (4),
+    // with a topic id (5), its tombstone (6), a generation (11), an empty group (13) and its
+    // tombstone (14).
+    let golden = golden();
+    let changes = expected();
+    // Records of the consumer protocol, except the one that only Kafka 4.0 wrote (18) and the one
+    // without assignment epochs (28).
     let new = (15..=31).filter(|index| ![18, 28].contains(index));
     for index in [1, 4, 5, 6, 11, 13, 14].into_iter().chain(new) {
         let written = changes[index].encode().unwrap();
-        let written = (written.key.to_vec(), written.value.map(|value| value.to_vec()));
+        let written = (
+            written.key.to_vec(),
+            written.value.map(|value| value.to_vec()),
+        );
         assert_eq!(written, golden[index], "record {index}");
     }
 }
 
 #[test]
 fn a_record_cut_anywhere_is_refused_with_the_field() {
-    for (key, value) in golden().iter().take(45).enumerate().filter(|(index, _)| *index != 18).map(|(_, record)| record)
+    for (key, value) in golden()
+        .iter()
+        .take(45)
+        .enumerate()
+        .filter(|(index, _)| *index != 18)
+        .map(|(_, record)| record)
     {
         let Some(value) = value else { continue };
         for cut in 0..value.len() {
             let error = Change::decode(key, Some(&value[..cut]), TimestampMs(5)).unwrap_err();
             assert!(
-                matches!(error, millstream_group::Error::CorruptRecord { timestamp: TimestampMs(5), .. }),
+                matches!(
+                    error,
+                    millstream_group::Error::CorruptRecord {
+                        timestamp: TimestampMs(5),
+                        ..
+                    }
+                ),
                 "{error}"
             );
         }
@@ -295,7 +402,10 @@ fn a_value_of_a_newer_version_is_refused() {
 
 #[test]
 fn a_string_too_long_for_the_layout_is_not_written() {
-    let change = Change::Group { group: "g".repeat(40_000), stored: None };
+    let change = Change::Group {
+        group: "g".repeat(40_000),
+        stored: None,
+    };
     assert_eq!(change.encode(), None);
 }
 
@@ -304,8 +414,15 @@ fn text() -> impl Strategy<Value = String> {
 }
 
 fn any_committed() -> impl Strategy<Value = Committed> {
-    (any::<i64>(), -1..i32::MAX, text(), any::<i64>(), prop::option::of(0..i64::MAX), any::<u128>()).prop_map(
-        |(offset, epoch, metadata, at, expires, id)| Committed {
+    (
+        any::<i64>(),
+        -1..i32::MAX,
+        text(),
+        any::<i64>(),
+        prop::option::of(0..i64::MAX),
+        any::<u128>(),
+    )
+        .prop_map(|(offset, epoch, metadata, at, expires, id)| Committed {
             offset: Offset(offset),
             // The only version with an expiration time has neither a leader epoch nor a topic id.
             leader_epoch: LeaderEpoch(if expires.is_some() { -1 } else { epoch }),
@@ -313,29 +430,57 @@ fn any_committed() -> impl Strategy<Value = Committed> {
             committed_at: TimestampMs(at),
             expires_at: expires.map(TimestampMs),
             topic_id: TopicId(Uuid::from_u128(if expires.is_some() { 0 } else { id })),
-        },
-    )
+        })
 }
 
 fn any_member() -> impl Strategy<Value = StoredMember> {
     let bytes = || prop::collection::vec(any::<u8>(), 0..50).prop_map(Bytes::from);
-    (text(), prop::option::of(text()), text(), text(), 0..i32::MAX, 0..i32::MAX, bytes(), bytes()).prop_map(
-        |(member, instance, client_id, client_host, rebalance, session, subscription, assignment)| StoredMember {
-            member,
-            instance,
-            client_id,
-            client_host,
-            rebalance_timeout_ms: rebalance,
-            session_timeout_ms: session,
-            subscription,
-            assignment,
-        },
+    (
+        text(),
+        prop::option::of(text()),
+        text(),
+        text(),
+        0..i32::MAX,
+        0..i32::MAX,
+        bytes(),
+        bytes(),
     )
+        .prop_map(
+            |(
+                member,
+                instance,
+                client_id,
+                client_host,
+                rebalance,
+                session,
+                subscription,
+                assignment,
+            )| StoredMember {
+                member,
+                instance,
+                client_id,
+                client_host,
+                rebalance_timeout_ms: rebalance,
+                session_timeout_ms: session,
+                subscription,
+                assignment,
+            },
+        )
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
-    let offset = (text(), text(), any::<i32>(), prop::option::of(any_committed()))
-        .prop_map(|(group, topic, partition, committed)| Change::Offset { group, topic, partition, committed });
+    let offset = (
+        text(),
+        text(),
+        any::<i32>(),
+        prop::option::of(any_committed()),
+    )
+        .prop_map(|(group, topic, partition, committed)| Change::Offset {
+            group,
+            topic,
+            partition,
+            committed,
+        });
     let stored = (
         text(),
         any::<i32>(),
@@ -344,15 +489,18 @@ fn any_change() -> impl Strategy<Value = Change> {
         0..i64::MAX,
         prop::collection::vec(any_member(), 0..5),
     )
-        .prop_map(|(protocol_type, generation, protocol, leader, since, members)| StoredGroup {
-            protocol_type,
-            generation,
-            protocol,
-            leader,
-            state_since: Some(TimestampMs(since)),
-            members,
-        });
-    let group = (text(), prop::option::of(stored)).prop_map(|(group, stored)| Change::Group { group, stored });
+        .prop_map(
+            |(protocol_type, generation, protocol, leader, since, members)| StoredGroup {
+                protocol_type,
+                generation,
+                protocol,
+                leader,
+                state_since: Some(TimestampMs(since)),
+                members,
+            },
+        );
+    let group = (text(), prop::option::of(stored))
+        .prop_map(|(group, stored)| Change::Group { group, stored });
     prop_oneof![offset, group]
 }
 

@@ -2,8 +2,8 @@
 
 use crate::harness::{GROUP, Harness, commit_request, join_request};
 use millstream_group::{
-    ByTopic, CommitRequest, Config, Error, FetchRequest, GroupState, JoinRequest, ListFilter, OffsetDeleteRequest,
-    Reply, Waiter, WriteError,
+    ByTopic, CommitRequest, Config, Error, FetchRequest, GroupState, JoinRequest, ListFilter,
+    OffsetDeleteRequest, Reply, Waiter, WriteError,
 };
 
 const MINUTE: u64 = 60_000;
@@ -11,24 +11,46 @@ const MINUTE: u64 = 60_000;
 const CHECK: u64 = 10 * MINUTE;
 
 fn harness() -> Harness {
-    Harness::new(Config { offsets_retention_ms: 60 * MINUTE as i64, ..Config::default() })
+    Harness::new(Config {
+        offsets_retention_ms: 60 * MINUTE as i64,
+        ..Config::default()
+    })
 }
 
 fn member_commit(member: &str, generation: i32, offset: i64) -> CommitRequest {
-    CommitRequest { member: member.into(), generation, ..commit_request("t", offset) }
+    CommitRequest {
+        member: member.into(),
+        generation,
+        ..commit_request("t", offset)
+    }
 }
 
 fn is_done(harness: &Harness, waiter: Waiter) -> bool {
-    harness
-        .offsets(waiter)
-        .is_ok_and(|topics| topics.iter().flat_map(|topic| &topic.partitions).all(|one| one.result.is_ok()))
+    harness.offsets(waiter).is_ok_and(|topics| {
+        topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .all(|one| one.result.is_ok())
+    })
 }
 
 fn delete_offsets(harness: &mut Harness, topic: &str, partition: i32) -> Result<(), Error> {
-    let topics = vec![ByTopic { topic: topic.into(), partitions: vec![partition] }];
-    let request = OffsetDeleteRequest { group: GROUP.into(), topics };
-    let mut effects = harness.shard.delete_offsets(&request, Waiter(0), harness.now());
-    let Some(index) = effects.replies.iter().position(|(waiter, _)| *waiter == Waiter(0)) else {
+    let topics = vec![ByTopic {
+        topic: topic.into(),
+        partitions: vec![partition],
+    }];
+    let request = OffsetDeleteRequest {
+        group: GROUP.into(),
+        topics,
+    };
+    let mut effects = harness
+        .shard
+        .delete_offsets(&request, Waiter(0), harness.now());
+    let Some(index) = effects
+        .replies
+        .iter()
+        .position(|(waiter, _)| *waiter == Waiter(0))
+    else {
         assert!(harness.writes_at_once && effects.writes.len() == 1);
         let write = effects.writes.remove(0);
         harness.log.extend(write.records);
@@ -66,7 +88,12 @@ fn an_offset_that_could_not_be_stored_is_never_seen() {
     harness.writes_at_once = false;
     let commit = harness.commit(commit_request("t", 5));
     harness.settle(Err(WriteError::NotAvailable));
-    assert_eq!(harness.offsets(commit), Err(Error::CoordinatorNotAvailable { group: GROUP.into() }));
+    assert_eq!(
+        harness.offsets(commit),
+        Err(Error::CoordinatorNotAvailable {
+            group: GROUP.into()
+        })
+    );
     assert_eq!((harness.fetched("t"), harness.shard.group_count()), (-1, 0));
 }
 
@@ -74,23 +101,44 @@ fn an_offset_that_could_not_be_stored_is_never_seen() {
 fn commits_are_checked_against_member_generation_and_state() {
     let mut harness = harness();
     let none = harness.commit(member_commit("m", 1, 5));
-    assert_eq!(harness.offsets(none), Err(Error::GroupIdNotFound { group: GROUP.into() }), "no such group");
+    assert_eq!(
+        harness.offsets(none),
+        Err(Error::GroupIdNotFound {
+            group: GROUP.into()
+        }),
+        "no such group"
+    );
     let (ids, generation) = harness.stable(1);
     let good = harness.commit(member_commit(&ids[0], generation, 5));
     assert!(is_done(&harness, good));
-    let unknown = |member: &str| Error::UnknownMemberId { group: GROUP.into(), member: member.into() };
+    let unknown = |member: &str| Error::UnknownMemberId {
+        group: GROUP.into(),
+        member: member.into(),
+    };
     let table = [
-        ("unknown member", member_commit("m", generation, 6), unknown("m")),
+        (
+            "unknown member",
+            member_commit("m", generation, 6),
+            unknown("m"),
+        ),
         ("without membership", commit_request("t", 6), unknown("")),
         (
             "another generation",
             member_commit(&ids[0], 0, 6),
-            Error::IllegalGeneration { group: GROUP.into(), sent: 0, current: 1 },
+            Error::IllegalGeneration {
+                group: GROUP.into(),
+                sent: 0,
+                current: 1,
+            },
         ),
         (
             "a member without a generation",
             member_commit(&ids[0], -1, 6),
-            Error::IllegalGeneration { group: GROUP.into(), sent: -1, current: 1 },
+            Error::IllegalGeneration {
+                group: GROUP.into(),
+                sent: -1,
+                current: 1,
+            },
         ),
     ];
     for (name, request, expected) in table {
@@ -99,10 +147,18 @@ fn commits_are_checked_against_member_generation_and_state() {
     }
     harness.join(join_request(""));
     let preparing = harness.commit(member_commit(&ids[0], generation, 7));
-    assert!(is_done(&harness, preparing), "members commit before they join again");
+    assert!(
+        is_done(&harness, preparing),
+        "members commit before they join again"
+    );
     harness.join(join_request(&ids[0]));
     let completing = harness.commit(member_commit(&ids[0], 2, 8));
-    assert_eq!(harness.offsets(completing), Err(Error::RebalanceInProgress { group: GROUP.into() }));
+    assert_eq!(
+        harness.offsets(completing),
+        Err(Error::RebalanceInProgress {
+            group: GROUP.into()
+        })
+    );
     assert_eq!(harness.fetched("t"), 7);
 }
 
@@ -134,8 +190,21 @@ fn metadata_over_the_limit_is_refused_for_its_partition_only() {
     (long.partition, long.metadata) = (1, "x".repeat(4_097));
     request.topics[0].partitions.push(long);
     let commit = harness.commit(request);
-    let results: Vec<_> = harness.offsets(commit).unwrap()[0].partitions.iter().map(|one| one.result.clone()).collect();
-    assert_eq!(results, [Ok(()), Err(Error::OffsetMetadataTooLarge { bytes: 4_097, max: 4_096 })]);
+    let results: Vec<_> = harness.offsets(commit).unwrap()[0]
+        .partitions
+        .iter()
+        .map(|one| one.result.clone())
+        .collect();
+    assert_eq!(
+        results,
+        [
+            Ok(()),
+            Err(Error::OffsetMetadataTooLarge {
+                bytes: 4_097,
+                max: 4_096
+            })
+        ]
+    );
     assert_eq!(harness.fetched("t"), 5);
 }
 
@@ -146,13 +215,26 @@ fn all_offsets_are_fetched_when_no_topic_is_named() {
     harness.commit(commit_request("a", 1));
     let all = harness
         .shard
-        .fetch(&FetchRequest { group: GROUP.into(), topics: None, member: None, require_stable: true })
+        .fetch(&FetchRequest {
+            group: GROUP.into(),
+            topics: None,
+            member: None,
+            require_stable: true,
+        })
         .unwrap();
-    let seen: Vec<_> = all.iter().map(|topic| (topic.topic.as_str(), topic.partitions[0].offset.0)).collect();
+    let seen: Vec<_> = all
+        .iter()
+        .map(|topic| (topic.topic.as_str(), topic.partitions[0].offset.0))
+        .collect();
     assert_eq!(seen, [("a", 1), ("b", 2)]);
     let unknown = harness
         .shard
-        .fetch(&FetchRequest { group: "h".into(), topics: None, member: None, require_stable: false })
+        .fetch(&FetchRequest {
+            group: "h".into(),
+            topics: None,
+            member: None,
+            require_stable: false,
+        })
         .unwrap();
     assert!(unknown.is_empty());
 }
@@ -211,16 +293,27 @@ fn a_topic_that_a_group_no_longer_reads_expires() {
 #[test]
 fn offsets_of_a_group_without_a_name_are_not_deleted() {
     let mut harness = harness();
-    let request = OffsetDeleteRequest { group: String::new(), topics: Vec::new() };
-    let effects = harness.shard.delete_offsets(&request, Waiter(0), harness.now());
+    let request = OffsetDeleteRequest {
+        group: String::new(),
+        topics: Vec::new(),
+    };
+    let effects = harness
+        .shard
+        .delete_offsets(&request, Waiter(0), harness.now());
     assert_eq!(result_of(&effects.replies[0].1), Err(Error::InvalidGroupId));
 }
 
 #[test]
 fn request_retention_overrides_the_default() {
     let mut harness = harness();
-    harness.commit(CommitRequest { retention_ms: Some(5 * MINUTE as i64), ..commit_request("short", 1) });
-    harness.commit(CommitRequest { retention_ms: Some(500 * MINUTE as i64), ..commit_request("long", 1) });
+    harness.commit(CommitRequest {
+        retention_ms: Some(5 * MINUTE as i64),
+        ..commit_request("short", 1)
+    });
+    harness.commit(CommitRequest {
+        retention_ms: Some(500 * MINUTE as i64),
+        ..commit_request("long", 1)
+    });
     harness.reload();
     harness.advance(60 * MINUTE + CHECK);
     assert_eq!((harness.fetched("short"), harness.fetched("long")), (-1, 1));
@@ -235,8 +328,17 @@ fn a_group_is_deleted_with_its_offsets() {
     assert_eq!(
         harness.deleted(refused),
         [
-            (GROUP.into(), Err(Error::NonEmptyGroup { group: GROUP.into(), state: GroupState::Stable })),
-            ("h".into(), Err(Error::GroupIdNotFound { group: "h".into() })),
+            (
+                GROUP.into(),
+                Err(Error::NonEmptyGroup {
+                    group: GROUP.into(),
+                    state: GroupState::Stable
+                })
+            ),
+            (
+                "h".into(),
+                Err(Error::GroupIdNotFound { group: "h".into() })
+            ),
         ]
     );
     harness.leave(&[(&ids[0], None)]).unwrap();
@@ -254,11 +356,23 @@ fn deletion_blocks_requests_and_is_undone_on_failure() {
     harness.writes_at_once = false;
     let deleting = harness.delete(&[GROUP]);
     let commit = harness.commit(commit_request("t", 2));
-    assert_eq!(harness.offsets(commit), Err(Error::CoordinatorNotAvailable { group: GROUP.into() }));
+    assert_eq!(
+        harness.offsets(commit),
+        Err(Error::CoordinatorNotAvailable {
+            group: GROUP.into()
+        })
+    );
     let join = harness.join(join_request(""));
-    assert_eq!(harness.join_error(join).error, Error::CoordinatorNotAvailable { group: GROUP.into() });
+    assert_eq!(
+        harness.join_error(join).error,
+        Error::CoordinatorNotAvailable {
+            group: GROUP.into()
+        }
+    );
     harness.settle(Err(WriteError::NotAvailable));
-    let error = Error::CoordinatorNotAvailable { group: GROUP.into() };
+    let error = Error::CoordinatorNotAvailable {
+        group: GROUP.into(),
+    };
     assert_eq!(harness.deleted(deleting), [(GROUP.into(), Err(error))]);
     assert_eq!(harness.fetched("t"), 1);
     harness.writes_at_once = true;
@@ -283,41 +397,83 @@ fn pending_commit_is_deleted_with_its_group() {
 #[test]
 fn offsets_are_deleted_unless_their_topic_is_read() {
     let mut harness = harness();
-    assert_eq!(delete_offsets(&mut harness, "t", 0), Err(Error::GroupIdNotFound { group: GROUP.into() }));
+    assert_eq!(
+        delete_offsets(&mut harness, "t", 0),
+        Err(Error::GroupIdNotFound {
+            group: GROUP.into()
+        })
+    );
     harness.commit(commit_request("old", 1));
     let (ids, generation) = harness.stable(1);
     harness.commit(member_commit(&ids[0], generation, 1));
-    let subscribed = Error::GroupSubscribedToTopic { group: GROUP.into(), topic: "t".into() };
+    let subscribed = Error::GroupSubscribedToTopic {
+        group: GROUP.into(),
+        topic: "t".into(),
+    };
     assert_eq!(delete_offsets(&mut harness, "t", 0), Err(subscribed));
     assert_eq!(delete_offsets(&mut harness, "old", 0), Ok(()));
-    assert_eq!(delete_offsets(&mut harness, "old", 5), Ok(()), "what is not there is as good as deleted");
+    assert_eq!(
+        delete_offsets(&mut harness, "old", 5),
+        Ok(()),
+        "what is not there is as good as deleted"
+    );
     assert_eq!((harness.fetched("old"), harness.fetched("t")), (-1, 1));
 }
 
 #[test]
 fn offsets_of_an_active_group_of_another_type_are_not_deleted() {
     let mut harness = harness();
-    harness.join(JoinRequest { protocol_type: "connect".into(), ..join_request("") });
+    harness.join(JoinRequest {
+        protocol_type: "connect".into(),
+        ..join_request("")
+    });
     let state = GroupState::PreparingRebalance;
-    assert_eq!(delete_offsets(&mut harness, "t", 0), Err(Error::NonEmptyGroup { group: GROUP.into(), state }));
+    assert_eq!(
+        delete_offsets(&mut harness, "t", 0),
+        Err(Error::NonEmptyGroup {
+            group: GROUP.into(),
+            state
+        })
+    );
 }
 
 #[test]
 fn deleted_topics_are_forgotten_by_every_group() {
     let mut harness = harness();
     harness.commit(commit_request("t", 1));
-    harness.commit(CommitRequest { group: "h".into(), ..commit_request("t", 2) });
+    harness.commit(CommitRequest {
+        group: "h".into(),
+        ..commit_request("t", 2)
+    });
     harness.commit(commit_request("u", 3));
     harness.commit(commit_request("v", 4));
     let deleted = harness.topics_deleted(&["t", "v", "w"]);
     assert_eq!(harness.deleted(deleted).len(), 3);
-    assert_eq!((harness.fetched("t"), harness.fetched("u"), harness.fetched("v")), (-1, 3, -1));
+    assert_eq!(
+        (
+            harness.fetched("t"),
+            harness.fetched("u"),
+            harness.fetched("v")
+        ),
+        (-1, 3, -1)
+    );
     let again = harness.topics_deleted(&["t"]);
     assert_eq!(harness.deleted(again), []);
     harness.reload();
-    assert_eq!((harness.fetched("t"), harness.fetched("u"), harness.shard.group_count()), (-1, 3, 2));
+    assert_eq!(
+        (
+            harness.fetched("t"),
+            harness.fetched("u"),
+            harness.shard.group_count()
+        ),
+        (-1, 3, 2)
+    );
     harness.advance(CHECK);
-    assert_eq!((harness.fetched("u"), harness.shard.group_count()), (3, 1), "a group that nothing is left of is gone");
+    assert_eq!(
+        (harness.fetched("u"), harness.shard.group_count()),
+        (3, 1),
+        "a group that nothing is left of is gone"
+    );
 }
 
 #[test]
@@ -330,7 +486,12 @@ fn a_topic_does_not_inherit_offsets_whose_tombstones_were_never_written() {
     commit.topics[0].partitions[0].topic_id = harness.test_cluster.create_topic("t", 1);
     harness.reload();
     assert_eq!(harness.fetched("t"), -1);
-    let all = FetchRequest { group: GROUP.into(), member: None, topics: None, require_stable: false };
+    let all = FetchRequest {
+        group: GROUP.into(),
+        member: None,
+        topics: None,
+        require_stable: false,
+    };
     assert_eq!(harness.shard.fetch(&all), Ok(Vec::new()));
     harness.commit(commit);
     assert_eq!(harness.fetched("t"), 5);
@@ -340,11 +501,22 @@ fn a_topic_does_not_inherit_offsets_whose_tombstones_were_never_written() {
 fn groups_are_listed_by_state_and_type() {
     let mut harness = harness();
     harness.stable(1);
-    harness.commit(CommitRequest { group: "h".into(), ..commit_request("t", 2) });
+    harness.commit(CommitRequest {
+        group: "h".into(),
+        ..commit_request("t", 2)
+    });
     let names = |states: &[&str], types: &[&str]| -> Vec<String> {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let filter = ListFilter { states: own(states), types: own(types) };
-        harness.shard.list(&filter).into_iter().map(|listed| listed.group).collect()
+        let filter = ListFilter {
+            states: own(states),
+            types: own(types),
+        };
+        harness
+            .shard
+            .list(&filter)
+            .into_iter()
+            .map(|listed| listed.group)
+            .collect()
     };
     assert_eq!(names(&[], &[]), ["g", "h"]);
     assert_eq!(names(&["stable"], &[]), ["g"]);
@@ -358,16 +530,34 @@ fn a_description_shows_subscriptions_of_a_stable_group_only() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
     let described = harness.shard.describe(GROUP).unwrap();
-    assert_eq!((described.protocol_type.as_str(), described.protocol.as_str()), ("consumer", "range"));
+    assert_eq!(
+        (
+            described.protocol_type.as_str(),
+            described.protocol.as_str()
+        ),
+        ("consumer", "range")
+    );
     assert!(
-        described.members.iter().all(|member| member.assignment.as_ref() == b"part" && !member.metadata.is_empty())
+        described
+            .members
+            .iter()
+            .all(|member| member.assignment.as_ref() == b"part" && !member.metadata.is_empty())
     );
     harness.join(join_request(&ids[0]));
     let described = harness.shard.describe(GROUP).unwrap();
-    assert_eq!((described.state, described.protocol.as_str()), (GroupState::PreparingRebalance, ""));
+    assert_eq!(
+        (described.state, described.protocol.as_str()),
+        (GroupState::PreparingRebalance, "")
+    );
     assert!(
-        described.members.iter().all(|member| member.assignment.as_ref() == b"part" && member.metadata.is_empty()),
+        described
+            .members
+            .iter()
+            .all(|member| member.assignment.as_ref() == b"part" && member.metadata.is_empty()),
         "what it had is shown while it rebalances"
     );
-    assert_eq!(harness.shard.describe("h"), Err(Error::GroupIdNotFound { group: "h".into() }));
+    assert_eq!(
+        harness.shard.describe("h"),
+        Err(Error::GroupIdNotFound { group: "h".into() })
+    );
 }

@@ -1,7 +1,7 @@
-//! Seeded simulation of a whole share group. Heartbeats are lost, delayed or duplicated; members crash, pause and
-//! leave; records are acquired, accepted, released, rejected, renewed or held too long; leaders change, coordinators
-//! crash, and writes fail; topics grow, and logs are compacted and truncated. After every step the guarantees of
-//! KIP-932 are checked for each offset.
+//! Seeded simulation of a whole share group. Heartbeats are lost, delayed or duplicated; members
+//! crash, pause and leave; records are acquired, accepted, released, rejected, renewed or held too
+//! long; leaders change, coordinators crash, and writes fail; topics grow, and logs are compacted
+//! and truncated. After every step the guarantees of KIP-932 are checked for each offset.
 
 mod coordinator;
 mod partition;
@@ -17,20 +17,30 @@ fn run(seed: u64) -> (Coverage, String) {
     }
     simulation.stop_faults();
     simulation.check_converged();
-    let stored = format!("{:?} {:?}", simulation.harness.log, simulation.coordinator.log);
+    let stored = format!(
+        "{:?} {:?}",
+        simulation.harness.log, simulation.coordinator.log
+    );
     (simulation.seen, stored)
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how many seeds is the caller's to say, not the crate's to decide by"
+)]
 fn invariants_hold_for_many_seeds() {
-    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(100);
+    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(100);
     let mut total = Coverage::default();
     for seed in 0..seeds {
         total.add(&run(seed).0);
     }
     println!("{total:?}");
-    // A simulation in which little happens proves little, so each event has a minimum count per ten seeds.
+    // A simulation in which little happens proves little, so each event has a minimum count per ten
+    // seeds.
     let scarce = total.below(usize::try_from(seeds).unwrap());
     assert!(scarce.is_empty(), "too few of {scarce:?}: {total:?}");
 }
@@ -44,5 +54,8 @@ fn compacted_records_are_acknowledged_after_a_leader_change() {
 fn simulation_is_deterministic() {
     let (seen, stored) = run(7);
     let (again, stored_again) = run(7);
-    assert_eq!((format!("{seen:?}"), stored), (format!("{again:?}"), stored_again));
+    assert_eq!(
+        (format!("{seen:?}"), stored),
+        (format!("{again:?}"), stored_again)
+    );
 }

@@ -1,11 +1,12 @@
-//! Seeded simulation of one share partition. Members read, acknowledge, release and renew records, are slow or crash;
-//! writes are slow or fail; the leader crashes; the log is compacted and truncated; transactions are aborted. After
-//! every step the partition is compared with a model that has a state for each offset.
+//! Seeded simulation of one share partition. Members read, acknowledge, release and renew records,
+//! are slow or crash; writes are slow or fail; the leader crashes; the log is compacted and
+//! truncated; transactions are aborted. After every step the partition is compared with a model
+//! that has a state for each offset.
 
 use crate::rng::Rng;
 use millstream_group::share::{
-    Acknowledgement, AcquireRequest, Cause, Delivery, Limits, Read, ShareKey, SharePartition, ShareStates, StateWrite,
-    WriteState,
+    Acknowledgement, AcquireRequest, Cause, Delivery, Limits, Read, ShareKey, SharePartition,
+    ShareStates, StateWrite, WriteState,
 };
 use millstream_types::{TimestampMs, TopicId};
 use std::collections::{BTreeMap, VecDeque};
@@ -60,17 +61,28 @@ struct Simulation {
 }
 
 fn key() -> ShareKey {
-    ShareKey { group: Arc::from("g"), topic: TopicId::ZERO, partition: 0 }
+    ShareKey {
+        group: Arc::from("g"),
+        topic: TopicId::ZERO,
+        partition: 0,
+    }
 }
 
 fn limits() -> Limits {
-    Limits { in_flight_max: 60, deliveries_max: DELIVERIES_MAX, lock_ms: LOCK_MS, has_dead_letter_queue: true }
+    Limits {
+        in_flight_max: 60,
+        deliveries_max: DELIVERIES_MAX,
+        lock_ms: LOCK_MS,
+        has_dead_letter_queue: true,
+    }
 }
 
 impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
-        let (mut batches, mut aborted, mut at) = (Vec::new(), Vec::new(), START);
+        let mut batches = Vec::new();
+        let mut aborted = Vec::new();
+        let mut at = START;
         while at < END {
             let end = (at + 1 + i64::try_from(rng.below(12)).unwrap()).min(END);
             if rng.below(8) == 0 {
@@ -120,14 +132,24 @@ impl Simulation {
 
     fn acquire(&mut self, member: &'static str) {
         let from = self.partition.next_fetch_offset();
-        let batches: Vec<Range<i64>> = self.batches.iter().filter(|batch| batch.end > from).take(4).cloned().collect();
+        let batches: Vec<Range<i64>> = self
+            .batches
+            .iter()
+            .filter(|batch| batch.end > from)
+            .take(4)
+            .cloned()
+            .collect();
         let request = AcquireRequest {
             member: Arc::from(member),
             records_max: 1 + i64::try_from(self.rng.below(20)).unwrap(),
             is_limit_strict: self.rng.below(2) == 0,
             batch_records: 1 + i64::try_from(self.rng.below(9)).unwrap(),
         };
-        let read = Read { from, batches: &batches, aborted: &self.aborted };
+        let read = Read {
+            from,
+            batches: &batches,
+            aborted: &self.aborted,
+        };
         let end_before = self.partition.end();
         let given = self.partition.acquire(&request, &read, self.now_ms);
         if let Some(first) = batches.first() {
@@ -147,15 +169,25 @@ impl Simulation {
                 );
                 known.count += 1;
                 assert_eq!(known.count, one.count, "how often {offset} was delivered");
-                assert!(one.count <= DELIVERIES_MAX, "{offset} is delivered too often");
+                assert!(
+                    one.count <= DELIVERIES_MAX,
+                    "{offset} is delivered too often"
+                );
                 self.seen.again += usize::from(one.count > 1);
                 (known.delivery, known.holder) = (Delivery::Acquired, Some((member, until)));
-                assert!(!self.aborted.iter().any(|range| range.contains(&offset)), "{offset} was aborted");
+                assert!(
+                    !self.aborted.iter().any(|range| range.contains(&offset)),
+                    "{offset} was aborted"
+                );
             }
         }
-        assert!(!request.is_limit_strict || count <= request.records_max, "{count} records for {request:?}");
+        assert!(
+            !request.is_limit_strict || count <= request.records_max,
+            "{count} records for {request:?}"
+        );
         self.seen.acquired += given.len();
-        // New records that were read but not delivered are beyond a limit that the partition enforces.
+        // New records that were read but not delivered are beyond a limit that the partition
+        // enforces.
         for offset in end_before.max(self.partition.start())..self.partition.end() {
             self.model.entry(offset).or_insert_with(ModelState::fresh);
         }
@@ -172,7 +204,8 @@ impl Simulation {
                 self.model.entry(offset).or_insert_with(ModelState::fresh);
             }
             let known = self.model.get_mut(&offset);
-            if let Some(known) = known.filter(|known| known.delivery == Delivery::Available && known.pending.is_none())
+            if let Some(known) = known
+                .filter(|known| known.delivery == Delivery::Available && known.pending.is_none())
             {
                 known.delivery = Delivery::Archived;
             }
@@ -182,7 +215,12 @@ impl Simulation {
     /// Aborted records are finished when the delivery reaches them.
     fn archive_reached(&mut self, range: &Range<i64>) {
         self.archive(range.start..range.end.min(self.partition.start()));
-        for batch in self.partition.in_flight().iter().filter(|batch| batch.delivery == Delivery::Archived) {
+        for batch in self
+            .partition
+            .in_flight()
+            .iter()
+            .filter(|batch| batch.delivery == Delivery::Archived)
+        {
             for offset in batch.first.max(range.start)..(batch.last + 1).min(range.end) {
                 let known = self.model.entry(offset).or_insert_with(ModelState::fresh);
                 assert!(known.holder.is_none(), "an aborted record has a holder");
@@ -207,16 +245,25 @@ impl Simulation {
             return;
         }
         let at = usize::try_from(self.rng.below(held.len() as u64)).unwrap();
-        let longest = held[at..].windows(2).take_while(|pair| pair[0] + 1 == pair[1]).count();
+        let longest = held[at..]
+            .windows(2)
+            .take_while(|pair| pair[0] + 1 == pair[1])
+            .count();
         let length = usize::try_from(self.rng.below(longest as u64 + 1)).unwrap();
-        let (first, last) = (held[at], held[at + length]);
+        let first = held[at];
+        let last = held[at + length];
         let kinds: Vec<i8> = if self.rng.below(3) == 0 {
-            (first..=last).map(|_| i8::try_from(self.rng.below(5)).unwrap()).collect()
+            (first..=last)
+                .map(|_| i8::try_from(self.rng.below(5)).unwrap())
+                .collect()
         } else {
             vec![[1, 1, 1, 2, 3, 4][usize::try_from(self.rng.below(6)).unwrap()]]
         };
         let acks = Acknowledgement::parse(&[(first, last, kinds.clone())], true).unwrap();
-        let write = self.partition.acknowledge(member, &acks, self.now_ms).unwrap();
+        let write = self
+            .partition
+            .acknowledge(member, &acks, self.now_ms)
+            .unwrap();
         let ticket = write.as_ref().map_or(0, |write| write.ticket.0);
         for (index, offset) in (first..=last).enumerate() {
             let known = self.model.get_mut(&offset).unwrap();
@@ -237,14 +284,17 @@ impl Simulation {
 
     /// Acknowledges records that the member has not acquired. This must fail and change nothing.
     fn acknowledge_wrongly(&mut self, member: &'static str) {
-        let (start, end) = (self.partition.start(), self.partition.end());
+        let start = self.partition.start();
+        let end = self.partition.end();
         let offset = start + i64::try_from(self.rng.below(80)).unwrap();
         if self.held_by(member).contains(&offset) {
             return;
         }
         let acks = Acknowledgement::parse(&[(offset, offset, vec![1])], true).unwrap();
         assert!(
-            self.partition.acknowledge(member, &acks, self.now_ms).is_err(),
+            self.partition
+                .acknowledge(member, &acks, self.now_ms)
+                .is_err(),
             "{offset} of {start}..{end} for {member}"
         );
         self.seen.refused += 1;
@@ -254,7 +304,11 @@ impl Simulation {
         let now = self.now_ms;
         let write = self.partition.expire(now);
         let ticket = write.as_ref().map_or(0, |write| write.ticket.0);
-        for known in self.model.values_mut().filter(|known| known.pending.is_none()) {
+        for known in self
+            .model
+            .values_mut()
+            .filter(|known| known.pending.is_none())
+        {
             if known.holder.is_some_and(|(_, until)| until <= now) {
                 self.seen.expired += 1;
                 known.pending = Some((ticket, state_after_release(known.count), known.count));
@@ -277,14 +331,18 @@ impl Simulation {
 
     /// Completes the oldest write.
     fn settle(&mut self, is_stored: bool) {
-        let Some(write) = self.writes.pop_front() else { return };
+        let Some(write) = self.writes.pop_front() else {
+            return;
+        };
         self.seen.failed_writes += usize::from(!is_stored);
         if is_stored {
             self.store(&write);
         }
         self.partition.written(write.ticket, is_stored, self.now_ms);
         for (offset, known) in &mut self.model {
-            let Some((ticket, to, count)) = known.pending else { continue };
+            let Some((ticket, to, count)) = known.pending else {
+                continue;
+            };
             if ticket != write.ticket.0 {
                 continue;
             }
@@ -302,16 +360,30 @@ impl Simulation {
     fn store(&mut self, write: &StateWrite) {
         for one in &write.dead_letters {
             for offset in one.first..=one.last {
-                assert_eq!(self.dead_letters.insert(offset, one.cause), None, "{offset}: two dead letters");
+                assert_eq!(
+                    self.dead_letters.insert(offset, one.cause),
+                    None,
+                    "{offset}: two dead letters"
+                );
                 self.seen.dead_letters += 1;
             }
         }
         let complete = i32::try_from(write.complete).unwrap();
         let batches = write.batches.clone();
-        let request = WriteState { state_epoch: 0, leader_epoch: 0, start: write.start, complete, batches };
+        let request = WriteState {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start: write.start,
+            complete,
+            batches,
+        };
         let change = self.states.write(&key(), &request, TimestampMs(0)).unwrap();
         let record = change.encode().unwrap();
-        let read = millstream_group::share::StateChange::decode(&record.key, record.value.as_deref(), TimestampMs(0));
+        let read = millstream_group::share::StateChange::decode(
+            &record.key,
+            record.value.as_deref(),
+            TimestampMs(0),
+        );
         self.states.replay(read.unwrap());
     }
 
@@ -322,14 +394,27 @@ impl Simulation {
         let state = self.states.get(&key()).unwrap();
         let mut partition = SharePartition::loaded(state.start, &state.batches, limits()).unwrap();
         partition.update_log_start(self.log_start);
-        assert!(partition.start() <= self.partition.start(), "the start went ahead of what is settled");
+        assert!(
+            partition.start() <= self.partition.start(),
+            "the start went ahead of what is settled"
+        );
         self.partition = partition;
-        // Stored offsets that were available and compacted away since are finished, because the start offset has passed
-        // them.
+        // Stored offsets that were available and compacted away since are finished, because the
+        // start offset has passed them.
         let start = self.partition.start();
-        let stored = self.stored.iter().filter(|(offset, (delivery, _))| **offset >= start || delivery.is_final());
+        let stored = self
+            .stored
+            .iter()
+            .filter(|(offset, (delivery, _))| **offset >= start || delivery.is_final());
         let known = stored.map(|(offset, (delivery, count))| {
-            (*offset, ModelState { delivery: *delivery, count: *count, ..ModelState::fresh() })
+            (
+                *offset,
+                ModelState {
+                    delivery: *delivery,
+                    count: *count,
+                    ..ModelState::fresh()
+                },
+            )
         });
         self.model = known.collect();
         for offset in self.partition.start()..self.partition.end() {
@@ -341,7 +426,11 @@ impl Simulation {
     fn compact(&mut self) {
         let at = usize::try_from(self.rng.below(self.batches.len() as u64 - 1)).unwrap();
         let batch = &self.batches[at];
-        let is_held = batch.clone().any(|offset| self.model.get(&offset).is_some_and(|known| known.holder.is_some()));
+        let is_held = batch.clone().any(|offset| {
+            self.model
+                .get(&offset)
+                .is_some_and(|known| known.holder.is_some())
+        });
         if !is_held && !self.aborted.contains(batch) {
             self.batches.remove(at);
         }
@@ -356,18 +445,33 @@ impl Simulation {
 
     /// Checks that the partition and the model agree about every offset in flight.
     fn check(&mut self) {
-        let (start, end) = (self.partition.start(), self.partition.end());
+        let start = self.partition.start();
+        let end = self.partition.end();
         let batches = self.partition.in_flight();
-        let covered: i64 = batches.iter().map(|batch| batch.last - batch.first + 1).sum();
+        let covered: i64 = batches
+            .iter()
+            .map(|batch| batch.last - batch.first + 1)
+            .sum();
         assert_eq!(covered, end - start, "what is in flight has no hole");
         for batch in batches {
             for offset in batch.first..=batch.last {
                 let known = &self.model[&offset];
-                assert_eq!((batch.delivery, batch.count), (known.delivery, known.count), "offset {offset}");
+                assert_eq!(
+                    (batch.delivery, batch.count),
+                    (known.delivery, known.count),
+                    "offset {offset}"
+                );
             }
         }
-        for (offset, known) in self.model.range(..start).filter(|(offset, _)| **offset >= self.log_start) {
-            assert!(known.delivery.is_final(), "the start passed {offset}, which is {known:?}");
+        for (offset, known) in self
+            .model
+            .range(..start)
+            .filter(|(offset, _)| **offset >= self.log_start)
+        {
+            assert!(
+                known.delivery.is_final(),
+                "the start passed {offset}, which is {known:?}"
+            );
         }
     }
 
@@ -384,12 +488,18 @@ impl Simulation {
             let held = self.held_by("a");
             for offset in &held {
                 let acks = Acknowledgement::parse(&[(*offset, *offset, vec![1])], true).unwrap();
-                let write = self.partition.acknowledge("a", &acks, self.now_ms).unwrap().unwrap();
+                let write = self
+                    .partition
+                    .acknowledge("a", &acks, self.now_ms)
+                    .unwrap()
+                    .unwrap();
                 let known = self.model.get_mut(offset).unwrap();
                 known.pending = Some((write.ticket.0, Delivery::Acknowledged, known.count));
                 self.writes.push_back(write);
             }
-            if held.is_empty() && self.partition.next_fetch_offset() >= self.batches.last().unwrap().end {
+            if held.is_empty()
+                && self.partition.next_fetch_offset() >= self.batches.last().unwrap().end
+            {
                 break;
             }
         }
@@ -405,10 +515,17 @@ impl Simulation {
                 };
                 assert!(known.delivery.is_final(), "{offset} is {known:?}");
                 if is_buried {
-                    assert_eq!(known.delivery, Delivery::Archived, "{offset} is buried and {known:?}");
+                    assert_eq!(
+                        known.delivery,
+                        Delivery::Archived,
+                        "{offset} is buried and {known:?}"
+                    );
                 }
                 if is_aborted {
-                    assert!(!is_buried && known.delivery == Delivery::Archived, "{offset} was aborted");
+                    assert!(
+                        !is_buried && known.delivery == Delivery::Archived,
+                        "{offset} was aborted"
+                    );
                 }
             }
         }
@@ -417,12 +534,21 @@ impl Simulation {
 
 impl ModelState {
     const fn fresh() -> Self {
-        Self { delivery: Delivery::Available, count: 0, holder: None, pending: None }
+        Self {
+            delivery: Delivery::Available,
+            count: 0,
+            holder: None,
+            pending: None,
+        }
     }
 }
 
 const fn state_after_release(count: i16) -> Delivery {
-    if count >= DELIVERIES_MAX { Delivery::Archived } else { Delivery::Available }
+    if count >= DELIVERIES_MAX {
+        Delivery::Archived
+    } else {
+        Delivery::Available
+    }
 }
 
 fn run(seed: u64) -> Coverage {
@@ -435,9 +561,15 @@ fn run(seed: u64) -> Coverage {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how many seeds is the caller's to say, not the crate's to decide by"
+)]
 fn invariants_hold_for_many_seeds() {
-    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(150);
+    let seeds: u64 = std::env::var("MILLSTREAM_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(150);
     let mut total = Coverage::default();
     for seed in 0..seeds {
         let seen = run(seed);
@@ -454,8 +586,13 @@ fn invariants_hold_for_many_seeds() {
     }
     // A simulation in which little happens proves little, so each event has a minimum count.
     let by_seed = |count: usize, floor: usize| count >= floor * usize::try_from(seeds).unwrap();
-    let deliveries = by_seed(total.acquired, 50) && by_seed(total.again, 20) && by_seed(total.accepted, 100);
-    let ends = by_seed(total.released, 10) && by_seed(total.dead_letters, 5) && by_seed(total.expired, 10);
+    let deliveries =
+        by_seed(total.acquired, 50) && by_seed(total.again, 20) && by_seed(total.accepted, 100);
+    let ends =
+        by_seed(total.released, 10) && by_seed(total.dead_letters, 5) && by_seed(total.expired, 10);
     let faults = by_seed(total.refused, 5) && by_seed(total.deaths, 5) && by_seed(total.crashes, 2);
-    assert!(deliveries && ends && faults && by_seed(total.failed_writes, 5), "{total:?}");
+    assert!(
+        deliveries && ends && faults && by_seed(total.failed_writes, 5),
+        "{total:?}"
+    );
 }

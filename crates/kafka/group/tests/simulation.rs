@@ -1,12 +1,13 @@
-//! Seeded simulation with many members of the classic protocol. Members join, sync, commit, crash, pause and leave;
-//! writes are slow or fail; and the coordinator crashes. After every step Kafka's guarantees are checked.
+//! Seeded simulation with many members of the classic protocol. Members join, sync, commit, crash,
+//! pause and leave; writes are slow or fail; and the coordinator crashes. After every step Kafka's
+//! guarantees are checked.
 
 use crate::harness;
 use crate::harness::{GROUP, Harness, commit_request, join_request};
 use crate::rng::Rng;
 use millstream_group::{
-    CommitRequest, Config, Error, JoinRequest, JoinResponse, Protocol, Reply, SyncRequest, SyncResponse, Waiter,
-    WriteError,
+    CommitRequest, Config, Error, JoinRequest, JoinResponse, Protocol, Reply, SyncRequest,
+    SyncResponse, Waiter, WriteError,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,8 +88,19 @@ impl Simulation {
                 committing: None,
             })
             .collect();
-        let (seen, unconfirmed, abandoned) = (Coverage::default(), BTreeSet::new(), BTreeSet::new());
-        Self { harness, rng, clients, seen, next_offset: 0, acknowledged: -1, unconfirmed, abandoned }
+        let seen = Coverage::default();
+        let unconfirmed = BTreeSet::new();
+        let abandoned = BTreeSet::new();
+        Self {
+            harness,
+            rng,
+            clients,
+            seen,
+            next_offset: 0,
+            acknowledged: -1,
+            unconfirmed,
+            abandoned,
+        }
     }
 
     fn step(&mut self) {
@@ -108,8 +120,8 @@ impl Simulation {
             72 => self.reload(),
             73..=75 if !self.harness.held.is_empty() => {
                 self.seen.failed_writes += 1;
-                let cause =
-                    [WriteError::NotAvailable, WriteError::TooLarge][usize::try_from(self.rng.below(2)).unwrap()];
+                let cause = [WriteError::NotAvailable, WriteError::TooLarge]
+                    [usize::try_from(self.rng.below(2)).unwrap()];
                 self.harness.settle(Err(cause));
             }
             _ if !self.harness.held.is_empty() => self.harness.settle(Ok(())),
@@ -120,19 +132,29 @@ impl Simulation {
         self.check();
     }
 
-    /// Generations restart when an empty group without offsets is removed. A generation whose assignment was not stored
-    /// is reused after a crash. Both are as in Kafka.
+    /// Generations restart when an empty group without offsets is removed. A generation whose
+    /// assignment was not stored is reused after a crash. Both are as in Kafka.
     fn forget_generations(&mut self) {
-        let current = self.harness.shard.describe(GROUP).map_or(0, |described| described.generation);
-        self.seen.generations.retain(|generation, _| *generation <= current);
-        self.seen.assigned.retain(|(generation, _), _| *generation <= current);
+        let current = self
+            .harness
+            .shard
+            .describe(GROUP)
+            .map_or(0, |described| described.generation);
+        self.seen
+            .generations
+            .retain(|generation, _| *generation <= current);
+        self.seen
+            .assigned
+            .retain(|(generation, _), _| *generation <= current);
     }
 
     fn act(&mut self, index: usize) {
         let step = self.clients[index].step.clone();
         match step {
             ClientStep::Nothing => self.join(index),
-            ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => self.crash(index),
+            ClientStep::Joining(_) | ClientStep::Syncing(..) if self.rng.below(30) == 0 => {
+                self.crash(index)
+            }
             ClientStep::Joining(_) | ClientStep::Syncing(..) => {}
             ClientStep::Joined(joined) => self.sync(index, joined),
             ClientStep::Working(joined) => self.work(index, &joined),
@@ -170,16 +192,35 @@ impl Simulation {
 
     /// The same two protocols in a random order of preference.
     fn protocols(&mut self) -> Vec<Protocol> {
-        let names = if self.rng.below(4) == 0 { ["sticky", "range"] } else { ["range", "sticky"] };
-        names.map(|name| Protocol { name: name.into(), metadata: harness::subscription(&["t"]) }).to_vec()
+        let names = if self.rng.below(4) == 0 {
+            ["sticky", "range"]
+        } else {
+            ["range", "sticky"]
+        };
+        names
+            .map(|name| Protocol {
+                name: name.into(),
+                metadata: harness::subscription(&["t"]),
+            })
+            .to_vec()
     }
 
     fn sync(&mut self, index: usize, joined: JoinResponse) {
         let mut assignments = Vec::new();
         if joined.leader == joined.member && !joined.skip_assignment {
             for member in &joined.members {
-                let plan = format!("{}/{}/{}", joined.generation, member.member, self.rng.below(1_000)).into_bytes();
-                self.seen.sent.entry((joined.generation, member.member.clone())).or_default().insert(plan.clone());
+                let plan = format!(
+                    "{}/{}/{}",
+                    joined.generation,
+                    member.member,
+                    self.rng.below(1_000)
+                )
+                .into_bytes();
+                self.seen
+                    .sent
+                    .entry((joined.generation, member.member.clone()))
+                    .or_default()
+                    .insert(plan.clone());
                 assignments.push((member.member.clone(), plan.into()));
             }
         }
@@ -201,7 +242,9 @@ impl Simulation {
             0 => self.crash(index),
             1 => {
                 let member = joined.member.clone();
-                let leaving = self.harness.begin_leave(&[(&member, self.clients[index].instance.clone().as_deref())]);
+                let leaving = self
+                    .harness
+                    .begin_leave(&[(&member, self.clients[index].instance.clone().as_deref())]);
                 self.abandoned.insert(leaving);
                 self.crash(index);
             }
@@ -225,7 +268,8 @@ impl Simulation {
         }
     }
 
-    /// Reaction of a client to an error: it joins again with its member id, or without one if it has lost it.
+    /// Reaction of a client to an error: it joins again with its member id, or without one if it
+    /// has lost it.
     fn lost(&mut self, index: usize, error: &Error) {
         let client = &mut self.clients[index];
         client.step = ClientStep::Nothing;
@@ -258,7 +302,9 @@ impl Simulation {
                 }
                 _ => {}
             }
-            let answered = self.clients[index].committing.filter(|(waiter, _)| !self.harness.is_waiting(*waiter));
+            let answered = self.clients[index]
+                .committing
+                .filter(|(waiter, _)| !self.harness.is_waiting(*waiter));
             if let Some((waiter, offset)) = answered {
                 self.clients[index].committing = None;
                 if self.harness.offsets(waiter).is_ok() {
@@ -273,9 +319,15 @@ impl Simulation {
     fn saw_join(&mut self, index: usize, joined: JoinResponse) {
         self.seen.joins += 1;
         let protocol = joined.protocol.clone().unwrap_or_default();
-        // A static leader that returned may learn its old or its new id. The protocol of the generation is the same.
-        self.seen.rebalances += usize::from(!self.seen.generations.contains_key(&joined.generation));
-        let first = self.seen.generations.entry(joined.generation).or_insert((protocol.clone(), joined.leader.clone()));
+        // A static leader that returned may learn its old or its new id. The protocol of the
+        // generation is the same.
+        self.seen.rebalances +=
+            usize::from(!self.seen.generations.contains_key(&joined.generation));
+        let first = self
+            .seen
+            .generations
+            .entry(joined.generation)
+            .or_insert((protocol.clone(), joined.leader.clone()));
         assert_eq!(first.0, protocol, "one generation has one protocol");
         self.clients[index].member.clone_from(&joined.member);
         self.clients[index].step = ClientStep::Joined(joined);
@@ -288,11 +340,20 @@ impl Simulation {
             let text = String::from_utf8(plan.clone()).unwrap();
             let generation: i32 = text.split('/').next().unwrap().parse().unwrap();
             let owner = text.split('/').nth(1).unwrap().to_owned();
-            assert_eq!(generation, joined.generation, "an assignment is of the generation it was made for");
-            assert!(self.seen.sent[&(generation, owner)].contains(&plan), "an assignment is what a leader sent");
+            assert_eq!(
+                generation, joined.generation,
+                "an assignment is of the generation it was made for"
+            );
+            assert!(
+                self.seen.sent[&(generation, owner)].contains(&plan),
+                "an assignment is what a leader sent"
+            );
         }
-        let known =
-            self.seen.assigned.entry((joined.generation, joined.member.clone())).or_insert_with(|| plan.clone());
+        let known = self
+            .seen
+            .assigned
+            .entry((joined.generation, joined.member.clone()))
+            .or_insert_with(|| plan.clone());
         assert_eq!(*known, plan, "a member has one assignment in a generation");
         self.clients[index].step = ClientStep::Working(joined);
     }
@@ -313,14 +374,18 @@ impl Simulation {
 
     fn check(&mut self) {
         let stored = self.harness.fetched("t");
-        // Later commits have higher offsets here, but a delayed write of a lower offset may have arrived last.
+        // Later commits have higher offsets here, but a delayed write of a lower offset may have
+        // arrived last.
         assert!(
             stored == self.acknowledged
                 || self.unconfirmed.contains(&stored)
                 || stored >= 0 && stored < self.acknowledged,
             "{stored} was never committed"
         );
-        assert!(stored >= 0 || self.acknowledged < 0, "an acknowledged commit is gone");
+        assert!(
+            stored >= 0 || self.acknowledged < 0,
+            "an acknowledged commit is gone"
+        );
     }
 
     /// Completes all writes and advances the clock. Every waiting request must get a response.
@@ -333,11 +398,17 @@ impl Simulation {
         }
         self.collect();
         for waiter in &self.abandoned {
-            assert!(!self.harness.is_waiting(*waiter), "{waiter:?} is lost, though its client is gone too");
+            assert!(
+                !self.harness.is_waiting(*waiter),
+                "{waiter:?} is lost, though its client is gone too"
+            );
         }
         for client in &self.clients {
             assert!(
-                !matches!(client.step, ClientStep::Joining(_) | ClientStep::Syncing(..)),
+                !matches!(
+                    client.step,
+                    ClientStep::Joining(_) | ClientStep::Syncing(..)
+                ),
                 "a lost waiter: {:?}",
                 client.step
             );
@@ -353,7 +424,11 @@ impl Simulation {
         while !self.harness.held.is_empty() {
             self.harness.settle(Ok(()));
         }
-        let generation = self.harness.shard.describe(GROUP).map_or(0, |described| described.generation);
+        let generation = self
+            .harness
+            .shard
+            .describe(GROUP)
+            .map_or(0, |described| described.generation);
         let join = self.harness.join(join_request(""));
         self.harness.advance(10_000);
         assert_eq!(self.harness.joined(join).generation, generation + 1);
@@ -366,7 +441,10 @@ fn run(seed: u64) -> (Coverage, Vec<(Waiter, Reply)>) {
         simulation.step();
     }
     simulation.finish();
-    (simulation.seen, simulation.harness.replies.into_iter().collect())
+    (
+        simulation.seen,
+        simulation.harness.replies.into_iter().collect(),
+    )
 }
 
 /// `SIMULATION_SEEDS` sets the number of seeds, and `SIMULATION_FIRST` the first one.
@@ -383,9 +461,17 @@ const COVERAGE_MIN: [(&str, usize, usize); 8] = [
     ("fenced", 0, 300),
 ];
 
-#[expect(clippy::disallowed_methods, reason = "how many seeds is the caller's to say, not the crate's to decide by")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how many seeds is the caller's to say, not the crate's to decide by"
+)]
 fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name, default| {
+        std::env::var(name)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    };
     let first = number("SIMULATION_FIRST", 0);
     first..first + number("SIMULATION_SEEDS", SEEDS)
 }
@@ -401,12 +487,18 @@ fn invariants_hold_for_many_seeds() {
             (*least, *total) = ((*least).min(count), *total + count);
         }
     }
-    println!("{} seeds, the least in one and the total: {totals:?}", seeds.end - seeds.start);
+    println!(
+        "{} seeds, the least in one and the total: {totals:?}",
+        seeds.end - seeds.start
+    );
     // A simulation in which little happens proves little.
     for (name, each, of_hundred) in COVERAGE_MIN {
         let (least, total) = totals[name];
         let floor = of_hundred * usize::try_from(seeds.end - seeds.start).unwrap() / 100;
-        assert!(least >= each && total >= floor, "{name}: {least} in a seed, {total} of at least {floor} in all");
+        assert!(
+            least >= each && total >= floor,
+            "{name}: {least} in a seed, {total} of at least {floor} in all"
+        );
     }
 }
 

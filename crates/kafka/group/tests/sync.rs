@@ -12,9 +12,13 @@ fn state(harness: &Harness) -> GroupState {
     harness.shard.describe(GROUP).unwrap().state
 }
 
-/// Creates a group whose two members have joined generation 1 but not synced. Returns the leader and the follower.
+/// Creates a group whose two members have joined generation 1 but not synced. Returns the leader
+/// and the follower.
 fn completing(harness: &mut Harness) -> (String, String) {
-    let joins = [harness.join(join_request("")), harness.join(join_request(""))];
+    let joins = [
+        harness.join(join_request("")),
+        harness.join(join_request("")),
+    ];
     harness.advance(6_000);
     let joined = joins.map(|join| harness.joined(join));
     let follower = joined.iter().find(|one| one.member != one.leader).unwrap();
@@ -22,7 +26,10 @@ fn completing(harness: &mut Harness) -> (String, String) {
 }
 
 fn unknown(member: &str) -> Error {
-    Error::UnknownMemberId { group: GROUP.into(), member: member.into() }
+    Error::UnknownMemberId {
+        group: GROUP.into(),
+        member: member.into(),
+    }
 }
 
 #[test]
@@ -32,14 +39,27 @@ fn assignment_is_returned_once_stored() {
     harness.writes_at_once = false;
     let waiting = harness.sync(&follower, 1, &[]);
     let leading = harness.sync(&leader, 1, &[(&leader, b"p0"), (&follower, b"p1")]);
-    assert!(harness.is_waiting(waiting) && harness.is_waiting(leading), "nothing is stored yet");
+    assert!(
+        harness.is_waiting(waiting) && harness.is_waiting(leading),
+        "nothing is stored yet"
+    );
     harness.settle(Ok(()));
     assert_eq!(harness.synced(leading).unwrap().assignment.as_ref(), b"p0");
     let synced = harness.synced(waiting).unwrap();
-    assert_eq!((synced.assignment.as_ref(), synced.protocol.as_deref()), (b"p1".as_slice(), Some("range")));
-    assert_eq!((state(&harness), harness.log.len()), (GroupState::Stable, 1));
+    assert_eq!(
+        (synced.assignment.as_ref(), synced.protocol.as_deref()),
+        (b"p1".as_slice(), Some("range"))
+    );
+    assert_eq!(
+        (state(&harness), harness.log.len()),
+        (GroupState::Stable, 1)
+    );
     let late = harness.sync(&follower, 1, &[]);
-    assert_eq!(harness.synced(late).unwrap().assignment.as_ref(), b"p1", "asked again, it is answered at once");
+    assert_eq!(
+        harness.synced(late).unwrap().assignment.as_ref(),
+        b"p1",
+        "asked again, it is answered at once"
+    );
 }
 
 #[test]
@@ -54,9 +74,24 @@ fn a_member_the_leader_forgot_gets_nothing() {
 #[test]
 fn an_assignment_that_could_not_be_stored_makes_the_group_rebalance() {
     for (cause, expected) in [
-        (WriteError::NotAvailable, Error::CoordinatorNotAvailable { group: GROUP.into() }),
-        (WriteError::NotLeader, Error::NotCoordinator { group: GROUP.into() }),
-        (WriteError::TooLarge, Error::RecordTooLarge { group: GROUP.into() }),
+        (
+            WriteError::NotAvailable,
+            Error::CoordinatorNotAvailable {
+                group: GROUP.into(),
+            },
+        ),
+        (
+            WriteError::NotLeader,
+            Error::NotCoordinator {
+                group: GROUP.into(),
+            },
+        ),
+        (
+            WriteError::TooLarge,
+            Error::RecordTooLarge {
+                group: GROUP.into(),
+            },
+        ),
     ] {
         let mut harness = harness();
         let (leader, follower) = completing(&mut harness);
@@ -77,7 +112,12 @@ fn an_assignment_stored_too_late_is_not_given_out() {
     harness.writes_at_once = false;
     let leading = harness.sync(&leader, 1, &[]);
     harness.leave(&[(&follower, None)]).unwrap();
-    assert_eq!(harness.synced(leading), Err(Error::RebalanceInProgress { group: GROUP.into() }));
+    assert_eq!(
+        harness.synced(leading),
+        Err(Error::RebalanceInProgress {
+            group: GROUP.into()
+        })
+    );
     harness.settle(Ok(()));
     assert_eq!(state(&harness), GroupState::PreparingRebalance);
 }
@@ -88,27 +128,67 @@ fn an_invalid_sync_is_refused() {
     let (leader, _) = completing(&mut harness);
     let good = valid_sync(&leader);
     let table = [
-        ("no group", SyncRequest { group: String::new(), ..good.clone() }, Error::InvalidGroupId),
+        (
+            "no group",
+            SyncRequest {
+                group: String::new(),
+                ..good.clone()
+            },
+            Error::InvalidGroupId,
+        ),
         (
             "unknown group",
-            SyncRequest { group: "h".into(), ..good.clone() },
-            Error::UnknownMemberId { group: "h".into(), member: leader.clone() },
+            SyncRequest {
+                group: "h".into(),
+                ..good.clone()
+            },
+            Error::UnknownMemberId {
+                group: "h".into(),
+                member: leader.clone(),
+            },
         ),
-        ("unknown member", SyncRequest { member: "m".into(), ..good.clone() }, unknown("m")),
-        ("unknown instance", SyncRequest { instance: Some("i".into()), ..good.clone() }, unknown("i")),
+        (
+            "unknown member",
+            SyncRequest {
+                member: "m".into(),
+                ..good.clone()
+            },
+            unknown("m"),
+        ),
+        (
+            "unknown instance",
+            SyncRequest {
+                instance: Some("i".into()),
+                ..good.clone()
+            },
+            unknown("i"),
+        ),
         (
             "another generation",
-            SyncRequest { generation: 0, ..good.clone() },
-            Error::IllegalGeneration { group: GROUP.into(), sent: 0, current: 1 },
+            SyncRequest {
+                generation: 0,
+                ..good.clone()
+            },
+            Error::IllegalGeneration {
+                group: GROUP.into(),
+                sent: 0,
+                current: 1,
+            },
         ),
         (
             "another type",
-            SyncRequest { protocol_type: Some("connect".into()), ..good.clone() },
+            SyncRequest {
+                protocol_type: Some("connect".into()),
+                ..good.clone()
+            },
             inconsistent("connect", "range"),
         ),
         (
             "another protocol",
-            SyncRequest { protocol: Some("sticky".into()), ..good },
+            SyncRequest {
+                protocol: Some("sticky".into()),
+                ..good
+            },
             inconsistent("consumer", "sticky"),
         ),
     ];
@@ -147,13 +227,23 @@ fn heartbeats_are_answered_by_state() {
     assert_eq!(harness.heartbeat(&leader, 1), Ok(()), "completing");
     assert_eq!(
         harness.heartbeat(&leader, 0),
-        Err(Error::IllegalGeneration { group: GROUP.into(), sent: 0, current: 1 })
+        Err(Error::IllegalGeneration {
+            group: GROUP.into(),
+            sent: 0,
+            current: 1
+        })
     );
     assert_eq!(harness.heartbeat("m", 1), Err(unknown("m")));
     harness.sync(&leader, 1, &[]);
     assert_eq!(harness.heartbeat(&follower, 1), Ok(()), "stable");
     harness.join(join_request(""));
-    assert_eq!(harness.heartbeat(&follower, 1), Err(Error::RebalanceInProgress { group: GROUP.into() }), "preparing");
+    assert_eq!(
+        harness.heartbeat(&follower, 1),
+        Err(Error::RebalanceInProgress {
+            group: GROUP.into()
+        }),
+        "preparing"
+    );
 }
 
 #[test]
@@ -164,9 +254,18 @@ fn session_expires_without_heartbeats() {
         harness.advance(4_000);
         let _ = harness.heartbeat(&ids[0], generation);
     }
-    assert_eq!(harness.heartbeat(&ids[1], generation), Err(unknown(&ids[1])));
+    assert_eq!(
+        harness.heartbeat(&ids[1], generation),
+        Err(unknown(&ids[1]))
+    );
     let join = harness.join(join_request(&ids[0]));
-    assert_eq!((harness.joined(join).generation, harness.joined(join).members.len()), (2, 1));
+    assert_eq!(
+        (
+            harness.joined(join).generation,
+            harness.joined(join).members.len()
+        ),
+        (2, 1)
+    );
 }
 
 #[test]
@@ -182,7 +281,11 @@ fn waiting_sync_keeps_the_session_alive() {
     harness.sync(&leader, 1, &[]);
     assert!(harness.synced(waiting).is_ok());
     harness.advance(9_999);
-    assert_eq!(harness.heartbeat(&follower, 1), Ok(()), "its session begins anew with the answer");
+    assert_eq!(
+        harness.heartbeat(&follower, 1),
+        Ok(()),
+        "its session begins anew with the answer"
+    );
 }
 
 #[test]
@@ -194,7 +297,12 @@ fn heartbeats_do_not_extend_the_sync_timeout() {
         harness.advance(5_000);
         let _ = harness.heartbeat(&leader, 1);
     }
-    assert_eq!(harness.synced(waiting), Err(Error::RebalanceInProgress { group: GROUP.into() }));
+    assert_eq!(
+        harness.synced(waiting),
+        Err(Error::RebalanceInProgress {
+            group: GROUP.into()
+        })
+    );
     assert_eq!(harness.heartbeat(&leader, 1), Err(unknown(&leader)));
     let join = harness.join(join_request(&follower));
     assert_eq!(harness.joined(join).leader, follower);
@@ -207,7 +315,14 @@ fn a_group_whose_last_member_leaves_is_empty_and_stored_so() {
     let left = harness.leave(&[(&ids[0], None)]).unwrap();
     assert_eq!(left[0].result, Ok(()));
     let described = harness.shard.describe(GROUP).unwrap();
-    assert_eq!((described.state, described.generation, described.members.len()), (GroupState::Empty, 2, 0));
+    assert_eq!(
+        (
+            described.state,
+            described.generation,
+            described.members.len()
+        ),
+        (GroupState::Empty, 2, 0)
+    );
     assert_eq!(harness.log.len(), 2);
     harness.reload();
     assert_eq!(harness.shard.describe(GROUP).unwrap(), described);
@@ -220,9 +335,19 @@ fn a_group_whose_last_member_leaves_is_empty_and_stored_so() {
 fn a_leave_is_answered_for_each_member() {
     let mut harness = harness();
     let (ids, _) = harness.stable(2);
-    let left = harness.leave(&[(&ids[1], None), ("m", None), ("", Some("i")), ("", None)]).unwrap();
+    let left = harness
+        .leave(&[(&ids[1], None), ("m", None), ("", Some("i")), ("", None)])
+        .unwrap();
     let results: Vec<_> = left.into_iter().map(|one| one.result).collect();
-    assert_eq!(results, [Ok(()), Err(unknown("m")), Err(unknown("i")), Err(unknown(""))]);
+    assert_eq!(
+        results,
+        [
+            Ok(()),
+            Err(unknown("m")),
+            Err(unknown("i")),
+            Err(unknown(""))
+        ]
+    );
     assert_eq!(state(&harness), GroupState::PreparingRebalance);
 }
 
@@ -231,13 +356,31 @@ fn a_leave_that_empties_the_group_is_answered_once_it_is_stored() {
     let mut harness = harness();
     let (ids, _) = harness.stable(1);
     harness.writes_at_once = false;
-    let members = vec![millstream_group::LeavingMember { member: ids[0].clone(), instance: None }];
-    let request = LeaveRequest { group: GROUP.into(), members };
+    let members = vec![millstream_group::LeavingMember {
+        member: ids[0].clone(),
+        instance: None,
+    }];
+    let request = LeaveRequest {
+        group: GROUP.into(),
+        members,
+    };
     let effects = harness.shard.leave(&request, Waiter(0), harness.now());
-    assert!(effects.replies.is_empty() && effects.writes.len() == 1, "{effects:?}");
-    let response = harness.shard.written(effects.writes[0].ticket, Err(WriteError::NotAvailable), harness.now());
-    let error = Error::CoordinatorNotAvailable { group: GROUP.into() };
-    assert_eq!(response.replies, [(Waiter(0), millstream_group::Reply::Leave(Err(error)))]);
+    assert!(
+        effects.replies.is_empty() && effects.writes.len() == 1,
+        "{effects:?}"
+    );
+    let response = harness.shard.written(
+        effects.writes[0].ticket,
+        Err(WriteError::NotAvailable),
+        harness.now(),
+    );
+    let error = Error::CoordinatorNotAvailable {
+        group: GROUP.into(),
+    };
+    assert_eq!(
+        response.replies,
+        [(Waiter(0), millstream_group::Reply::Leave(Err(error)))]
+    );
 }
 
 #[test]
@@ -255,7 +398,10 @@ fn members_survive_a_reload_until_they_expire() {
     let mut harness = harness();
     let (ids, generation) = harness.stable(2);
     harness.reload();
-    assert_eq!((state(&harness), harness.heartbeat(&ids[0], generation)), (GroupState::Stable, Ok(())));
+    assert_eq!(
+        (state(&harness), harness.heartbeat(&ids[0], generation)),
+        (GroupState::Stable, Ok(()))
+    );
     let sync = harness.sync(&ids[1], generation, &[]);
     assert_eq!(harness.synced(sync).unwrap().assignment.as_ref(), b"part");
     harness.advance(25_000);
@@ -270,10 +416,18 @@ fn a_member_joins_again_if_its_generation_was_lost_in_a_failover() {
     assert_eq!(harness.joined(join).generation, generation + 1);
     harness.reload();
     let sync = harness.sync(&ids[0], generation + 1, &[]);
-    assert_eq!(harness.synced(sync), Err(Error::RebalanceInProgress { group: GROUP.into() }));
+    assert_eq!(
+        harness.synced(sync),
+        Err(Error::RebalanceInProgress {
+            group: GROUP.into()
+        })
+    );
     harness.join(join_request(&ids[0]));
     let sync = harness.sync(&ids[0], generation + 2, &[]);
-    assert!(matches!(harness.synced(sync), Err(Error::IllegalGeneration { .. })));
+    assert!(matches!(
+        harness.synced(sync),
+        Err(Error::IllegalGeneration { .. })
+    ));
 }
 
 #[test]
@@ -283,11 +437,20 @@ fn waiters_fail_when_the_group_is_unloaded() {
     let joining = harness.join(join_request(&ids[0]));
     harness.writes_at_once = false;
     let committing = harness.commit(harness::commit_request("t", 1));
-    let other = harness.join(millstream_group::JoinRequest { group: "h".into(), ..join_request("") });
+    let other = harness.join(millstream_group::JoinRequest {
+        group: "h".into(),
+        ..join_request("")
+    });
     let effects = harness.shard.unload(harness.now());
     harness.absorb(effects);
-    assert!(matches!(harness.join_error(joining).error, Error::NotCoordinator { .. }));
-    assert!(matches!(harness.join_error(other).error, Error::NotCoordinator { .. }));
+    assert!(matches!(
+        harness.join_error(joining).error,
+        Error::NotCoordinator { .. }
+    ));
+    assert!(matches!(
+        harness.join_error(other).error,
+        Error::NotCoordinator { .. }
+    ));
     assert!(!harness.is_waiting(committing));
     assert_eq!(harness.shard.group_count(), 0);
 }

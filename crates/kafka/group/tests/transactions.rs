@@ -1,18 +1,25 @@
-//! Offsets in transactions: pending, reported as unstable, and committed or discarded with the marker.
+//! Offsets in transactions: pending, reported as unstable, and committed or discarded with the
+//! marker.
 
 use crate::harness::{GROUP, commit_request, join_request};
 use millstream_group::{
-    ByTopic, CommitRequest, Config, Effects, Error, FetchRequest, FetchedOffset, NoTopics, Now, Producer, Reply, Shard,
-    Ticket, Waiter, WriteError,
+    ByTopic, CommitRequest, Config, Effects, Error, FetchRequest, FetchedOffset, NoTopics, Now,
+    Producer, Reply, Shard, Ticket, Waiter, WriteError,
 };
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 
 const WAITER: Waiter = Waiter(1);
-const NOW: Now = Now { wall: TimestampMs(1_000), elapsed_ms: 1_000 };
+const NOW: Now = Now {
+    wall: TimestampMs(1_000),
+    elapsed_ms: 1_000,
+};
 
 fn producer(id: i64) -> Producer {
-    Producer { id: ProducerId(id), epoch: ProducerEpoch(0) }
+    Producer {
+        id: ProducerId(id),
+        epoch: ProducerEpoch(0),
+    }
 }
 
 fn shard() -> Shard {
@@ -31,25 +38,43 @@ fn settle(shard: &mut Shard, effects: Effects, outcome: Result<(), WriteError>) 
 }
 
 fn commit(shard: &mut Shard, by: i64, offset: i64) {
-    let effects = shard.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
+    let effects =
+        shard.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
     assert_eq!(effects.writes[0].transaction, Some(producer(by)));
-    assert!(matches!(settle(shard, effects, Ok(())), Reply::Offsets(Ok(_))));
+    assert!(matches!(
+        settle(shard, effects, Ok(())),
+        Reply::Offsets(Ok(_))
+    ));
 }
 
 fn end(shard: &mut Shard, by: i64, commits: bool) {
     let effects = shard.end_transaction(producer(by), WAITER);
-    let response = shard.ended(effects.writes[0].ticket, (ProducerId(by), commits), Ok(()), NOW);
+    let response = shard.ended(
+        effects.writes[0].ticket,
+        (ProducerId(by), commits),
+        Ok(()),
+        NOW,
+    );
     assert_eq!(response.replies, [(WAITER, Reply::Ended(Ok(())))]);
 }
 
 fn fetch(shard: &Shard, require_stable: bool) -> FetchedOffset {
-    let topics = Some(vec![ByTopic { topic: "t".into(), partitions: vec![0] }]);
-    let request = FetchRequest { group: GROUP.into(), member: None, topics, require_stable };
+    let topics = Some(vec![ByTopic {
+        topic: "t".into(),
+        partitions: vec![0],
+    }]);
+    let request = FetchRequest {
+        group: GROUP.into(),
+        member: None,
+        topics,
+        require_stable,
+    };
     shard.fetch(&request).unwrap()[0].partitions[0].clone()
 }
 
 fn seen(shard: &Shard) -> (i64, bool) {
-    let (plain, stable) = (fetch(shard, false), fetch(shard, true));
+    let plain = fetch(shard, false);
+    let stable = fetch(shard, true);
     assert!(!plain.is_unstable);
     assert!(!stable.is_unstable || stable.offset == Offset::NONE);
     (plain.offset.0, stable.is_unstable)
@@ -96,13 +121,31 @@ fn group_of_an_aborted_transaction_stays_until_expiry() {
 #[test]
 fn failed_transactional_write_is_reported_and_dropped() {
     for (cause, error) in [
-        (WriteError::ProducerFenced, Error::ProducerFenced { group: GROUP.into() }),
-        (WriteError::NotInTransaction, Error::NotInTransaction { group: GROUP.into() }),
-        (WriteError::NotAvailable, Error::CoordinatorNotAvailable { group: GROUP.into() }),
+        (
+            WriteError::ProducerFenced,
+            Error::ProducerFenced {
+                group: GROUP.into(),
+            },
+        ),
+        (
+            WriteError::NotInTransaction,
+            Error::NotInTransaction {
+                group: GROUP.into(),
+            },
+        ),
+        (
+            WriteError::NotAvailable,
+            Error::CoordinatorNotAvailable {
+                group: GROUP.into(),
+            },
+        ),
     ] {
         let mut shard = shard();
         let effects = shard.commit_in_transaction(commit_request("t", 5), producer(7), WAITER, NOW);
-        assert_eq!(settle(&mut shard, effects, Err(cause)), Reply::Offsets(Err(error)));
+        assert_eq!(
+            settle(&mut shard, effects, Err(cause)),
+            Reply::Offsets(Err(error))
+        );
         assert_eq!(seen(&shard), (-1, false));
     }
 }
@@ -125,13 +168,21 @@ fn replay_restores_the_same_state() {
     let mut before = shard();
     let mut log = Vec::new();
     for (by, offset) in [(1, 10), (2, 20)] {
-        let effects = before.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
-        log.extend(effects.writes[0].records.iter().map(|record| (by, record.clone())));
+        let effects =
+            before.commit_in_transaction(commit_request("t", offset), producer(by), WAITER, NOW);
+        log.extend(
+            effects.writes[0]
+                .records
+                .iter()
+                .map(|record| (by, record.clone())),
+        );
         settle(&mut before, effects, Ok(()));
     }
     let mut after = Shard::new(Config::default(), Arc::new(NoTopics));
     for (by, record) in log {
-        let change = millstream_group::Change::decode(&record.key, record.value.as_deref(), NOW.wall).unwrap();
+        let change =
+            millstream_group::Change::decode(&record.key, record.value.as_deref(), NOW.wall)
+                .unwrap();
         after.replay_in_transaction(ProducerId(by), change);
     }
     after.replay_end(ProducerId(1), true);
@@ -146,17 +197,33 @@ fn transactional_commit_to_an_active_group_needs_membership() {
     let mut shard = shard();
     let joining = shard.join(&join_request(""), WAITER, NOW);
     assert!(joining.writes.is_empty());
-    let stranger = CommitRequest { generation: 3, member: "nobody".into(), ..commit_request("t", 1) };
+    let stranger = CommitRequest {
+        generation: 3,
+        member: "nobody".into(),
+        ..commit_request("t", 1)
+    };
     let effects = shard.commit_in_transaction(stranger, producer(7), WAITER, NOW);
-    let [(_, Reply::Offsets(Err(Error::UnknownMemberId { .. })))] = effects.replies.as_slice() else {
+    let [(_, Reply::Offsets(Err(Error::UnknownMemberId { .. })))] = effects.replies.as_slice()
+    else {
         panic!("refused: {effects:?}")
     };
-    // Older clients send no member information, so their commit is accepted without a membership check.
+    // Older clients send no member information, so their commit is accepted without a membership
+    // check.
     let effects = shard.commit_in_transaction(commit_request("t", 1), producer(7), WAITER, NOW);
-    assert!(matches!(settle(&mut shard, effects, Ok(())), Reply::Offsets(Ok(_))));
-    let unknown = CommitRequest { group: "other".into(), generation: 3, ..commit_request("t", 1) };
+    assert!(matches!(
+        settle(&mut shard, effects, Ok(())),
+        Reply::Offsets(Ok(_))
+    ));
+    let unknown = CommitRequest {
+        group: "other".into(),
+        generation: 3,
+        ..commit_request("t", 1)
+    };
     let effects = shard.commit_in_transaction(unknown, producer(7), WAITER, NOW);
-    assert!(matches!(effects.replies[0].1, Reply::Offsets(Err(Error::GroupIdNotFound { .. }))));
+    assert!(matches!(
+        effects.replies[0].1,
+        Reply::Offsets(Err(Error::GroupIdNotFound { .. }))
+    ));
 }
 
 #[test]
@@ -165,5 +232,8 @@ fn marker_waiters_fail_when_the_coordinator_unloads() {
     commit(&mut shard, 7, 5);
     let waiting = shard.end_transaction(producer(7), WAITER);
     assert_ne!(waiting.writes[0].ticket, Ticket(0));
-    assert_eq!(shard.unload(NOW).replies, [(WAITER, Reply::Ended(Err(WriteError::NotLeader)))]);
+    assert_eq!(
+        shard.unload(NOW).replies,
+        [(WAITER, Reply::Ended(Err(WriteError::NotLeader)))]
+    );
 }

@@ -1,13 +1,14 @@
 //! Memory budget for large frames of all connections (`queued.max.request.bytes`).
 //!
-//! A frame is charged up to 1 MiB when its first bytes arrive, and the rest as it grows. To keep peers that send a few
-//! bytes and then stop from exhausting the budget, frames are charged in small steps once half of it is used, and a
-//! stalled frame is dropped (see `idle`). When the budget is exhausted, frames wait in FIFO order, and their
-//! connections are not read. Frames that fit into the connection's shared read buffer are not charged and never wait.
+//! A frame is charged up to 1 MiB when its first bytes arrive, and the rest as it grows. To keep
+//! peers that send a few bytes and then stop from exhausting the budget, frames are charged in
+//! small steps once half of it is used, and a stalled frame is dropped (see `idle`). When the
+//! budget is exhausted, frames wait in FIFO order, and their connections are not read. Frames that
+//! fit into the connection's shared read buffer are not charged and never wait.
 //!
-//! Most frames are charged once. A frame that grows beyond its first charge (an oversized frame) could deadlock with another
-//! one, so the oldest of them always gets its memory, even over budget. Memory use is therefore at most the budget plus
-//! one frame.
+//! Most frames are charged once. A frame that grows beyond its first charge (an oversized frame)
+//! could deadlock with another one, so the oldest of them always gets its memory, even over budget.
+//! Memory use is therefore at most the budget plus one frame.
 //!
 //! Without waiting frames, a charge and its release cost one atomic operation each.
 
@@ -23,7 +24,8 @@ pub struct Budget {
     max: i64,
     /// Remaining bytes. Negative if the oldest oversized frame exceeded the budget.
     left: AtomicI64,
-    /// Number of frames in the queue or about to enter it. While it is not zero, no frame may bypass the queue.
+    /// Number of frames in the queue or about to enter it. While it is not zero, no frame may
+    /// bypass the queue.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
 }
@@ -51,7 +53,8 @@ pub struct Charge {
     is_oversized: bool,
     /// Sequence number among the oversized frames, assigned when the frame first receives memory.
     oversized: Option<u64>,
-    /// Stored here so that a frame dropped while waiting also releases memory that was granted at that moment.
+    /// Stored here so that a frame dropped while waiting also releases memory that was granted at
+    /// that moment.
     wait: Option<oneshot::Receiver<i64>>,
 }
 
@@ -60,7 +63,12 @@ impl Budget {
     #[must_use]
     pub fn new(bytes: usize) -> Arc<Self> {
         let max = i64::try_from(bytes).unwrap_or(i64::MAX);
-        Arc::new(Self { max, left: AtomicI64::new(max), waiting: AtomicUsize::new(0), queue: Mutex::default() })
+        Arc::new(Self {
+            max,
+            left: AtomicI64::new(max),
+            waiting: AtomicUsize::new(0),
+            queue: Mutex::default(),
+        })
     }
 
     /// Returns the number of bytes charged to frames.
@@ -87,11 +95,17 @@ impl Budget {
 
     /// Starts the charge of a frame. Only an oversized frame may grow its charge more than once.
     pub(crate) fn begin(self: &Arc<Self>, is_oversized: bool) -> Charge {
-        Charge { budget: self.clone(), bytes: 0, is_oversized, oversized: None, wait: None }
+        Charge {
+            budget: self.clone(),
+            bytes: 0,
+            is_oversized,
+            oversized: None,
+            wait: None,
+        }
     }
 
-    /// Registers an oversized frame once it holds memory. Before that it waits like any other frame, because no frame depends on
-    /// it.
+    /// Registers an oversized frame once it holds memory. Before that it waits like any other
+    /// frame, because no frame depends on it.
     fn register_oversized(&self) -> u64 {
         let mut queue = self.queue.lock();
         queue.next_oversized += 1;
@@ -100,7 +114,8 @@ impl Budget {
         number
     }
 
-    /// Takes `bytes` if they are left. If nothing is charged, even a frame larger than the budget is accepted.
+    /// Takes `bytes` if they are left. If nothing is charged, even a frame larger than the budget
+    /// is accepted.
     fn take(&self, bytes: i64) -> bool {
         let taken = |left| (bytes <= left || left == self.max).then(|| left - bytes);
         self.left.fetch_update(SeqCst, SeqCst, taken).is_ok()
@@ -112,8 +127,8 @@ impl Budget {
             return None;
         }
         let mut queue = self.queue.lock();
-        // The counter must be incremented before the second check: a release after that check then sees the waiting
-        // frame and grants its memory.
+        // The counter must be incremented before the second check: a release after that check then
+        // sees the waiting frame and grants its memory.
         self.waiting.fetch_add(1, SeqCst);
         let is_oldest = oversized.is_some() && oversized == queue.oversized_frames.first().copied();
         if is_oldest {
@@ -124,12 +139,16 @@ impl Budget {
             return None;
         }
         let (granted, wait) = oneshot::channel();
-        queue.waiting.push_back(Waiter { oversized, bytes, granted });
+        queue.waiting.push_back(Waiter {
+            oversized,
+            bytes,
+            granted,
+        });
         Some(wait)
     }
 
-    /// Grants memory to waiting frames: first to the oldest oversized frame, even over budget, then to the others in FIFO order
-    /// while memory is left.
+    /// Grants memory to waiting frames: first to the oldest oversized frame, even over budget, then
+    /// to the others in FIFO order while memory is left.
     fn grant(&self, queue: &mut Queue) {
         let oldest = queue.oversized_frames.first().copied();
         let at = oldest.and_then(|_| queue.waiting.iter().position(|one| one.oversized == oldest));
@@ -155,16 +174,16 @@ impl Budget {
 }
 
 impl Charge {
-    /// Charges `bytes` more, waiting until they are available. Returns whether it had to wait. If this future is
-    /// dropped early, the frame must be dropped too.
+    /// Charges `bytes` more, waiting until they are available. Returns whether it had to wait. If
+    /// this future is dropped early, the frame must be dropped too.
     pub async fn grow(&mut self, bytes: usize) -> bool {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.wait = self.budget.take_or_wait(bytes, self.oversized);
         let waited = match &mut self.wait {
             None => false,
             Some(wait) => {
-                // The sender stays in the queue until it grants the memory or this charge is dropped, so it cannot
-                // fail.
+                // The sender stays in the queue until it grants the memory or this charge is
+                // dropped, so it cannot fail.
                 let _ = wait.await;
                 true
             }
@@ -194,7 +213,9 @@ impl Drop for Charge {
         }
         let before = queue.waiting.len();
         queue.waiting.retain(|one| !one.granted.is_closed());
-        self.budget.waiting.fetch_sub(before - queue.waiting.len(), SeqCst);
+        self.budget
+            .waiting
+            .fetch_sub(before - queue.waiting.len(), SeqCst);
         self.budget.grant(&mut queue);
     }
 }
@@ -220,25 +241,36 @@ mod tests {
     /// Returns the charge of a frame that holds `bytes`.
     fn charged(budget: &Arc<Budget>, is_oversized: bool, bytes: usize) -> Charge {
         let mut charge = budget.begin(is_oversized);
-        assert_eq!(charge.grow(bytes).now_or_never(), Some(false), "{bytes} of {budget:?}");
+        assert_eq!(
+            charge.grow(bytes).now_or_never(),
+            Some(false),
+            "{bytes} of {budget:?}"
+        );
         charge
     }
 
     fn assert_idle(budget: &Budget) {
         let queue = budget.queue.lock();
-        assert!(queue.waiting.is_empty() && queue.oversized_frames.is_empty(), "{queue:?}");
+        assert!(
+            queue.waiting.is_empty() && queue.oversized_frames.is_empty(),
+            "{queue:?}"
+        );
         assert_eq!((budget.used(), budget.waiting.load(SeqCst)), (0, 0));
     }
 
     #[test]
     fn frames_wait_in_fifo_order() {
         let budget = Budget::new(100);
-        let (first, second) = (charged(&budget, false, 60), charged(&budget, false, 30));
+        let first = charged(&budget, false, 60);
+        let second = charged(&budget, false, 30);
         let [mut third, mut fourth] = [budget.begin(false), budget.begin(false)];
         let mut waits = grow(&mut third, 20);
         assert!(!is_granted(&mut waits), "10 are left");
         let mut behind = grow(&mut fourth, 5);
-        assert!(!is_granted(&mut behind), "though 10 are left: another was there first");
+        assert!(
+            !is_granted(&mut behind),
+            "though 10 are left: another was there first"
+        );
         drop(second);
         assert!(is_granted(&mut waits) && is_granted(&mut behind));
         drop((waits, behind));
@@ -250,8 +282,12 @@ mod tests {
     #[test]
     fn the_oldest_large_frame_has_priority() {
         let budget = Budget::new(100);
-        let (mut first, mut second) = (charged(&budget, true, 50), charged(&budget, true, 50));
-        assert!(is_granted(&mut grow(&mut first, 1_000)), "somebody has to go on");
+        let mut first = charged(&budget, true, 50);
+        let mut second = charged(&budget, true, 50);
+        assert!(
+            is_granted(&mut grow(&mut first, 1_000)),
+            "somebody has to go on"
+        );
         let mut next = grow(&mut second, 60);
         assert!(!is_granted(&mut next));
         let mut small = budget.begin(false);
@@ -281,7 +317,10 @@ mod tests {
         assert!(is_granted(&mut waits));
         drop(waits);
         assert!(!is_granted(&mut behind), "40 are left");
-        assert!(is_granted(&mut grow(&mut oversized, 60)), "it goes on, so that it ends");
+        assert!(
+            is_granted(&mut grow(&mut oversized, 60)),
+            "it goes on, so that it ends"
+        );
         drop(oversized);
         assert!(is_granted(&mut behind));
         drop(behind);
@@ -353,7 +392,9 @@ mod tests {
             }
         });
         let all = futures::future::join_all(frames);
-        tokio::time::timeout(std::time::Duration::from_secs(20), all).await.unwrap();
+        tokio::time::timeout(std::time::Duration::from_secs(20), all)
+            .await
+            .unwrap();
     }
 
     #[test]

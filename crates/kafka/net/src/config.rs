@@ -15,14 +15,16 @@ pub struct ListenerConfig {
     pub quota: ListenerQuota,
     /// Memory budget for large frames, shared with other listeners.
     pub budget: Arc<Budget>,
-    /// Maximum size of a frame in bytes (`socket.request.max.bytes`). A larger frame closes its connection.
+    /// Maximum size of a frame in bytes (`socket.request.max.bytes`). A larger frame closes its
+    /// connection.
     pub frame_bytes_max: usize,
     /// TLS configuration, or `None` for plaintext.
     pub tls: Option<Arc<Tls>>,
-    /// Maximum size of a frame in bytes before SASL authentication (`sasl.server.max.receive.size`), or `None` if the
-    /// listener does not use SASL.
+    /// Maximum size of a frame in bytes before SASL authentication
+    /// (`sasl.server.max.receive.size`), or `None` if the listener does not use SASL.
     pub unauthenticated_frame_bytes_max: Option<usize>,
-    /// Time after which an idle connection is closed (`connections.max.idle.ms`), or `None` for no limit.
+    /// Time after which an idle connection is closed (`connections.max.idle.ms`), or `None` for no
+    /// limit.
     pub idle: Option<Duration>,
     /// Maximum pause within a frame. It is short because a partial frame occupies memory.
     pub frame_wait: Duration,
@@ -35,7 +37,8 @@ impl ListenerConfig {
         Self {
             name: name.into(),
             address: address.into(),
-            quota: ConnectionQuota::new(ConnectionLimits::default()).of_listener(usize::MAX, u32::MAX),
+            quota: ConnectionQuota::new(ConnectionLimits::default())
+                .of_listener(usize::MAX, u32::MAX),
             budget: Budget::new(usize::MAX),
             frame_bytes_max: 100 << 20,
             tls: None,

@@ -1,4 +1,5 @@
-//! One connection: reads frames and sends their responses in order. Frames that may overlap are handled together.
+//! One connection: reads frames and sends their responses in order. Frames that may overlap are
+//! handled together.
 
 use crate::frames::{FrameReader, Timeouts};
 use crate::idle::Idle;
@@ -30,7 +31,8 @@ pub enum Incoming {
     Encrypted(Box<TlsStream<TcpStream>>),
 }
 
-/// A connection with its context. Dropping it updates the metrics and notifies the handler, even after a panic.
+/// A connection with its context. Dropping it updates the metrics and notifies the handler, even
+/// after a panic.
 pub struct Connection {
     pub context: ConnectionContext,
     pub config: Arc<ListenerConfig>,
@@ -44,8 +46,8 @@ pub struct Connection {
 impl Connection {
     /// Serves the connection until it ends.
     pub async fn run(mut self, incoming: Incoming) {
-        // Responses are written as a whole, so Nagle's algorithm only adds delay. A failure costs latency, nothing
-        // more.
+        // Responses are written as a whole, so Nagle's algorithm only adds delay. A failure costs
+        // latency, nothing more.
         let ended = match (incoming, self.config.tls.clone()) {
             (Incoming::Socket(mut stream), None) => {
                 let _ = stream.set_nodelay(true);
@@ -63,7 +65,9 @@ impl Connection {
             Err(error) => error,
         };
         self.counts.closed(error.reason());
-        let ConnectionContext { listener, peer, id, .. } = &self.context;
+        let ConnectionContext {
+            listener, peer, id, ..
+        } = &self.context;
         match &error {
             Error::PeerClosed | Error::Idle { .. } | Error::Stopping | Error::Io(_) => {
                 tracing::debug!(%listener, %peer, id, %error, "connection closed");
@@ -82,7 +86,11 @@ impl Connection {
         }
     }
 
-    async fn handshake_and_serve(&mut self, stream: TcpStream, tls: &Tls) -> Result<Infallible, Error> {
+    async fn handshake_and_serve(
+        &mut self,
+        stream: TcpStream,
+        tls: &Tls,
+    ) -> Result<Infallible, Error> {
         let stream = self.handshake(stream, tls).await?;
         if let Some(principal) = tls::principal(stream.get_ref().1.peer_certificates()) {
             self.context.principal = principal.into();
@@ -91,14 +99,20 @@ impl Connection {
     }
 
     async fn serve_tls(&mut self, stream: Box<TlsStream<TcpStream>>) -> Result<Infallible, Error> {
-        let mut stream = Encrypted { stream, chunks: self.chunks.clone() };
+        let mut stream = Encrypted {
+            stream,
+            chunks: self.chunks.clone(),
+        };
         let ended = self.serve(&mut stream).await;
         stream.close_notify();
         ended
     }
 
     async fn handshake(&self, stream: TcpStream, tls: &Tls) -> Result<TlsStream<TcpStream>, Error> {
-        let limit = self.config.idle.map_or(HANDSHAKE_MAX, |idle| idle.min(HANDSHAKE_MAX));
+        let limit = self
+            .config
+            .idle
+            .map_or(HANDSHAKE_MAX, |idle| idle.min(HANDSHAKE_MAX));
         let mut idle = Idle::new(Some(limit));
         tokio::select! {
             biased;
@@ -110,7 +124,11 @@ impl Connection {
     }
 
     async fn serve<W: Wire>(&self, stream: &mut W) -> Result<Infallible, Error> {
-        let mut reader = FrameReader::new(self.config.frame_bytes_max, self.timeouts(), self.memory.clone());
+        let mut reader = FrameReader::new(
+            self.config.frame_bytes_max,
+            self.timeouts(),
+            self.memory.clone(),
+        );
         let mut sending = Idle::new(self.config.idle);
         let mut stop = pin!(self.shutdown.requested());
         loop {
@@ -125,27 +143,41 @@ impl Connection {
             while let Some(answers) = pipeline.answers().await {
                 self.send(stream, &mut sending, answers).await?;
             }
-            if let Some(since) = pipeline.stalled_since.filter(|_| self.handler.may_overlap(&pipeline.frames[0])) {
+            if let Some(since) = pipeline
+                .stalled_since
+                .filter(|_| self.handler.may_overlap(&pipeline.frames[0]))
+            {
                 reader.record_stall(since.elapsed());
             }
-            pipeline.frames.into_iter().for_each(|frame| self.memory.recycle(frame));
+            pipeline
+                .frames
+                .into_iter()
+                .for_each(|frame| self.memory.recycle(frame));
         }
     }
 
     fn timeouts(&self) -> Timeouts {
-        Timeouts { idle: self.config.idle, frame: self.config.frame_wait }
+        Timeouts {
+            idle: self.config.idle,
+            frame: self.config.frame_wait,
+        }
     }
 
     fn frame_bytes_max(&self) -> usize {
-        let unknown = self.config.unauthenticated_frame_bytes_max.filter(|_| !self.context.authentication.is_done());
-        unknown.unwrap_or(usize::MAX).min(self.config.frame_bytes_max)
+        let unknown = self
+            .config
+            .unauthenticated_frame_bytes_max
+            .filter(|_| !self.context.authentication.is_done());
+        unknown
+            .unwrap_or(usize::MAX)
+            .min(self.config.frame_bytes_max)
     }
 
     /// Starts handling a frame and the complete buffered frames after it that may overlap with it.
     fn start_pipeline<'a>(&'a self, mut first: Bytes, reader: &mut FrameReader) -> Pipeline<'a> {
         if first.len() <= SHARED_BYTES && self.handler.may_wait(&first) {
-            // Many connections spend most of their time in such a request. Copying the frame frees the read buffer for
-            // other connections.
+            // Many connections spend most of their time in such a request. Copying the frame frees
+            // the read buffer for other connections.
             first = Bytes::copy_from_slice(&first);
             reader.release_buffer();
         }
@@ -161,16 +193,29 @@ impl Connection {
         let futures = frames.iter().enumerate().map(|(at, bytes)| {
             self.counts.frames.inc();
             self.counts.bytes_in.add(bytes.len() as u64 + 4);
-            self.handler.handle(&self.context, Frame { bytes: bytes.clone(), more: at < last })
+            self.handler.handle(
+                &self.context,
+                Frame {
+                    bytes: bytes.clone(),
+                    more: at < last,
+                },
+            )
         });
         Pipeline::new(futures.collect(), frames)
     }
 
-    async fn send<W: Wire>(&self, stream: &mut W, idle: &mut Idle, answers: Vec<Answer>) -> Result<(), Error> {
+    async fn send<W: Wire>(
+        &self,
+        stream: &mut W,
+        idle: &mut Idle,
+        answers: Vec<Answer>,
+    ) -> Result<(), Error> {
         let mut parts = Vec::new();
         for answer in answers {
             match answer {
-                Answer::Reply(mut reply) if parts.is_empty() => std::mem::swap(&mut parts, &mut reply),
+                Answer::Reply(mut reply) if parts.is_empty() => {
+                    std::mem::swap(&mut parts, &mut reply)
+                }
                 Answer::Reply(reply) => parts.extend(reply),
                 Answer::NoReply => {}
                 Answer::Last(reply, reason) => {

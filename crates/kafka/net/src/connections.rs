@@ -1,4 +1,5 @@
-//! Connections with the same name, limits and handler: those of a listener, or those that another crate has accepted.
+//! Connections with the same name, limits and handler: those of a listener, or those that another
+//! crate has accepted.
 
 use crate::connection::{Connection, Incoming};
 use crate::connection_quota::ConnectionPermit;
@@ -29,11 +30,19 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub fn new(config: ListenerConfig, tasks: Tasks, metrics: &Metrics, handler: Arc<dyn Handler>) -> Self {
+    pub fn new(
+        config: ListenerConfig,
+        tasks: Tasks,
+        metrics: &Metrics,
+        handler: Arc<dyn Handler>,
+    ) -> Self {
         let name: Arc<str> = config.name.as_str().into();
         let counts = Arc::new(ListenerMetrics::new(metrics, &name));
         Self {
-            memory: Arc::new(Memory::new(config.budget.clone(), counts.budget_waits.clone())),
+            memory: Arc::new(Memory::new(
+                config.budget.clone(),
+                counts.budget_waits.clone(),
+            )),
             counts,
             chunks: Arc::default(),
             config: Arc::new(config),
@@ -44,7 +53,11 @@ impl Connections {
     }
 
     pub fn serve(&self, incoming: Incoming, peer: SocketAddr, permit: Option<ConnectionPermit>) {
-        let mut context = ConnectionContext::new(self.name.clone(), peer, NEXT_ID.fetch_add(1, Ordering::Relaxed));
+        let mut context = ConnectionContext::new(
+            self.name.clone(),
+            peer,
+            NEXT_ID.fetch_add(1, Ordering::Relaxed),
+        );
         if self.config.unauthenticated_frame_bytes_max.is_some() {
             context.authentication = Authentication::needed();
         }
@@ -66,15 +79,29 @@ impl Connections {
     }
 }
 
-/// Serves connections that another crate has accepted and authenticated. The address, TLS and connection limits of the
-/// configuration are not used.
+/// Serves connections that another crate has accepted and authenticated. The address, TLS and
+/// connection limits of the configuration are not used.
 pub struct ExternalConnections(Connections);
 
 impl ExternalConnections {
     #[must_use]
-    pub fn new(config: ListenerConfig, runtime: &Runtime, metrics: &Metrics, handler: Arc<dyn Handler>) -> Self {
-        let config = ListenerConfig { tls: None, unauthenticated_frame_bytes_max: None, ..config };
-        Self(Connections::new(config, runtime.tasks.child(), metrics, handler))
+    pub fn new(
+        config: ListenerConfig,
+        runtime: &Runtime,
+        metrics: &Metrics,
+        handler: Arc<dyn Handler>,
+    ) -> Self {
+        let config = ListenerConfig {
+            tls: None,
+            unauthenticated_frame_bytes_max: None,
+            ..config
+        };
+        Self(Connections::new(
+            config,
+            runtime.tasks.child(),
+            metrics,
+            handler,
+        ))
     }
 
     /// Serves a plain connection, with `sendfile`.
@@ -84,6 +111,7 @@ impl ExternalConnections {
 
     /// Serves a connection after its TLS handshake.
     pub fn serve_tls(&self, stream: TlsStream<TcpStream>, peer: SocketAddr) {
-        self.0.serve(Incoming::Encrypted(Box::new(stream)), peer, None);
+        self.0
+            .serve(Incoming::Encrypted(Box::new(stream)), peer, None);
     }
 }

@@ -42,7 +42,9 @@ pub enum Error {
         wait_ms: u128,
     },
     /// The length of a frame is negative or above the limit.
-    #[error("invalid request size {len}: expected 0 to {max} (socket.request.max.bytes). Is the peer a Kafka client?")]
+    #[error(
+        "invalid request size {len}: expected 0 to {max} (socket.request.max.bytes). Is the peer a Kafka client?"
+    )]
     FrameLength {
         /// Length as received.
         len: i32,
@@ -83,8 +85,12 @@ pub enum Error {
 
 fn hint(source: &io::Error) -> &'static str {
     match source.kind() {
-        io::ErrorKind::AddrInUse => "; another process uses the port: stop it or choose another port",
-        io::ErrorKind::PermissionDenied => "; this process has no permission for ports below 1024: choose a higher one",
+        io::ErrorKind::AddrInUse => {
+            "; another process uses the port: stop it or choose another port"
+        }
+        io::ErrorKind::PermissionDenied => {
+            "; this process has no permission for ports below 1024: choose a higher one"
+        }
         io::ErrorKind::AddrNotAvailable => "; this machine does not have the address",
         _ => "",
     }
@@ -101,9 +107,11 @@ impl Error {
             | Self::TlsToPlaintext
             | Self::Handshake(_)
             | Self::Certificate { .. } => ErrorKind::Invalid,
-            Self::Bind { .. } | Self::PeerClosed | Self::Stopping | Self::Truncated { .. } | Self::Io(_) => {
-                ErrorKind::Unavailable
-            }
+            Self::Bind { .. }
+            | Self::PeerClosed
+            | Self::Stopping
+            | Self::Truncated { .. }
+            | Self::Io(_) => ErrorKind::Unavailable,
             Self::Idle { .. } | Self::SlowFrame { .. } => ErrorKind::Timeout,
         }
     }
@@ -111,7 +119,9 @@ impl Error {
     /// Returns the value of the `reason` label in metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::Address { .. } | Self::Bind { .. } | Self::Certificate { .. } | Self::Io(_) => "error",
+            Self::Address { .. } | Self::Bind { .. } | Self::Certificate { .. } | Self::Io(_) => {
+                "error"
+            }
             Self::PeerClosed => "peer",
             Self::Idle { .. } => "idle",
             Self::SlowFrame { .. } => "slow_frame",

@@ -1,9 +1,9 @@
 //! Reads length-prefixed frames from a stream: four bytes of length, then the content.
 //!
-//! Small frames are slices of a shared buffer, so one read can return several frames. A large frame gets its own
-//! buffer, which grows with the bytes received: an announced length alone reserves no memory. An idle reader has no
-//! buffer. Once a frame has started, its bytes must keep arriving. A busy connection gets a larger shared buffer, which
-//! also holds its large frames.
+//! Small frames are slices of a shared buffer, so one read can return several frames. A large frame
+//! gets its own buffer, which grows with the bytes received: an announced length alone reserves no
+//! memory. An idle reader has no buffer. Once a frame has started, its bytes must keep arriving. A
+//! busy connection gets a larger shared buffer, which also holds its large frames.
 
 use crate::Error;
 use crate::budget::Charge;
@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 const LENGTH_BYTES: usize = 4;
-/// Minimum free space of the shared buffer. Below it, the buffer is reclaimed or replaced, because a smaller read is
-/// not worth a system call.
+/// Minimum free space of the shared buffer. Below it, the buffer is reclaimed or replaced, because
+/// a smaller read is not worth a system call.
 const FREE_BYTES_MIN: usize = 4 << 10;
 
 /// Timeouts of a reader.
@@ -90,18 +90,23 @@ impl FrameReader {
     /// Releases the empty shared buffer unless a frame in it is still in use.
     fn recycle_if_empty(&mut self) {
         if self.batch_buffer.take().is_some() {
-            self.memory.recycle(std::mem::take(&mut self.shared).freeze());
+            self.memory
+                .recycle(std::mem::take(&mut self.shared).freeze());
         } else if self.shared.try_reclaim(SHARED_BYTES) {
             memory::recycle_shared(std::mem::take(&mut self.shared));
         }
     }
 
-    /// Switches between the small and the large shared buffer, depending on the traffic and the memory budget.
+    /// Switches between the small and the large shared buffer, depending on the traffic and the
+    /// memory budget.
     fn choose_buffer(&mut self) {
         let wants_batch_buffer = self.coalescer.wants_batch_buffer(SHARED_BYTES);
         if wants_batch_buffer && self.batch_buffer.is_none() {
             self.batch_buffer = self.memory.budget.try_charge_spare(BATCH_BUFFER_BYTES);
-        } else if !wants_batch_buffer && self.batch_buffer.is_some() && self.shared.len() <= SHARED_BYTES {
+        } else if !wants_batch_buffer
+            && self.batch_buffer.is_some()
+            && self.shared.len() <= SHARED_BYTES
+        {
             let rest = self.shared.split();
             self.recycle_if_empty();
             if !rest.is_empty() {
@@ -111,28 +116,36 @@ impl FrameReader {
         }
     }
 
-    /// Returns the maximum size of a frame that is read into the shared buffer. Half of the large buffer stays free for
-    /// the frames that follow.
+    /// Returns the maximum size of a frame that is read into the shared buffer. Half of the large
+    /// buffer stays free for the frames that follow.
     const fn shared_frame_max(&self) -> usize {
-        if self.batch_buffer.is_some() { BATCH_BUFFER_BYTES / 2 } else { SHARED_BYTES }
+        if self.batch_buffer.is_some() {
+            BATCH_BUFFER_BYTES / 2
+        } else {
+            SHARED_BYTES
+        }
     }
 
-    /// Returns the next frame without its length. The previous frame must no longer be in use. After an error, or when
-    /// this future was dropped early, the stream is out of sync.
+    /// Returns the next frame without its length. The previous frame must no longer be in use.
+    /// After an error, or when this future was dropped early, the stream is out of sync.
     ///
     /// # Errors
-    /// Returns [`Error::PeerClosed`] at the end of the stream, [`Error::FrameLength`], [`Error::TlsToPlaintext`],
-    /// [`Error::Idle`], [`Error::SlowFrame`] or the I/O error of the stream.
+    /// Returns [`Error::PeerClosed`] at the end of the stream, [`Error::FrameLength`],
+    /// [`Error::TlsToPlaintext`], [`Error::Idle`], [`Error::SlowFrame`] or the I/O error of the
+    /// stream.
     pub async fn next<R: Source>(&mut self, stream: &mut R) -> Result<Bytes, Error> {
         self.charge = None;
         self.choose_buffer();
         let mut arrival = Arrival::new(self.frame_wait);
         while self.shared.len() < LENGTH_BYTES {
             let has_started = !self.shared.is_empty();
-            self.fill(stream, LENGTH_BYTES, has_started.then_some(&mut arrival)).await?;
+            self.fill(stream, LENGTH_BYTES, has_started.then_some(&mut arrival))
+                .await?;
         }
         let announced = self.shared.get_i32();
-        let len = usize::try_from(announced).ok().filter(|len| *len <= self.frame_bytes_max);
+        let len = usize::try_from(announced)
+            .ok()
+            .filter(|len| *len <= self.frame_bytes_max);
         let len = len.ok_or_else(|| too_long(announced, self.frame_bytes_max))?;
         self.coalescer.record_frame(LENGTH_BYTES + len);
         if len > self.shared_frame_max() {
@@ -144,11 +157,13 @@ impl FrameReader {
         Ok(self.shared.split_to(len).freeze())
     }
 
-    /// Returns the next frame if it is already buffered completely and `wanted` accepts it. Does not read from the
-    /// stream.
+    /// Returns the next frame if it is already buffered completely and `wanted` accepts it. Does
+    /// not read from the stream.
     pub fn next_buffered(&mut self, wanted: impl FnOnce(&[u8]) -> bool) -> Option<Bytes> {
         let (len, rest) = self.shared.split_first_chunk::<LENGTH_BYTES>()?;
-        let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= self.frame_bytes_max)?;
+        let len = usize::try_from(i32::from_be_bytes(*len))
+            .ok()
+            .filter(|len| *len <= self.frame_bytes_max)?;
         if !wanted(rest.get(..len)?) {
             return None;
         }
@@ -157,8 +172,8 @@ impl FrameReader {
         Some(self.shared.split_to(len).freeze())
     }
 
-    /// Reads available bytes into the shared buffer, which has room for `needed` bytes in total. `arrival` is set
-    /// within a frame.
+    /// Reads available bytes into the shared buffer, which has room for `needed` bytes in total.
+    /// `arrival` is set within a frame.
     async fn fill<R: Source>(
         &mut self,
         stream: &mut R,
@@ -169,7 +184,9 @@ impl FrameReader {
         self.update_low_water(stream, if fits { self.coalescer.low_water() } else { 1 });
         let mut read = None;
         if self.low_water > 1 {
-            read = self.fill_within(self.coalescer.wait_max(), stream, needed).await;
+            read = self
+                .fill_within(self.coalescer.wait_max(), stream, needed)
+                .await;
             if read.is_none() {
                 let before = self.shared.len();
                 let here = self.buffer(needed).0.read_available(stream);
@@ -194,12 +211,19 @@ impl FrameReader {
                 let received = self.shared.len();
                 let (buffer, idle, _) = self.buffer(needed);
                 match arrival {
-                    Some(arrival) => idle.limit_within_frame(arrival, received, buffer.read(stream)).await?,
+                    Some(arrival) => {
+                        idle.limit_within_frame(arrival, received, buffer.read(stream))
+                            .await?
+                    }
                     None => idle.limit(buffer.read(stream)).await?,
                 }
             }
         };
-        if read? == 0 { Err(Error::PeerClosed) } else { Ok(()) }
+        if read? == 0 {
+            Err(Error::PeerClosed)
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads with a timeout of `wait`. Returns `None` after the timeout.
@@ -216,7 +240,15 @@ impl FrameReader {
     /// Returns the shared buffer to read into and the timers that limit the read.
     fn buffer(&mut self, needed: usize) -> (Buffer<'_>, &mut Idle, &mut CoalescingTimer) {
         let batch_buffer = self.batch_buffer.as_ref().map(|_| &*self.memory);
-        (Buffer { bytes: &mut self.shared, batch_buffer, needed }, &mut self.idle, &mut self.coalescing_timer)
+        (
+            Buffer {
+                bytes: &mut self.shared,
+                batch_buffer,
+                needed,
+            },
+            &mut self.idle,
+            &mut self.coalescing_timer,
+        )
     }
 
     /// Sets the low-water mark of the stream if it has changed.
@@ -238,9 +270,11 @@ impl FrameReader {
         mut arrival: Arrival,
     ) -> Result<Bytes, Error> {
         while self.shared.len() < LARGE_BYTES_RECEIVED_MIN {
-            self.fill(stream, LARGE_BYTES_RECEIVED_MIN, Some(&mut arrival)).await?;
+            self.fill(stream, LARGE_BYTES_RECEIVED_MIN, Some(&mut arrival))
+                .await?;
         }
-        // The memory is charged before it is allocated, and released when the next frame is requested.
+        // The memory is charged before it is allocated, and released when the next frame is
+        // requested.
         let mut paid = self.memory.first_charge(len);
         let mut charge = self.memory.budget.begin(paid < len);
         let mut waited = charge.grow(paid).await;
@@ -260,14 +294,21 @@ impl FrameReader {
             let mut buffer = (&mut frame).limit(free_bytes);
             let mut read = None;
             if self.low_water > 1 {
-                read = self.coalescing_timer.within(self.coalescer.wait_max(), stream.read_buf(&mut buffer)).await;
+                read = self
+                    .coalescing_timer
+                    .within(self.coalescer.wait_max(), stream.read_buf(&mut buffer))
+                    .await;
                 if read.is_none() {
                     self.update_low_water(stream, 1);
                 }
             }
             let read = match read {
                 Some(read) => read?,
-                None => self.idle.limit_within_frame(&mut arrival, received, stream.read_buf(&mut buffer)).await??,
+                None => {
+                    self.idle
+                        .limit_within_frame(&mut arrival, received, stream.read_buf(&mut buffer))
+                        .await??
+                }
             };
             if read == 0 {
                 return Err(Error::PeerClosed);
@@ -296,8 +337,10 @@ impl Buffer<'_> {
         poll_fn(move |context| {
             self.make_room();
             let free_bytes = self.bytes.capacity() - self.bytes.len();
-            let polled = pin!(stream.read_buf(&mut (&mut *self.bytes).limit(free_bytes))).poll(context);
-            // Other connections can use the buffer until bytes arrive, unless a frame in it is still in use.
+            let polled =
+                pin!(stream.read_buf(&mut (&mut *self.bytes).limit(free_bytes))).poll(context);
+            // Other connections can use the buffer until bytes arrive, unless a frame in it is
+            // still in use.
             if polled.is_pending()
                 && self.batch_buffer.is_none()
                 && self.bytes.is_empty()
@@ -320,7 +363,11 @@ impl Buffer<'_> {
     fn make_room(&mut self) {
         let bytes = &mut *self.bytes;
         if bytes.capacity() == 0 {
-            *bytes = self.batch_buffer.map_or_else(memory::take_shared, |memory| memory.take_large(BATCH_BUFFER_BYTES));
+            *bytes = self
+                .batch_buffer
+                .map_or_else(memory::take_shared, |memory| {
+                    memory.take_large(BATCH_BUFFER_BYTES)
+                });
         }
         let (all, free_min) = match self.batch_buffer {
             // The bytes that the low-water mark waited for must fit into one read.
@@ -328,7 +375,8 @@ impl Buffer<'_> {
             None => (SHARED_BYTES, FREE_BYTES_MIN),
         };
         if bytes.capacity() < self.needed || bytes.capacity() - bytes.len() < free_min {
-            // `reserve` reclaims the whole buffer if no frame in it is in use, and allocates a new one otherwise.
+            // `reserve` reclaims the whole buffer if no frame in it is in use, and allocates a new
+            // one otherwise.
             bytes.reserve(all - bytes.len());
         }
     }
@@ -337,7 +385,14 @@ impl Buffer<'_> {
 /// Returns the error for a frame of invalid length.
 fn too_long(announced: i32, max: usize) -> Error {
     // These are the first bytes of a TLS 1.x handshake record.
-    if announced >> 16 == 0x1603 { Error::TlsToPlaintext } else { Error::FrameLength { len: announced, max } }
+    if announced >> 16 == 0x1603 {
+        Error::TlsToPlaintext
+    } else {
+        Error::FrameLength {
+            len: announced,
+            max,
+        }
+    }
 }
 
 #[cfg(test)]

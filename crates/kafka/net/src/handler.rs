@@ -18,7 +18,10 @@ impl Authentication {
     /// Creates the state of a connection that the handler must authenticate.
     #[must_use]
     pub const fn needed() -> Self {
-        Self { is_needed: true, is_done: AtomicBool::new(false) }
+        Self {
+            is_needed: true,
+            is_done: AtomicBool::new(false),
+        }
     }
 
     /// Returns whether the handler must authenticate the peer.
@@ -47,7 +50,8 @@ pub struct ConnectionContext {
     pub peer: SocketAddr,
     /// Connection id, unique in this process.
     pub id: u64,
-    /// Principal as known to the listener: `User:` and the subject of the certificate, or `User:ANONYMOUS`.
+    /// Principal as known to the listener: `User:` and the subject of the certificate, or
+    /// `User:ANONYMOUS`.
     pub principal: Arc<str>,
     pub authentication: Authentication,
 }
@@ -56,7 +60,13 @@ impl ConnectionContext {
     /// Creates the context of an anonymous connection.
     #[must_use]
     pub fn new(listener: Arc<str>, peer: SocketAddr, id: u64) -> Self {
-        Self { listener, peer, id, principal: "User:ANONYMOUS".into(), authentication: Authentication::default() }
+        Self {
+            listener,
+            peer,
+            id,
+            principal: "User:ANONYMOUS".into(),
+            authentication: Authentication::default(),
+        }
     }
 }
 
@@ -105,23 +115,23 @@ pub enum Answer {
 
 #[derive(Debug, Clone)]
 pub struct Frame {
-    /// Content without the length prefix. It may be a slice of a shared read buffer, so copy it before storing it for
-    /// long.
+    /// Content without the length prefix. It may be a slice of a shared read buffer, so copy it
+    /// before storing it for long.
     pub bytes: Bytes,
     /// Set if the next frame of the connection is started as soon as this one waits.
     pub more: bool,
 }
 
-/// Handles requests. The frames of a connection are handled one at a time, each after the response to the previous one
-/// was sent. Buffered frames that may overlap are started one after another without waiting. Responses are always sent
-/// in request order.
+/// Handles requests. The frames of a connection are handled one at a time, each after the response
+/// to the previous one was sent. Buffered frames that may overlap are started one after another
+/// without waiting. Responses are always sent in request order.
 #[async_trait]
 pub trait Handler: Send + Sync + 'static {
     /// Handles one frame.
     async fn handle(&self, connection: &ConnectionContext, frame: Frame) -> Answer;
 
-    /// Returns whether the frame may start before the previous overlapping frames are answered. Its handler must do all
-    /// order-dependent work before it first waits.
+    /// Returns whether the frame may start before the previous overlapping frames are answered. Its
+    /// handler must do all order-dependent work before it first waits.
     fn may_overlap(&self, _frame: &[u8]) -> bool {
         false
     }

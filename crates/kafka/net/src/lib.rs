@@ -1,9 +1,9 @@
-//! Network layer: named listeners with or without TLS, length-prefixed frames and their responses. File ranges are sent
-//! with `sendfile`.
+//! Network layer: named listeners with or without TLS, length-prefixed frames and their responses.
+//! File ranges are sent with `sendfile`.
 //!
-//! This crate knows frames, not messages: a [`Handler`] gets the bytes of a frame and returns the response. Like Kafka,
-//! it handles one request per connection at a time, except for requests that the handler allows to overlap, and sends
-//! responses in request order.
+//! This crate knows frames, not messages: a [`Handler`] gets the bytes of a frame and returns the
+//! response. Like Kafka, it handles one request per connection at a time, except for requests that
+//! the handler allows to overlap, and sends responses in request order.
 
 mod budget;
 mod config;
@@ -30,7 +30,8 @@ mod wire;
 pub use budget::Budget;
 pub use config::ListenerConfig;
 pub use connection_quota::{
-    AddressRates, ConnectionLimits, ConnectionPermit, ConnectionQuota, ListenerQuota, address_counts,
+    AddressRates, ConnectionLimits, ConnectionPermit, ConnectionQuota, ListenerQuota,
+    address_counts,
 };
 pub use connections::ExternalConnections;
 pub use error::Error;

@@ -1,4 +1,5 @@
-//! A named listener: accepts connections up to the connection limits and serves each in its own task.
+//! A named listener: accepts connections up to the connection limits and serves each in its own
+//! task.
 
 use crate::connection::Incoming;
 use crate::connection_quota::{ConnectionPermit, ListenerQuota, Refused};
@@ -19,7 +20,8 @@ use tokio::sync::Semaphore;
 const BACKLOG: i32 = 1_024;
 /// Pause after a failed `accept`, for example without a free file descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// Maximum number of throttled connections with a delayed close. Further connections are closed immediately.
+/// Maximum number of throttled connections with a delayed close. Further connections are closed
+/// immediately.
 const DELAYED_CLOSES_MAX: usize = 1_000;
 
 /// A bound listener that does not accept connections yet. Clients wait in the kernel's queue.
@@ -34,14 +36,27 @@ impl Listener {
     /// Binds the address of the listener. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// Returns [`Error::Address`] if the address cannot be resolved, and [`Error::Bind`] if it cannot be bound.
+    /// Returns [`Error::Address`] if the address cannot be resolved, and [`Error::Bind`] if it
+    /// cannot be bound.
     pub async fn bind(config: ListenerConfig) -> Result<Self, Error> {
-        let unresolved = |source| Error::Address { name: config.name.clone(), address: config.address.clone(), source };
+        let unresolved = |source| Error::Address {
+            name: config.name.clone(),
+            address: config.address.clone(),
+            source,
+        };
         let address = resolve(&config.address).await.map_err(unresolved)?;
         let bound = bind(address).and_then(|socket| Ok((socket.local_addr()?, socket)));
         match bound {
-            Ok((address, socket)) => Ok(Self { config, socket, address }),
-            Err(source) => Err(Error::Bind { name: config.name, address: config.address, source }),
+            Ok((address, socket)) => Ok(Self {
+                config,
+                socket,
+                address,
+            }),
+            Err(source) => Err(Error::Bind {
+                name: config.name,
+                address: config.address,
+                source,
+            }),
         }
     }
 
@@ -58,11 +73,18 @@ impl Listener {
 }
 
 async fn resolve(address: &str) -> io::Result<SocketAddr> {
-    tokio::net::lookup_host(address).await?.next().ok_or_else(|| io::ErrorKind::NotFound.into())
+    tokio::net::lookup_host(address)
+        .await?
+        .next()
+        .ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM,
+        Some(Protocol::TCP),
+    )?;
     // A restarted node can bind its port again while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -84,17 +106,22 @@ impl Serving {
         self.address
     }
 
-    /// Stops accepting connections, lets every connection finish its current request, and closes them all. Waits for
-    /// that at most `limit`, and returns whether all connections have ended.
+    /// Stops accepting connections, lets every connection finish its current request, and closes
+    /// them all. Waits for that at most `limit`, and returns whether all connections have ended.
     pub async fn stop_and_wait(&self, limit: Duration) -> bool {
         self.tasks.stop_and_wait(limit).await
     }
 }
 
-/// Accepts connections and passes their frames to `handler`, until the runtime shuts down or the returned handle is
-/// stopped.
+/// Accepts connections and passes their frames to `handler`, until the runtime shuts down or the
+/// returned handle is stopped.
 #[must_use]
-pub fn serve(listener: Listener, runtime: &Runtime, metrics: &Metrics, handler: Arc<dyn Handler>) -> Serving {
+pub fn serve(
+    listener: Listener,
+    runtime: &Runtime,
+    metrics: &Metrics,
+    handler: Arc<dyn Handler>,
+) -> Serving {
     let tasks = runtime.tasks.child();
     let acceptor = Acceptor {
         quota: listener.config.quota.clone(),
@@ -124,7 +151,8 @@ impl Acceptor {
                 Ok((stream, peer)) => match self.acquire_permit(peer).await {
                     Ok(permit) => {
                         self.pacing.accepted(&stream, peer);
-                        self.connections.serve(Incoming::Socket(stream), peer, Some(permit));
+                        self.connections
+                            .serve(Incoming::Socket(stream), peer, Some(permit));
                     }
                     Err(Refused::TooMany(_)) => drop(stream),
                     Err(Refused::Throttled(wait)) => self.close_after(stream, wait),
@@ -164,13 +192,18 @@ impl Acceptor {
         taken
     }
 
-    /// Closes a throttled connection after `wait`: closing it immediately would make the peer reconnect immediately.
+    /// Closes a throttled connection after `wait`: closing it immediately would make the peer
+    /// reconnect immediately.
     fn close_after(&self, stream: TcpStream, wait: Duration) {
-        let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() else { return };
+        let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() else {
+            return;
+        };
         let clock = self.clock.clone();
-        self.connections.tasks.spawn_until_stopped("throttled connection", async move {
-            clock.sleep(wait).await;
-            drop((stream, permit));
-        });
+        self.connections
+            .tasks
+            .spawn_until_stopped("throttled connection", async move {
+                clock.sleep(wait).await;
+                drop((stream, permit));
+            });
     }
 }

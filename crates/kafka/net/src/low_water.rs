@@ -5,28 +5,47 @@ use rustix::net::RecvFlags;
 use std::ffi::c_int;
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Makes `socket` readable only when `bytes` bytes have arrived, its receive buffer is full, or the peer has closed the
-/// connection. The result of a read does not change. If enough bytes have arrived already, the socket becomes readable
-/// immediately. Returns whether the option could be set.
+/// Makes `socket` readable only when `bytes` bytes have arrived, its receive buffer is full, or the
+/// peer has closed the connection. The result of a read does not change. If enough bytes have
+/// arrived already, the socket becomes readable immediately. Returns whether the option could be
+/// set.
 pub fn set(socket: impl AsFd, bytes: usize) -> bool {
-    let Ok(value) = c_int::try_from(bytes) else { return false };
+    let Ok(value) = c_int::try_from(bytes) else {
+        return false;
+    };
     let len = u32::try_from(size_of::<c_int>()).expect("four bytes");
     let fd = socket.as_fd().as_raw_fd();
     #[expect(unsafe_code, reason = "no library has this option")]
-    // SAFETY: the descriptor stays open while it is borrowed, and the option value is the integer whose size the call
-    // passes.
-    let set = unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_RCVLOWAT, (&raw const value).cast(), len) };
+    // SAFETY: the descriptor stays open while it is borrowed, and the option value is the integer
+    // whose size the call passes.
+    let set = unsafe {
+        libc::setsockopt(
+            fd,
+            libc::SOL_SOCKET,
+            libc::SO_RCVLOWAT,
+            (&raw const value).cast(),
+            len,
+        )
+    };
     set == 0
 }
 
-/// Reads bytes below the low-water mark into the free space of the buffer. Returns the number of bytes read.
+/// Reads bytes below the low-water mark into the free space of the buffer. Returns the number of
+/// bytes read.
 pub fn read(socket: impl AsFd, buffer: &mut BytesMut) -> usize {
-    let Ok(((read, _), _)) = rustix::net::recv(socket, buffer.spare_capacity_mut(), RecvFlags::DONTWAIT) else {
+    let Ok(((read, _), _)) =
+        rustix::net::recv(socket, buffer.spare_capacity_mut(), RecvFlags::DONTWAIT)
+    else {
         return 0;
     };
-    let (read, before) = (read.len(), buffer.len());
-    #[expect(unsafe_code, reason = "a buffer grows over bytes that others have written in no other way")]
-    // SAFETY: the call above has initialized `read` bytes after the end of the buffer, within its capacity.
+    let read = read.len();
+    let before = buffer.len();
+    #[expect(
+        unsafe_code,
+        reason = "a buffer grows over bytes that others have written in no other way"
+    )]
+    // SAFETY: the call above has initialized `read` bytes after the end of the buffer, within its
+    // capacity.
     unsafe {
         buffer.set_len(before + read);
     }
@@ -46,7 +65,10 @@ mod tests {
     const LONG: Duration = Duration::from_secs(10);
 
     fn is_readable(socket: &TcpStream, within: Duration) -> bool {
-        let wait = Timespec { tv_sec: within.as_secs().cast_signed(), tv_nsec: within.subsec_nanos().into() };
+        let wait = Timespec {
+            tv_sec: within.as_secs().cast_signed(),
+            tv_nsec: within.subsec_nanos().into(),
+        };
         poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&wait)).unwrap() > 0
     }
 

@@ -1,5 +1,5 @@
-//! Read buffers: a small one, which a connection holds only while it contains bytes, and large ones, which are charged
-//! to the node's memory budget.
+//! Read buffers: a small one, which a connection holds only while it contains bytes, and large
+//! ones, which are charged to the node's memory budget.
 //!
 //! Unused buffers are pooled, because fresh memory costs a page fault per 4 KiB.
 
@@ -14,22 +14,23 @@ use std::sync::Arc;
 pub const SHARED_BYTES: usize = 16 << 10;
 /// Initial memory charge of a large frame. It doubles as the frame grows.
 pub const FIRST_CHARGE_BYTES: usize = 1 << 20;
-/// Number of bytes of a large frame that must arrive before it gets its own buffer. A peer that only announces a frame
-/// occupies no memory.
+/// Number of bytes of a large frame that must arrive before it gets its own buffer. A peer that
+/// only announces a frame occupies no memory.
 pub const LARGE_BYTES_RECEIVED_MIN: usize = 8 << 10;
-/// Initial memory charge of a large frame while less than half of the budget is left. It doubles as the frame grows.
+/// Initial memory charge of a large frame while less than half of the budget is left. It doubles as
+/// the frame grows.
 pub const FIRST_CHARGE_BYTES_SCARCE: usize = 32 << 10;
 /// Extra capacity of a new buffer, so that it also fits a slightly larger next frame.
 pub const LARGE_BYTES_MARGIN: usize = 16 << 10;
-/// Number of pooled buffers for large frames per listener. One buffer serves one connection and is not in the pool
-/// while its frame is handled.
+/// Number of pooled buffers for large frames per listener. One buffer serves one connection and is
+/// not in the pool while its frame is handled.
 const LARGE_POOL_MAX: usize = 8;
 /// Number of pooled buffers for small frames per thread.
 const SMALL_POOL_MAX: usize = 16;
 
 thread_local! {
-    /// The pool is per thread, so a request needs no lock. A polled connection takes a buffer and usually returns it
-    /// immediately.
+    /// The pool is per thread, so a request needs no lock. A polled connection takes a buffer and
+    /// usually returns it immediately.
     static SMALL_POOL: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -63,25 +64,35 @@ pub struct Memory {
 
 impl Memory {
     pub const fn new(budget: Arc<Budget>, waits: Counter) -> Self {
-        Self { budget, waits, large_pool: Mutex::new(Vec::new()) }
+        Self {
+            budget,
+            waits,
+            large_pool: Mutex::new(Vec::new()),
+        }
     }
 
     /// Returns an empty buffer for a large frame.
     pub fn take_large(&self, len: usize) -> BytesMut {
-        // New buffers are sized for the current frame. A pooled buffer that is too small grows and stays larger.
+        // New buffers are sized for the current frame. A pooled buffer that is too small grows and
+        // stays larger.
         let new = || BytesMut::with_capacity(len.min(FIRST_CHARGE_BYTES) + LARGE_BYTES_MARGIN);
         let spare = self.large_pool.lock().pop();
         spare.unwrap_or_else(new)
     }
 
-    /// Returns the initial memory charge of a large frame. Usually this is the whole frame up to 1 MiB, since most
-    /// frames arrive at once. While less than half of the budget is left, the charge is small: many frames may stall,
-    /// and the rest is reserved for bytes that have arrived.
+    /// Returns the initial memory charge of a large frame. Usually this is the whole frame up to 1
+    /// MiB, since most frames arrive at once. While less than half of the budget is left, the
+    /// charge is small: many frames may stall, and the rest is reserved for bytes that have
+    /// arrived.
     pub fn first_charge(&self, len: usize) -> usize {
         if !self.budget.is_less_than_half_used() {
             return len.min(FIRST_CHARGE_BYTES_SCARCE);
         }
-        if len <= FIRST_CHARGE_BYTES + LARGE_BYTES_MARGIN { len } else { FIRST_CHARGE_BYTES }
+        if len <= FIRST_CHARGE_BYTES + LARGE_BYTES_MARGIN {
+            len
+        } else {
+            FIRST_CHARGE_BYTES
+        }
     }
 
     /// Returns the buffer of a frame to the pool if its size is useful and no part of it is in use.
@@ -89,9 +100,12 @@ impl Memory {
         if frame.len() <= SHARED_BYTES {
             return;
         }
-        let Ok(mut buffer) = frame.try_into_mut() else { return };
+        let Ok(mut buffer) = frame.try_into_mut() else {
+            return;
+        };
         buffer.clear();
-        // The buffer of an oversized frame is not pooled, because a few of them would occupy a lot of memory forever.
+        // The buffer of an oversized frame is not pooled, because a few of them would occupy a lot
+        // of memory forever.
         if buffer.capacity() <= FIRST_CHARGE_BYTES + LARGE_BYTES_MARGIN {
             let mut large_pool = self.large_pool.lock();
             if large_pool.len() < LARGE_POOL_MAX {

@@ -38,6 +38,8 @@ impl ListenerMetrics {
 
     /// Counts a closed connection by reason.
     pub fn closed(&self, reason: &str) {
-        self.metrics.counter(&catalogue::CONNECTIONS_CLOSED, &[&self.listener, reason]).inc();
+        self.metrics
+            .counter(&catalogue::CONNECTIONS_CLOSED, &[&self.listener, reason])
+            .inc();
     }
 }

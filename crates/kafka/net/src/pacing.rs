@@ -1,8 +1,10 @@
-//! Congestion control of connections. If the default algorithm paces packets (BBR), local peers use one that does not.
+//! Congestion control of connections. If the default algorithm paces packets (BBR), local peers use
+//! one that does not.
 //!
-//! A local connection has no network to share, and pacing timers cost more than sending the packets. A connection that
-//! was paced once keeps its timers after a change of algorithm. The algorithm is therefore set on the listening socket,
-//! from which connections inherit it. Connections from remote peers are set back to the default.
+//! A local connection has no network to share, and pacing timers cost more than sending the
+//! packets. A connection that was paced once keeps its timers after a change of algorithm. The
+//! algorithm is therefore set on the listening socket, from which connections inherit it.
+//! Connections from remote peers are set back to the default.
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -13,8 +15,8 @@ const UNPACED: &str = "reno";
 /// Congestion control of the connections of a listener.
 #[derive(Debug)]
 pub struct Pacing {
-    /// The default algorithm of the system, or `None` if it cannot be read or changed. Every connection uses the
-    /// default then.
+    /// The default algorithm of the system, or `None` if it cannot be read or changed. Every
+    /// connection uses the default then.
     system_default: Option<String>,
 }
 
@@ -33,7 +35,8 @@ impl Pacing {
         if let Some(system_default) = &self.system_default
             && !peer.ip().is_loopback()
         {
-            // A failure is harmless: the connection may only be slower on networks that benefit from the default.
+            // A failure is harmless: the connection may only be slower on networks that benefit
+            // from the default.
             let _ = rustix::net::sockopt::set_tcp_congestion(stream, system_default);
         }
     }

@@ -21,7 +21,12 @@ pub struct Pipeline<'a> {
 impl<'a> Pipeline<'a> {
     /// Creates a pipeline from the futures that handle `frames`.
     pub fn new(work: Vec<BoxFuture<'a, Answer>>, frames: Vec<Bytes>) -> Self {
-        Self { waiting: work.into_iter().map(maybe_done).collect(), has_started: false, stalled_since: None, frames }
+        Self {
+            waiting: work.into_iter().map(maybe_done).collect(),
+            has_started: false,
+            stalled_since: None,
+            frames,
+        }
     }
 
     /// Returns the next responses, at least one, or `None` after the last.
@@ -33,9 +38,9 @@ impl<'a> Pipeline<'a> {
     }
 
     fn poll_answers(&mut self, context: &mut Context<'_>) -> Poll<Vec<Answer>> {
-        // On the first call, all futures are polled once before any of them can register a wakeup. A frame may yield
-        // once so that later frames can join its work, and polling them here directly avoids a wakeup of another
-        // thread.
+        // On the first call, all futures are polled once before any of them can register a wakeup.
+        // A frame may yield once so that later frames can join its work, and polling them here
+        // directly avoids a wakeup of another thread.
         if !std::mem::replace(&mut self.has_started, true) && self.waiting.len() > 1 {
             let mut unheard = Context::from_waker(Waker::noop());
             for work in &mut self.waiting {
@@ -46,7 +51,11 @@ impl<'a> Pipeline<'a> {
             let _ = Pin::new(work).poll(context);
         }
         let mut answers = Vec::new();
-        while let Some(answer) = self.waiting.front_mut().and_then(|work| Pin::new(work).take_output()) {
+        while let Some(answer) = self
+            .waiting
+            .front_mut()
+            .and_then(|work| Pin::new(work).take_output())
+        {
             self.waiting.pop_front();
             answers.push(answer);
         }
@@ -89,9 +98,15 @@ mod tests {
             waits_third.map(|_| reply(b"third")).boxed(),
         ];
         let mut pipeline = Pipeline::new(work, Vec::new());
-        assert!(pipeline.answers().now_or_never().is_none(), "the first is not there");
+        assert!(
+            pipeline.answers().now_or_never().is_none(),
+            "the first is not there"
+        );
         first.send(()).expect("somebody waits");
-        assert_eq!(bytes_of(pipeline.answers().await), [&b"first"[..], b"second"]);
+        assert_eq!(
+            bytes_of(pipeline.answers().await),
+            [&b"first"[..], b"second"]
+        );
         assert!(pipeline.answers().now_or_never().is_none());
         third.send(()).expect("somebody waits");
         assert_eq!(bytes_of(pipeline.answers().await), [&b"third"[..]]);
@@ -112,8 +127,18 @@ mod tests {
             .boxed()
         });
         let mut pipeline = Pipeline::new(work.collect(), Vec::new());
-        assert_eq!(pipeline.answers().await.map(|answers| answers.len()), Some(3));
-        let expected = [("begun", 0), ("begun", 1), ("begun", 2), ("went on", 0), ("went on", 1), ("went on", 2)];
+        assert_eq!(
+            pipeline.answers().await.map(|answers| answers.len()),
+            Some(3)
+        );
+        let expected = [
+            ("begun", 0),
+            ("begun", 1),
+            ("begun", 2),
+            ("went on", 0),
+            ("went on", 1),
+            ("went on", 2),
+        ];
         assert_eq!(*order.lock(), expected);
     }
 }

@@ -1,5 +1,5 @@
-//! Rate measurement like Kafka's quotas: usage over the last seconds, and the throttle time that brings it back below a
-//! limit.
+//! Rate measurement like Kafka's quotas: usage over the last seconds, and the throttle time that
+//! brings it back below a limit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,8 +15,8 @@ pub struct Rate(VecDeque<(Duration, f64)>);
 impl Rate {
     /// Measurement window.
     pub const WINDOW: Duration = SAMPLE.saturating_mul(SAMPLES);
-    /// Minimum time over which the rate is computed. A pause may be followed by a burst of this many seconds' worth of
-    /// the limit.
+    /// Minimum time over which the rate is computed. A pause may be followed by a burst of this
+    /// many seconds' worth of the limit.
     pub const BURST: Duration = SAMPLE.saturating_mul(SAMPLES - 1);
 
     /// Records usage at `now`, which must not decrease.
@@ -29,7 +29,11 @@ impl Rate {
     }
 
     fn drop_old_samples(&mut self, now: Duration) {
-        while self.0.front().is_some_and(|(started, _)| now >= *started + Self::WINDOW) {
+        while self
+            .0
+            .front()
+            .is_some_and(|(started, _)| now >= *started + Self::WINDOW)
+        {
             self.0.pop_front();
         }
     }
@@ -43,7 +47,9 @@ impl Rate {
     /// Returns the throttle time after which the rate is within `limit`.
     #[must_use]
     pub fn throttle(&self, limit: f64, now: Duration) -> Duration {
-        let Some((first, _)) = self.0.front() else { return Duration::ZERO };
+        let Some((first, _)) = self.0.front() else {
+            return Duration::ZERO;
+        };
         let window = now.saturating_sub(*first).max(Self::BURST).as_secs_f64();
         let rate = self.0.iter().map(|(_, amount)| amount).sum::<f64>() / window;
         if rate <= limit {

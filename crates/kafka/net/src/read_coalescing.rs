@@ -1,17 +1,18 @@
 //! Batches the requests of a busy connection with `SO_RCVLOWAT`.
 //!
-//! A producer with several requests in flight sends the next one as soon as it gets a response. Waking up for each
-//! request costs a task switch, a read, a log write and a send, all with cold CPU caches. On a connection with enough
-//! traffic, the socket therefore becomes readable only when several requests have arrived, and these requests share the
-//! cost.
+//! A producer with several requests in flight sends the next one as soon as it gets a response.
+//! Waking up for each request costs a task switch, a read, a log write and a send, all with cold
+//! CPU caches. On a connection with enough traffic, the socket therefore becomes readable only when
+//! several requests have arrived, and these requests share the cost.
 //!
-//! The wait is short: available bytes are read after a millisecond, or after a few on a connection that sends bulk
-//! data. If most waits end with a single frame, the peer sends one request at a time or too slowly. The connection then
-//! wakes up for every byte again and retries batching only occasionally. It still counts as busy and keeps its large
-//! read buffer.
+//! The wait is short: available bytes are read after a millisecond, or after a few on a connection
+//! that sends bulk data. If most waits end with a single frame, the peer sends one request at a
+//! time or too slowly. The connection then wakes up for every byte again and retries batching only
+//! occasionally. It still counts as busy and keeps its large read buffer.
 //!
-//! A connection whose batches wait for replicas is busy too. Its next requests queue up in the socket meanwhile, and
-//! each of them would need a round trip of its own if they were read one by one.
+//! A connection whose batches wait for replicas is busy too. Its next requests queue up in the
+//! socket meanwhile, and each of them would need a round trip of its own if they were read one by
+//! one.
 
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -20,7 +21,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Maximum time that received requests wait for more.
 const WAIT_MAX: Duration = Duration::from_millis(1);
-/// Maximum wait on a connection that sends whole batches at [`BUSY_BYTES`] or more. Bandwidth, not this delay, limits its throughput.
+/// Maximum wait on a connection that sends whole batches at [`BUSY_BYTES`] or more. Bandwidth, not
+/// this delay, limits its throughput.
 const BULK_WAIT_MAX: Duration = Duration::from_millis(4);
 /// Pause after which a busy connection counts as stopped.
 pub const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -28,8 +30,8 @@ pub const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub const BATCH_BUFFER_BYTES: usize = 512 << 10;
 /// Maximum low-water mark in bytes. The rest of the buffer holds the partial frame that follows.
 const BYTES_MAX: usize = BATCH_BUFFER_BYTES / 4 * 3;
-/// Maximum number of frames to wait for. Kafka producers have five requests in flight: while four are answered, the
-/// fifth keeps the producer busy.
+/// Maximum number of frames to wait for. Kafka producers have five requests in flight: while four
+/// are answered, the fifth keeps the producer busy.
 const FRAMES_MAX: usize = 4;
 /// Number of frames per measurement window.
 const WINDOW: u32 = 64;
@@ -37,30 +39,35 @@ const WINDOW: u32 = 64;
 const UNBATCHED_MAX: u32 = WINDOW / 2;
 /// Minimum number of windows before the batch grows by one frame.
 const STABLE_WINDOWS: u32 = 64;
-/// Maximum number of windows before the batch grows. The number quadruples each time batching stops and halves each
-/// time the batch grows.
+/// Maximum number of windows before the batch grows. The number quadruples each time batching stops
+/// and halves each time the batch grows.
 const STABLE_WINDOWS_MAX: u32 = 64 * STABLE_WINDOWS;
-/// Frames per second from which a connection is busy. At this rate a full batch arrives within [`WAIT_MAX`], and waking
-/// up for each frame would cost more than a tenth of a core.
+/// Frames per second from which a connection is busy. At this rate a full batch arrives within
+/// [`WAIT_MAX`], and waking up for each frame would cost more than a tenth of a core.
 const BUSY_FRAMES: u128 = 4_000;
 /// Bytes per second from which a connection is busy.
 const BUSY_BYTES: u128 = 64 << 20;
-/// Frames per second from which a connection with whole batches is busy. Their records have already waited in the
-/// producer, so a short extra delay does not matter.
+/// Frames per second from which a connection with whole batches is busy. Their records have already
+/// waited in the producer, so a short extra delay does not matter.
 const BUSY_BATCHES: u128 = 1_000;
 /// Size from which a frame counts as a whole batch.
 const BATCH_BYTES: usize = 8 << 10;
-/// A connection with whole batches is busy if it waits for responses for at least `1 / STALLED_SHARE` of its time.
+/// A connection with whole batches is busy if it waits for responses for at least
+/// `1 / STALLED_SHARE` of its time.
 const STALLED_SHARE: u128 = 4;
 
-/// Reusable timer for the short waits of a connection. Each wait only moves the deadline, which is cheap, and the timer
-/// rarely fires.
+/// Reusable timer for the short waits of a connection. Each wait only moves the deadline, which is
+/// cheap, and the timer rarely fires.
 #[derive(Debug, Default)]
 pub struct CoalescingTimer(Option<Pin<Box<Sleep>>>);
 
 impl CoalescingTimer {
     /// Runs `future` with a timeout of `wait`. Returns `None` after the timeout.
-    pub async fn within<T>(&mut self, wait: Duration, future: impl Future<Output = T>) -> Option<T> {
+    pub async fn within<T>(
+        &mut self,
+        wait: Duration,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut future = pin!(future);
         let mut end = None;
         std::future::poll_fn(|context| {
@@ -91,7 +98,8 @@ pub struct ReadCoalescer {
     /// Moving average of the frame size, with the length prefix.
     frame_bytes: usize,
     is_busy: bool,
-    /// Set if the connection sends bulk data in whole batches, where a delay of a few milliseconds does not matter.
+    /// Set if the connection sends bulk data in whole batches, where a delay of a few milliseconds
+    /// does not matter.
     is_bulk: bool,
     /// Number of frames to wait for.
     batch_frames: usize,
@@ -139,7 +147,11 @@ impl ReadCoalescer {
         }
         self.frames += 1;
         self.bytes += bytes as u64;
-        self.frame_bytes = if self.frame_bytes == 0 { bytes } else { (15 * self.frame_bytes + bytes) / 16 };
+        self.frame_bytes = if self.frame_bytes == 0 {
+            bytes
+        } else {
+            (15 * self.frame_bytes + bytes) / 16
+        };
         if self.frames == WINDOW {
             self.evaluate_window();
         }
@@ -152,16 +164,20 @@ impl ReadCoalescer {
 
     /// Returns the maximum time that received requests wait for more.
     pub const fn wait_max(&self) -> Duration {
-        if self.is_bulk { BULK_WAIT_MAX } else { WAIT_MAX }
+        if self.is_bulk {
+            BULK_WAIT_MAX
+        } else {
+            WAIT_MAX
+        }
     }
 
-    /// Handles a wait that ended before the low-water mark was reached: `arrived` bytes arrived, and `before` were already
-    /// buffered.
+    /// Handles a wait that ended before the low-water mark was reached: `arrived` bytes arrived,
+    /// and `before` were already buffered.
     pub fn on_timeout(&mut self, arrived: usize, before: usize) {
         let frames = (arrived + before) / self.frame_bytes.max(1);
         if frames > 1 && arrived >= self.frame_bytes {
-            // Several frames arrived, so the wait was worthwhile. Until the next measurement, the low-water mark
-            // matches what arrives within the wait.
+            // Several frames arrived, so the wait was worthwhile. Until the next measurement, the
+            // low-water mark matches what arrives within the wait.
             self.low_water = self.bytes_of(frames);
         } else if arrived > 0 {
             self.unbatched += 1;
@@ -176,7 +192,8 @@ impl ReadCoalescer {
         self.begin_window();
     }
 
-    /// Returns the low-water mark for `frames` frames: half a frame less than their average size, since frames vary.
+    /// Returns the low-water mark for `frames` frames: half a frame less than their average size,
+    /// since frames vary.
     const fn bytes_of(&self, frames: usize) -> usize {
         frames * self.frame_bytes - self.frame_bytes / 2
     }
@@ -188,12 +205,19 @@ impl ReadCoalescer {
 
     /// Returns the low-water mark for the `rest` of a large frame.
     pub fn low_water_of(&self, rest: usize) -> usize {
-        if self.is_busy { rest.clamp(1, BYTES_MAX) } else { 1 }
+        if self.is_busy {
+            rest.clamp(1, BYTES_MAX)
+        } else {
+            1
+        }
     }
 
-    /// Returns whether one read could return several frames that do not fit into the small buffer of `small` bytes.
+    /// Returns whether one read could return several frames that do not fit into the small buffer
+    /// of `small` bytes.
     pub const fn wants_batch_buffer(&self, small: usize) -> bool {
-        self.is_busy && FRAMES_MAX * self.frame_bytes > small && 2 * self.frame_bytes <= BATCH_BUFFER_BYTES
+        self.is_busy
+            && FRAMES_MAX * self.frame_bytes > small
+            && 2 * self.frame_bytes <= BATCH_BUFFER_BYTES
     }
 
     fn begin_window(&mut self) {
@@ -207,10 +231,16 @@ impl ReadCoalescer {
     fn evaluate_window(&mut self) {
         let took = self.since.elapsed().as_micros().max(1);
         let second = Duration::from_secs(1).as_micros();
-        let busy_frames = if self.frame_bytes < BATCH_BYTES { BUSY_FRAMES } else { BUSY_BATCHES };
+        let busy_frames = if self.frame_bytes < BATCH_BYTES {
+            BUSY_FRAMES
+        } else {
+            BUSY_BATCHES
+        };
         let is_high_volume = u128::from(self.bytes) * second >= BUSY_BYTES * took;
-        let is_stalled = self.frame_bytes >= BATCH_BYTES && self.stalled.as_micros() * STALLED_SHARE >= took;
-        self.is_busy = is_high_volume || is_stalled || u128::from(self.frames) * second >= busy_frames * took;
+        let is_stalled =
+            self.frame_bytes >= BATCH_BYTES && self.stalled.as_micros() * STALLED_SHARE >= took;
+        self.is_busy =
+            is_high_volume || is_stalled || u128::from(self.frames) * second >= busy_frames * took;
         self.is_bulk = is_high_volume && self.frame_bytes >= BATCH_BYTES;
         self.stable_windows += 1;
         if self.unbatched > UNBATCHED_MAX {
@@ -224,7 +254,11 @@ impl ReadCoalescer {
         }
         self.begin_window();
         let batch_frames = self.batch_frames.min(BYTES_MAX / self.frame_bytes.max(1));
-        let wanted = if self.is_busy && batch_frames > 1 { self.bytes_of(batch_frames) } else { 1 };
+        let wanted = if self.is_busy && batch_frames > 1 {
+            self.bytes_of(batch_frames)
+        } else {
+            1
+        };
         // Changing the low-water mark costs a system call, so small changes are skipped.
         if wanted == 1 || wanted.abs_diff(self.low_water) > self.low_water / 4 {
             self.low_water = wanted;
@@ -237,7 +271,12 @@ mod tests {
     use super::*;
 
     /// Sends frames at a constant rate.
-    async fn send_frames(coalescer: &mut ReadCoalescer, frames: u32, bytes: usize, per_second: u32) {
+    async fn send_frames(
+        coalescer: &mut ReadCoalescer,
+        frames: u32,
+        bytes: usize,
+        per_second: u32,
+    ) {
         for _ in 0..frames {
             tokio::time::advance(Duration::from_secs(1) / per_second).await;
             coalescer.record_frame(bytes);
@@ -263,19 +302,43 @@ mod tests {
             send_frames(&mut coalescer, WINDOW - 1, bytes, per_second).await;
             assert_eq!(coalescer.low_water(), 1, "nothing is known yet");
             send_frames(&mut coalescer, 1, bytes, per_second).await;
-            assert_eq!(coalescer.low_water(), wanted, "{per_second} of {bytes} bytes a second");
-            assert_eq!((coalescer.wants_batch_buffer(16 << 10), coalescer.wait_max()), (wants_batch_buffer, wait_max));
+            assert_eq!(
+                coalescer.low_water(),
+                wanted,
+                "{per_second} of {bytes} bytes a second"
+            );
+            assert_eq!(
+                (coalescer.wants_batch_buffer(16 << 10), coalescer.wait_max()),
+                (wants_batch_buffer, wait_max)
+            );
             let of_rest = coalescer.low_water_of(600_000);
-            assert_eq!(of_rest, if wanted > 1 || bytes > 200_000 { BYTES_MAX } else { 1 });
+            assert_eq!(
+                of_rest,
+                if wanted > 1 || bytes > 200_000 {
+                    BYTES_MAX
+                } else {
+                    1
+                }
+            );
             assert_eq!(coalescer.low_water_of(50), of_rest.min(50));
             coalescer.on_timeout(0, 0);
             assert_eq!(
-                (coalescer.low_water(), coalescer.wants_batch_buffer(16 << 10)),
+                (
+                    coalescer.low_water(),
+                    coalescer.wants_batch_buffer(16 << 10)
+                ),
                 (wanted, wants_batch_buffer),
                 "one read still brings what is here"
             );
             send_frames(&mut coalescer, 2 * WINDOW, bytes, 200).await;
-            assert_eq!((coalescer.low_water(), coalescer.wants_batch_buffer(16 << 10)), (1, false), "it became slow");
+            assert_eq!(
+                (
+                    coalescer.low_water(),
+                    coalescer.wants_batch_buffer(16 << 10)
+                ),
+                (1, false),
+                "it became slow"
+            );
         }
     }
 
@@ -293,13 +356,24 @@ mod tests {
         assert_eq!(coalescer.low_water(), 500, "three came in time");
         assert_eq!(wanted(&mut coalescer, 1).await, 700);
         (0..UNBATCHED_MAX).for_each(|_| coalescer.on_timeout(200, 0));
-        assert_eq!(wanted(&mut coalescer, 1).await, 700, "as many came with others");
+        assert_eq!(
+            wanted(&mut coalescer, 1).await,
+            700,
+            "as many came with others"
+        );
         (0..=UNBATCHED_MAX).for_each(|_| coalescer.on_timeout(200, 0));
         assert_eq!(wanted(&mut coalescer, 1).await, 1);
-        assert!(!coalescer.wants_batch_buffer(16 << 10) && coalescer.is_busy, "one read still brings what is here");
+        assert!(
+            !coalescer.wants_batch_buffer(16 << 10) && coalescer.is_busy,
+            "one read still brings what is here"
+        );
         assert_eq!(wanted(&mut coalescer, 4 * STABLE_WINDOWS - 1).await, 1);
         assert_eq!(wanted(&mut coalescer, 1).await, 300);
-        assert_eq!(wanted(&mut coalescer, 4 * STABLE_WINDOWS).await, 700, "and no more");
+        assert_eq!(
+            wanted(&mut coalescer, 4 * STABLE_WINDOWS).await,
+            700,
+            "and no more"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -315,14 +389,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn batches_that_wait_for_replicas_are_read_together() {
-        for (bytes, stalled_ms, is_busy) in [(90_000, 4, true), (90_000, 1, false), (200, 4, false)] {
+        for (bytes, stalled_ms, is_busy) in [(90_000, 4, true), (90_000, 1, false), (200, 4, false)]
+        {
             let mut coalescer = ReadCoalescer::new();
             for _ in 0..WINDOW {
                 coalescer.record_stall(Duration::from_millis(stalled_ms));
                 send_frames(&mut coalescer, 1, bytes, 200).await;
             }
             assert_eq!(
-                (coalescer.low_water() > 1, coalescer.wants_batch_buffer(16 << 10)),
+                (
+                    coalescer.low_water() > 1,
+                    coalescer.wants_batch_buffer(16 << 10)
+                ),
                 (is_busy, is_busy),
                 "{bytes} bytes"
             );
@@ -335,7 +413,11 @@ mod tests {
         send_frames(&mut coalescer, WINDOW, 90_000, 1_000).await;
         coalescer.on_pause();
         assert_eq!(
-            (coalescer.low_water(), coalescer.low_water_of(50_000), coalescer.wants_batch_buffer(16 << 10)),
+            (
+                coalescer.low_water(),
+                coalescer.low_water_of(50_000),
+                coalescer.wants_batch_buffer(16 << 10)
+            ),
             (1, 1, false)
         );
     }

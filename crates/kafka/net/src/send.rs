@@ -35,7 +35,8 @@ pub struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Sends all parts in order. After an error, or when this future was dropped early, the stream is out of sync.
+    /// Sends all parts in order. After an error, or when this future was dropped early, the stream
+    /// is out of sync.
     pub async fn send(&mut self, parts: &mut Vec<Part>) -> Result<(), Error> {
         self.read_small_files(parts).await?;
         let mut rest = parts.as_slice();
@@ -71,13 +72,22 @@ impl Sender<'_> {
 
     /// Sends parts that are all bytes.
     async fn bytes(&mut self, parts: &[Part], more_follows: bool) -> Result<(), Error> {
-        let flags = if more_follows { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+        let flags = if more_follows {
+            SendFlags::NOSIGNAL | SendFlags::MORE
+        } else {
+            SendFlags::NOSIGNAL
+        };
         // Index of the first part that is not fully sent, and the number of its bytes already sent.
-        let (mut index, mut sent_of_first) = (0, 0);
+        let mut index = 0;
+        let mut sent_of_first = 0;
         while index < parts.len() {
-            let (stream, len) = (self.stream, unsent(&parts[index..], sent_of_first));
-            let mut sent =
-                self.when_writable(len, || send_vectored(stream, &parts[index..], sent_of_first, flags)).await?;
+            let stream = self.stream;
+            let len = unsent(&parts[index..], sent_of_first);
+            let mut sent = self
+                .when_writable(len, || {
+                    send_vectored(stream, &parts[index..], sent_of_first, flags)
+                })
+                .await?;
             self.counts.bytes_out.add(sent as u64);
             while index < parts.len() && sent >= parts[index].len() - sent_of_first {
                 sent -= parts[index].len() - sent_of_first;
@@ -92,33 +102,54 @@ impl Sender<'_> {
         let mut position = range.position;
         let end = range.position + range.len as u64;
         while position < end {
-            let chunk = usize::try_from(end - position).unwrap_or(usize::MAX).min(FILE_CHUNK_BYTES);
-            if range.file.fd().is_some_and(|file| is_cached(file, position, chunk)) {
+            let chunk = usize::try_from(end - position)
+                .unwrap_or(usize::MAX)
+                .min(FILE_CHUNK_BYTES);
+            if range
+                .file
+                .fd()
+                .is_some_and(|file| is_cached(file, position, chunk))
+            {
                 self.file_cached(range, position, chunk).await?;
                 self.counts.file_sent.add(chunk as u64);
             } else {
                 let content = read_chunk(range, position, chunk).await?;
-                self.bytes(&[Part::Bytes(content)], position + (chunk as u64) < end).await?;
+                self.bytes(&[Part::Bytes(content)], position + (chunk as u64) < end)
+                    .await?;
                 self.counts.file_read.add(chunk as u64);
             }
             position += chunk as u64;
-            // Yields now and then: with a fast peer, a large response would otherwise occupy this thread until its end.
+            // Yields now and then: with a fast peer, a large response would otherwise occupy this
+            // thread until its end.
             tokio::task::consume_budget().await;
         }
         Ok(())
     }
 
-    async fn file_cached(&mut self, range: &FileRange, position: u64, len: usize) -> Result<(), Error> {
-        let (mut done, stream) = (0, self.stream);
+    async fn file_cached(
+        &mut self,
+        range: &FileRange,
+        position: u64,
+        len: usize,
+    ) -> Result<(), Error> {
+        let mut done = 0;
+        let stream = self.stream;
         while done < len {
             let mut at = position + done as u64;
             let sent = self.when_writable(len - done, || {
                 let file = range.file.fd().ok_or(io::ErrorKind::Unsupported)?;
-                Ok(rustix::fs::sendfile(stream, file, Some(&mut at), len - done)?)
+                Ok(rustix::fs::sendfile(
+                    stream,
+                    file,
+                    Some(&mut at),
+                    len - done,
+                )?)
             });
             let sent = sent.await?;
             if sent == 0 {
-                return Err(Error::Truncated { position: position + done as u64 });
+                return Err(Error::Truncated {
+                    position: position + done as u64,
+                });
             }
             self.counts.bytes_out.add(sent as u64);
             done += sent;
@@ -126,18 +157,20 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Runs `write`, which sends up to `len` bytes, as soon as the socket is writable, and returns the number of bytes
-    /// sent. Fails after the idle timeout.
+    /// Runs `write`, which sends up to `len` bytes, as soon as the socket is writable, and returns
+    /// the number of bytes sent. Fails after the idle timeout.
     ///
-    /// A short write has usually filled the socket. Polling the socket then is cheaper than another attempt: a refused
-    /// `sendfile` has already looked up 64 KiB of pages, and with little free space it sends little.
+    /// A short write has usually filled the socket. Polling the socket then is cheaper than another
+    /// attempt: a refused `sendfile` has already looked up 64 KiB of pages, and with little free
+    /// space it sends little.
     async fn when_writable(
         &mut self,
         len: usize,
         mut write: impl FnMut() -> io::Result<usize>,
     ) -> Result<usize, Error> {
         loop {
-            let (mut sent, stream) = (0, self.stream);
+            let mut sent = 0;
+            let stream = self.stream;
             let tried = stream.try_io(Interest::WRITABLE, || {
                 sent = write()?;
                 // WouldBlock makes tokio clear the readiness, so that the next write waits.
@@ -171,32 +204,54 @@ fn unsent(parts: &[Part], sent_of_first: usize) -> usize {
     parts.iter().take(IOVECS_MAX).map(Part::len).sum::<usize>() - sent_of_first
 }
 
-fn send_vectored(stream: &TcpStream, parts: &[Part], sent_of_first: usize, flags: SendFlags) -> io::Result<usize> {
+fn send_vectored(
+    stream: &TcpStream,
+    parts: &[Part],
+    sent_of_first: usize,
+    flags: SendFlags,
+) -> io::Result<usize> {
     let mut slices = [IoSlice::new(&[]); IOVECS_MAX];
     let mut used = 0;
     for (slice, part) in slices.iter_mut().zip(parts) {
         if let Part::Bytes(bytes) = part {
-            *slice = IoSlice::new(if used == 0 { &bytes[sent_of_first..] } else { bytes });
+            *slice = IoSlice::new(if used == 0 {
+                &bytes[sent_of_first..]
+            } else {
+                bytes
+            });
             used += 1;
         }
     }
-    Ok(rustix::net::sendmsg(stream, &slices[..used], &mut SendAncillaryBuffer::default(), flags)?)
+    Ok(rustix::net::sendmsg(
+        stream,
+        &slices[..used],
+        &mut SendAncillaryBuffer::default(),
+        flags,
+    )?)
 }
 
 async fn read_chunk(range: &FileRange, position: u64, len: usize) -> Result<Bytes, Error> {
     let content = range.file.read_at(position, len).await?;
     if content.len() < len {
-        return Err(Error::Truncated { position: position + content.len() as u64 });
+        return Err(Error::Truncated {
+            position: position + content.len() as u64,
+        });
     }
     Ok(content)
 }
 
-/// Returns whether the first and last byte are in the page cache. Read-ahead fills it in order, so this guess is cheap
-/// and usually right. If the file system cannot tell (mostly tmpfs), the range counts as cached.
+/// Returns whether the first and last byte are in the page cache. Read-ahead fills it in order, so
+/// this guess is cheap and usually right. If the file system cannot tell (mostly tmpfs), the range
+/// counts as cached.
 fn is_cached(file: BorrowedFd<'_>, position: u64, len: usize) -> bool {
     let probe = |at: u64| {
         let mut byte = [0];
-        let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT);
+        let read = rustix::io::preadv2(
+            file,
+            &mut [IoSliceMut::new(&mut byte)],
+            at,
+            ReadWriteFlags::NOWAIT,
+        );
         !matches!(read, Err(Errno::AGAIN))
     };
     probe(position) && probe(position + len as u64 - 1)

@@ -1,4 +1,5 @@
-//! Reads the subject of a certificate in the form of Kafka's default principal: RFC 2253, as formatted by Java.
+//! Reads the subject of a certificate in the form of Kafka's default principal: RFC 2253, as
+//! formatted by Java.
 //!
 //! ```text
 //! Certificate ::= SEQUENCE { SEQUENCE { [0] version OPTIONAL, serial, algorithm, issuer, validity, subject, .. }, .. }
@@ -21,11 +22,18 @@ const KEYWORDS: [(&[u8], &str); 9] = [
     (&[0x55, 4, 11], "OU"),
     (&[0x55, 4, 6], "C"),
     (&[0x55, 4, 9], "STREET"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
+    (
+        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25],
+        "DC",
+    ),
+    (
+        &[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1],
+        "UID",
+    ),
 ];
 
-/// Returns the subject of a DER certificate, most specific attribute first, or `None` if the certificate is malformed.
+/// Returns the subject of a DER certificate, most specific attribute first, or `None` if the
+/// certificate is malformed.
 pub fn subject(certificate: &[u8]) -> Option<String> {
     let (certificate, _) = tagged(SEQUENCE, certificate)?;
     let (mut rest, _) = tagged(SEQUENCE, certificate)?;
@@ -55,7 +63,10 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 fn value(attribute: &[u8]) -> Option<String> {
     let (kind, whole) = tagged(OBJECT_IDENTIFIER, attribute)?;
     let (tag, content, _) = element(whole)?;
-    let keyword = KEYWORDS.iter().find(|(der, _)| *der == kind).map(|(_, keyword)| *keyword);
+    let keyword = KEYWORDS
+        .iter()
+        .find(|(der, _)| *der == kind)
+        .map(|(_, keyword)| *keyword);
     match (keyword, text(tag, content)) {
         (Some(keyword), Some(text)) => Some(format!("{keyword}={}", escaped(&text))),
         (keyword, _) => {
@@ -76,7 +87,10 @@ fn text(tag: u8, content: &[u8]) -> Option<String> {
         0x14 => Some(content.iter().copied().map(char::from).collect()),
         // BMPString
         0x1e => {
-            let units: Vec<u16> = content.chunks_exact(2).map(|two| u16::from_be_bytes([two[0], two[1]])).collect();
+            let units: Vec<u16> = content
+                .chunks_exact(2)
+                .map(|two| u16::from_be_bytes([two[0], two[1]]))
+                .collect();
             String::from_utf16(&units).ok()
         }
         _ => None,
@@ -84,7 +98,8 @@ fn text(tag: u8, content: &[u8]) -> Option<String> {
 }
 
 fn escaped(text: &str) -> String {
-    let (begins, ends) = (text.len() - text.trim_start_matches(' ').len(), text.trim_end_matches(' ').len());
+    let begins = text.len() - text.trim_start_matches(' ').len();
+    let ends = text.trim_end_matches(' ').len();
     let mut out = String::with_capacity(text.len());
     for (at, letter) in text.char_indices() {
         let is_edge = letter == ' ' && (at < begins || at >= ends);
@@ -99,8 +114,8 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// Formats an object identifier in dotted notation. Each byte holds seven bits, and the first two numbers share one
-/// value.
+/// Formats an object identifier in dotted notation. Each byte holds seven bits, and the first two
+/// numbers share one value.
 fn dotted(der: &[u8]) -> String {
     let mut numbers = Vec::new();
     let mut number = 0_u64;
@@ -116,7 +131,11 @@ fn dotted(der: &[u8]) -> String {
             number = 0;
         }
     }
-    numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(".")
+    numbers
+        .iter()
+        .map(u64::to_string)
+        .collect::<Vec<_>>()
+        .join(".")
 }
 
 fn tagged(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -126,12 +145,20 @@ fn tagged(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Splits DER into the tag and content of the first element and the remaining bytes.
 fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let [tag, first, rest @ ..] = der else { return None };
+    let [tag, first, rest @ ..] = der else {
+        return None;
+    };
     let (len, rest) = match usize::from(*first) {
         short @ 0..0x80 => (short, rest),
         long => {
-            let (len, rest) = rest.split_at_checked(long & 0x7f).filter(|(len, _)| (1..=4).contains(&len.len()))?;
-            (len.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)
+            let (len, rest) = rest
+                .split_at_checked(long & 0x7f)
+                .filter(|(len, _)| (1..=4).contains(&len.len()))?;
+            (
+                len.iter()
+                    .fold(0, |sum, byte| sum << 8 | usize::from(*byte)),
+                rest,
+            )
         }
     };
     let (content, rest) = rest.split_at_checked(len)?;
@@ -152,11 +179,17 @@ mod tests {
 
     fn certificate(sets: &[&[Attribute<'_>]]) -> Vec<u8> {
         let attribute = |(kind, tag, text): &Attribute<'_>| {
-            der(SEQUENCE, &[der(OBJECT_IDENTIFIER, kind), der(*tag, text.as_bytes())].concat())
+            der(
+                SEQUENCE,
+                &[der(OBJECT_IDENTIFIER, kind), der(*tag, text.as_bytes())].concat(),
+            )
         };
-        let name = sets.iter().flat_map(|set| der(SET, &set.iter().flat_map(attribute).collect::<Vec<_>>()));
+        let name = sets
+            .iter()
+            .flat_map(|set| der(SET, &set.iter().flat_map(attribute).collect::<Vec<_>>()));
         let name = der(SEQUENCE, &name.collect::<Vec<_>>());
-        let (version, other) = (der(VERSION, &der(2, &[2])), der(SEQUENCE, &[]));
+        let version = der(VERSION, &der(2, &[2]));
+        let other = der(SEQUENCE, &[]);
         let serial = der(2, &[0; 200]);
         let body = [&version[..], &serial, &other, &other, &other, &name, &other].concat();
         der(SEQUENCE, &[der(SEQUENCE, &body), other].concat())
@@ -173,10 +206,19 @@ mod tests {
     #[test]
     fn subjects_are_formatted_as_in_java() {
         let table: [(&[&[Attribute<'_>]], &str); 5] = [
-            (&[&[(O, 0x13, "Example")], &[(CN, 0x0c, "client")]], "CN=client,O=Example"),
+            (
+                &[&[(O, 0x13, "Example")], &[(CN, 0x0c, "client")]],
+                "CN=client,O=Example",
+            ),
             (&[&[(CN, 0x0c, "a"), (OU, 0x0c, "b")]], "CN=a+OU=b"),
-            (&[&[(CN, 0x0c, " a, \"b\" = c\\;# ")]], "CN=\\ a\\, \\\"b\\\" \\= c\\\\\\;\\#\\ "),
-            (&[&[(EMAIL, 0x16, "a@b")], &[(CN, 0x0c, "é")]], "CN=é,1.2.840.113549.1.9.1=#1603614062"),
+            (
+                &[&[(CN, 0x0c, " a, \"b\" = c\\;# ")]],
+                "CN=\\ a\\, \\\"b\\\" \\= c\\\\\\;\\#\\ ",
+            ),
+            (
+                &[&[(EMAIL, 0x16, "a@b")], &[(CN, 0x0c, "é")]],
+                "CN=é,1.2.840.113549.1.9.1=#1603614062",
+            ),
             (&[], ""),
         ];
         for (sets, expected) in table {

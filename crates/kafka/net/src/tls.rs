@@ -1,7 +1,8 @@
 //! TLS of a listener: key and certificates from PEM files, reloaded when the files change.
 //!
-//! An invalid file is an error at startup. Later the files are checked every few seconds: an invalid file is logged,
-//! and the last valid certificates stay in use. Open connections keep the certificates of their handshake.
+//! An invalid file is an error at startup. Later the files are checked every few seconds: an
+//! invalid file is logged, and the last valid certificates stay in use. Open connections keep the
+//! certificates of their handshake.
 
 use crate::Error;
 use crate::subject::subject;
@@ -71,19 +72,30 @@ impl Tls {
     ) -> Result<Arc<Self>, Error> {
         let contents = read(&*runtime.disk, listener, &files).await?;
         let config = ArcSwap::new(configure(listener, &files, &contents)?);
-        let (disk, files, files_changed) = (runtime.disk.clone(), ArcSwap::from_pointee(files), Notify::new());
-        let tls = Arc::new(Self { listener: listener.to_owned(), disk, files, files_changed, config });
-        let (following, clock) = (tls.clone(), runtime.clock.clone());
-        runtime.tasks.spawn_until_stopped("certificates", async move {
-            let mut seen = Ok(contents);
-            loop {
-                tokio::select! {
-                    () = clock.sleep(interval) => {}
-                    () = following.files_changed.notified() => {}
-                }
-                following.reload_if_changed(&mut seen).await;
-            }
+        let disk = runtime.disk.clone();
+        let files = ArcSwap::from_pointee(files);
+        let files_changed = Notify::new();
+        let tls = Arc::new(Self {
+            listener: listener.to_owned(),
+            disk,
+            files,
+            files_changed,
+            config,
         });
+        let following = tls.clone();
+        let clock = runtime.clock.clone();
+        runtime
+            .tasks
+            .spawn_until_stopped("certificates", async move {
+                let mut seen = Ok(contents);
+                loop {
+                    tokio::select! {
+                        () = clock.sleep(interval) => {}
+                        () = following.files_changed.notified() => {}
+                    }
+                    following.reload_if_changed(&mut seen).await;
+                }
+            });
         Ok(tls)
     }
 
@@ -102,8 +114,8 @@ impl Tls {
         configure(&self.listener, files, &contents).map(drop)
     }
 
-    /// Switches to other files, which are read soon. If they are invalid, an error is logged and the last valid
-    /// certificates stay in use.
+    /// Switches to other files, which are read soon. If they are invalid, an error is logged and
+    /// the last valid certificates stay in use.
     pub fn set_files(&self, files: TlsFiles) {
         if **self.files.load() != files {
             self.files.store(Arc::new(files));
@@ -113,13 +125,15 @@ impl Tls {
 
     /// Reloads the files if their contents differ from `seen`.
     async fn reload_if_changed(&self, seen: &mut Result<Contents, String>) {
-        let (listener, files) = (&self.listener, self.files.load_full());
+        let listener = &self.listener;
+        let files = self.files.load_full();
         let found = read(&*self.disk, listener, &files).await;
         let found = found.map_err(|error| error.to_string());
         if found == *seen {
             return;
         }
-        let configure = |contents| configure(listener, &files, contents).map_err(|error| error.to_string());
+        let configure =
+            |contents| configure(listener, &files, contents).map_err(|error| error.to_string());
         match found.as_ref().map_err(Clone::clone).and_then(configure) {
             Ok(config) => {
                 self.config.store(config);
@@ -141,7 +155,10 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").field("listener", &self.listener).field("files", &self.files).finish_non_exhaustive()
+        f.debug_struct("Tls")
+            .field("listener", &self.listener)
+            .field("files", &self.files)
+            .finish_non_exhaustive()
     }
 }
 
@@ -153,7 +170,9 @@ pub fn principal(chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
 
 /// Returns the error for a failed handshake, with advice on what to check.
 pub(crate) fn failed(error: &std::io::Error) -> Error {
-    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let tls = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let hint = match tls {
         Some(rustls::Error::InvalidMessage(_)) => {
             "; the client does not use TLS: set security.protocol=SSL or SASL_SSL, or use the address of a listener without TLS"
@@ -178,21 +197,34 @@ async fn read(disk: &dyn Disk, listener: &str, files: &TlsFiles) -> Result<Conte
         Some(path) => Some(read_one(disk, listener, path).await?),
         None => None,
     };
-    Ok(Contents { keystore, truststore })
+    Ok(Contents {
+        keystore,
+        truststore,
+    })
 }
 
 async fn read_one(disk: &dyn Disk, listener: &str, path: &Path) -> Result<Bytes, Error> {
-    let unreadable = |error: std::io::Error| unusable(listener, path, format!("it can't be read: {error}"));
+    let unreadable =
+        |error: std::io::Error| unusable(listener, path, format!("it can't be read: {error}"));
     disk.read(path).await.map_err(unreadable)
 }
 
 fn unusable(listener: &str, path: &Path, reason: String) -> Error {
-    Error::Certificate { listener: listener.to_owned(), path: path.display().to_string(), reason }
+    Error::Certificate {
+        listener: listener.to_owned(),
+        path: path.display().to_string(),
+        reason,
+    }
 }
 
-fn configure(listener: &str, files: &TlsFiles, contents: &Contents) -> Result<Arc<ServerConfig>, Error> {
+fn configure(
+    listener: &str,
+    files: &TlsFiles,
+    contents: &Contents,
+) -> Result<Arc<ServerConfig>, Error> {
     let refused = |reason| unusable(listener, &files.keystore, reason);
-    let (chain, key) = (chain(&contents.keystore).map_err(refused)?, key(&contents.keystore).map_err(refused)?);
+    let chain = chain(&contents.keystore).map_err(refused)?;
+    let key = key(&contents.keystore).map_err(refused)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = verifier(listener, files, contents)?;
     let builder = ServerConfig::builder_with_provider(provider)
@@ -206,7 +238,11 @@ fn configure(listener: &str, files: &TlsFiles, contents: &Contents) -> Result<Ar
     Ok(Arc::new(config))
 }
 
-fn verifier(listener: &str, files: &TlsFiles, contents: &Contents) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+fn verifier(
+    listener: &str,
+    files: &TlsFiles,
+    contents: &Contents,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let (Some(path), Some(pem)) = (&files.truststore, &contents.truststore) else {
         return match files.client_auth {
             ClientAuth::None => Ok(WebPkiClientVerifier::no_client_auth()),
@@ -221,7 +257,9 @@ fn verifier(listener: &str, files: &TlsFiles, contents: &Contents) -> Result<Arc
     let refused = |reason| unusable(listener, path, reason);
     let mut roots = RootCertStore::empty();
     for certificate in chain(pem).map_err(refused)? {
-        roots.add(certificate).map_err(|error| refused(format!("a certificate in it can't be used: {error}")))?;
+        roots
+            .add(certificate)
+            .map_err(|error| refused(format!("a certificate in it can't be used: {error}")))?;
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);

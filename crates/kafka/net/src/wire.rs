@@ -18,14 +18,15 @@ use tokio_rustls::server::TlsStream;
 
 /// Stream that frames are read from.
 pub trait Source: AsyncRead + Unpin {
-    /// Makes the stream readable only when `bytes` bytes have arrived or its receive buffer is full. Returns whether
-    /// the stream supports this.
+    /// Makes the stream readable only when `bytes` bytes have arrived or its receive buffer is
+    /// full. Returns whether the stream supports this.
     fn set_low_water(&self, _bytes: usize) -> bool {
         false
     }
 
-    /// Reads available bytes below the low-water mark into the free space of the buffer. Returns the number of bytes
-    /// read. The result is also 0 at the end of the stream and after an error, which the next read reports.
+    /// Reads available bytes below the low-water mark into the free space of the buffer. Returns
+    /// the number of bytes read. The result is also 0 at the end of the stream and after an error,
+    /// which the next read reports.
     fn read_available(&self, _buffer: &mut BytesMut) -> usize {
         0
     }
@@ -33,7 +34,8 @@ pub trait Source: AsyncRead + Unpin {
 
 /// A connected stream.
 pub trait Wire: Source + Send {
-    /// Sends all parts in order. After an error, or when this future was dropped early, the stream is out of sync.
+    /// Sends all parts in order. After an error, or when this future was dropped early, the stream
+    /// is out of sync.
     fn send(
         &mut self,
         parts: &mut Vec<Part>,
@@ -53,12 +55,24 @@ impl Source for TcpStream {
 }
 
 impl Wire for TcpStream {
-    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &ListenerMetrics) -> Result<(), Error> {
-        Sender { stream: self, idle, counts }.send(parts).await
+    async fn send(
+        &mut self,
+        parts: &mut Vec<Part>,
+        idle: &mut Idle,
+        counts: &ListenerMetrics,
+    ) -> Result<(), Error> {
+        Sender {
+            stream: self,
+            idle,
+            counts,
+        }
+        .send(parts)
+        .await
     }
 }
 
-/// Number of file bytes that are read, encrypted and sent at a time. This is the buffer limit of the TLS library.
+/// Number of file bytes that are read, encrypted and sent at a time. This is the buffer limit of
+/// the TLS library.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of slices in one write.
 const SLICES_MAX: usize = 64;
@@ -105,14 +119,22 @@ impl Encrypted {
         let _ = self.stream.shutdown().now_or_never();
     }
 
-    /// Sends `before` and then the file range in chunks. The response header shares a TLS record with the first bytes
-    /// of the file.
-    async fn file(&mut self, before: &mut Vec<Bytes>, range: &FileRange, ways: Accounting<'_>) -> Result<(), Error> {
+    /// Sends `before` and then the file range in chunks. The response header shares a TLS record
+    /// with the first bytes of the file.
+    async fn file(
+        &mut self,
+        before: &mut Vec<Bytes>,
+        range: &FileRange,
+        ways: Accounting<'_>,
+    ) -> Result<(), Error> {
         let Accounting { idle, counts } = ways;
         let mut buffer = self.chunks.take();
-        let (mut position, end) = (range.position, range.position + range.len as u64);
+        let mut position = range.position;
+        let end = range.position + range.len as u64;
         while position < end {
-            let len = usize::try_from(end - position).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+            let len = usize::try_from(end - position)
+                .unwrap_or(usize::MAX)
+                .min(CHUNK_BYTES);
             let read;
             let chunk = match read_cached(range, position, &mut buffer[..len]) {
                 Some(chunk) => chunk,
@@ -124,26 +146,40 @@ impl Encrypted {
             if chunk.is_empty() {
                 return Err(Error::Truncated { position });
             }
-            self.bytes(before.iter().map(|bytes| &bytes[..]).chain([chunk]), Accounting { idle: &mut *idle, counts })
-                .await?;
+            self.bytes(
+                before.iter().map(|bytes| &bytes[..]).chain([chunk]),
+                Accounting {
+                    idle: &mut *idle,
+                    counts,
+                },
+            )
+            .await?;
             before.clear();
             counts.file_read.add(chunk.len() as u64);
             position += chunk.len() as u64;
-            // Yields now and then: with a fast peer, a large response would otherwise occupy this thread until its end.
+            // Yields now and then: with a fast peer, a large response would otherwise occupy this
+            // thread until its end.
             tokio::task::consume_budget().await;
         }
         self.chunks.recycle(buffer);
         Ok(())
     }
 
-    async fn bytes<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>, ways: Accounting<'_>) -> Result<(), Error> {
+    async fn bytes<'a>(
+        &mut self,
+        parts: impl Iterator<Item = &'a [u8]>,
+        ways: Accounting<'_>,
+    ) -> Result<(), Error> {
         let mut slices: Vec<IoSlice<'_>> = parts.map(IoSlice::new).collect();
         let mut rest = &mut slices[..];
         // Removes leading empty slices.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let some = rest.len().min(SLICES_MAX);
-            let sent = ways.idle.limit(self.stream.write_vectored(&rest[..some])).await??;
+            let sent = ways
+                .idle
+                .limit(self.stream.write_vectored(&rest[..some]))
+                .await??;
             if sent == 0 {
                 return Err(Error::PeerClosed);
             }
@@ -163,26 +199,53 @@ struct Accounting<'a> {
 impl Source for Encrypted {}
 
 impl Wire for Encrypted {
-    async fn send(&mut self, parts: &mut Vec<Part>, idle: &mut Idle, counts: &ListenerMetrics) -> Result<(), Error> {
+    async fn send(
+        &mut self,
+        parts: &mut Vec<Part>,
+        idle: &mut Idle,
+        counts: &ListenerMetrics,
+    ) -> Result<(), Error> {
         let mut bytes = Vec::new();
         for part in parts.iter() {
             match part {
                 Part::Bytes(part) => bytes.push(part.clone()),
-                Part::File(range) => self.file(&mut bytes, range, Accounting { idle: &mut *idle, counts }).await?,
+                Part::File(range) => {
+                    self.file(
+                        &mut bytes,
+                        range,
+                        Accounting {
+                            idle: &mut *idle,
+                            counts,
+                        },
+                    )
+                    .await?
+                }
             }
         }
-        self.bytes(bytes.iter().map(|bytes| &bytes[..]), Accounting { idle: &mut *idle, counts }).await?;
+        self.bytes(
+            bytes.iter().map(|bytes| &bytes[..]),
+            Accounting {
+                idle: &mut *idle,
+                counts,
+            },
+        )
+        .await?;
         // The TLS library buffers what the socket did not accept.
         idle.limit(self.stream.flush()).await??;
         Ok(())
     }
 }
 
-/// Returns the bytes of the file range from `position` that are in the page cache, up to the size of the buffer.
-/// Returns `None` if they must be read from disk, which would block this thread.
+/// Returns the bytes of the file range from `position` that are in the page cache, up to the size
+/// of the buffer. Returns `None` if they must be read from disk, which would block this thread.
 fn read_cached<'a>(range: &FileRange, position: u64, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
     let file = range.file.fd()?;
-    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT);
+    let read = rustix::io::preadv2(
+        file,
+        &mut [IoSliceMut::new(buffer)],
+        position,
+        ReadWriteFlags::NOWAIT,
+    );
     match read {
         Ok(0) | Err(_) => None,
         Ok(len) => Some(&buffer[..len]),

@@ -1,5 +1,5 @@
-//! Table of the served APIs, one line each. The request and response enums, the dispatch and the versions are generated
-//! from it.
+//! Table of the served APIs, one line each. The request and response enums, the dispatch and the
+//! versions are generated from it.
 
 use crate::throttle::Throttled;
 use crate::{ApiKey, Decodable, Error, Malformed, Message, StrBytes, client, messages, response};
@@ -7,11 +7,19 @@ use bytes::Bytes;
 use kafka_protocol::protocol::VersionRange;
 use std::ops::RangeInclusive;
 
-/// Returns the versions that both the request and the response support. `ApiKey::valid_versions` of the
-/// `kafka-protocol` crate only covers the response.
+/// Returns the versions that both the request and the response support. `ApiKey::valid_versions` of
+/// the `kafka-protocol` crate only covers the response.
 const fn common(request: VersionRange, response: VersionRange) -> (i16, i16) {
-    let min = if request.min > response.min { request.min } else { response.min };
-    let max = if request.max < response.max { request.max } else { response.max };
+    let min = if request.min > response.min {
+        request.min
+    } else {
+        response.min
+    };
+    let max = if request.max < response.max {
+        request.max
+    } else {
+        response.max
+    };
     (min, max)
 }
 
@@ -64,7 +72,8 @@ macro_rules! apis {
                 }
             }
 
-            /// Encodes the request as a frame with its length prefix, the inverse of [`crate::decode`].
+            /// Encodes the request as a frame with its length prefix, the inverse of
+            /// [`crate::decode`].
             ///
             /// # Errors
             /// Returns the errors of [`crate::encode_request`].
@@ -184,9 +193,9 @@ apis! {
     AlterUserScramCredentials, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
 }
 
-/// Returns the versions of an API in ApiVersions responses. They equal [`supported`] except for Produce, which is
-/// advertised from version 0: librdkafka assumes that a broker without Produce v0 does not support compression, and
-/// silently disables it.
+/// Returns the versions of an API in ApiVersions responses. They equal [`supported`] except for
+/// Produce, which is advertised from version 0: librdkafka assumes that a broker without Produce v0
+/// does not support compression, and silently disables it.
 #[must_use]
 pub fn advertised(api: ApiKey) -> Option<RangeInclusive<i16>> {
     let range = supported(api)?;
@@ -219,7 +228,10 @@ mod tests {
     fn no_api_is_served_twice_and_each_has_versions() {
         for (index, api) in SERVED.iter().enumerate() {
             assert!(!SERVED[..index].contains(api), "{api:?}");
-            assert!(supported(*api).is_some_and(|range| !range.is_empty()), "{api:?}");
+            assert!(
+                supported(*api).is_some_and(|range| !range.is_empty()),
+                "{api:?}"
+            );
         }
     }
 }

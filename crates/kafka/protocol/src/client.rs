@@ -1,4 +1,5 @@
-//! Client side of the protocol, for Millstream's own tools and tests: encodes requests and decodes responses.
+//! Client side of the protocol, for Millstream's own tools and tests: encodes requests and decodes
+//! responses.
 
 use crate::{Decodable, Error, HeaderVersion, Message, StrBytes, response};
 use bytes::{Buf, BufMut, Bytes};
@@ -7,8 +8,8 @@ use kafka_protocol::protocol::Request as ApiRequest;
 /// Encodes a request as a frame with its length prefix.
 ///
 /// # Errors
-/// Returns [`Error::Encode`] if this version cannot represent a value, and [`Error::TooLarge`] if the request exceeds
-/// the maximum frame length.
+/// Returns [`Error::Encode`] if this version cannot represent a value, and [`Error::TooLarge`] if
+/// the request exceeds the maximum frame length.
 pub fn encode_request<R: ApiRequest>(
     body: &R,
     version: i16,
@@ -33,27 +34,45 @@ pub fn encode_request<R: ApiRequest>(
     })
 }
 
-/// Decodes the correlation id and body of a response to an `R` of `version`, from a frame without its length prefix.
+/// Decodes the correlation id and body of a response to an `R` of `version`, from a frame without
+/// its length prefix.
 ///
-/// The peer is trusted: the counts in the response are not checked like those of a request. An ApiVersions response
-/// with error UNSUPPORTED_VERSION always uses version 0.
+/// The peer is trusted: the counts in the response are not checked like those of a request. An
+/// ApiVersions response with error UNSUPPORTED_VERSION always uses version 0.
 ///
 /// # Errors
 /// Returns [`Error::Decode`] if the frame is not such a response.
-pub fn decode_response<R: ApiRequest>(frame: Bytes, version: i16) -> Result<(i32, R::Response), Error> {
+pub fn decode_response<R: ApiRequest>(
+    frame: Bytes,
+    version: i16,
+) -> Result<(i32, R::Response), Error> {
     let mut frame = frame;
-    let failed = |reason: String| Error::Decode { message: std::any::type_name::<R::Response>(), version, reason };
+    let failed = |reason: String| Error::Decode {
+        message: std::any::type_name::<R::Response>(),
+        version,
+        reason,
+    };
     let range = <R::Response as Message>::VERSIONS;
     if version < range.min || version > range.max {
-        return Err(failed(format!("only versions {} to {} are known", range.min, range.max)));
+        return Err(failed(format!(
+            "only versions {} to {} are known",
+            range.min, range.max
+        )));
     }
-    let correlation_id = frame.try_get_i32().map_err(|_| failed(format!("a frame of {} bytes", frame.len())))?;
+    let correlation_id = frame
+        .try_get_i32()
+        .map_err(|_| failed(format!("a frame of {} bytes", frame.len())))?;
     if <R::Response as HeaderVersion>::header_version(version) >= 1 {
-        skip_tags(&mut frame).ok_or_else(|| failed("the header's tagged fields are cut short".to_owned()))?;
+        skip_tags(&mut frame)
+            .ok_or_else(|| failed("the header's tagged fields are cut short".to_owned()))?;
     }
-    let body = R::Response::decode(&mut frame, version).map_err(|error| failed(error.to_string()))?;
+    let body =
+        R::Response::decode(&mut frame, version).map_err(|error| failed(error.to_string()))?;
     if frame.has_remaining() {
-        return Err(failed(format!("{} bytes follow the answer", frame.remaining())));
+        return Err(failed(format!(
+            "{} bytes follow the answer",
+            frame.remaining()
+        )));
     }
     Ok((correlation_id, body))
 }

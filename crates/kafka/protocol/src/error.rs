@@ -22,7 +22,11 @@ pub enum Malformed {
     },
     /// The lengths are valid, but the content is not, for example a string that is not UTF-8.
     #[error("{api:?} v{version}: {reason}")]
-    Content { api: ApiKey, version: i16, reason: String },
+    Content {
+        api: ApiKey,
+        version: i16,
+        reason: String,
+    },
 }
 
 /// A request that is not served.
@@ -39,8 +43,8 @@ pub enum Refused {
         version: i16,
         correlation_id: i32,
     },
-    /// The version is not supported. ApiVersions gets a response (see [`Refused::answer`]). For every other API the
-    /// connection is closed, as in Kafka.
+    /// The version is not supported. ApiVersions gets a response (see [`Refused::answer`]). For
+    /// every other API the connection is closed, as in Kafka.
     #[error("{api:?} v{version} is not supported; ApiVersions lists the supported versions")]
     UnsupportedVersion {
         api: ApiKey,
@@ -57,7 +61,11 @@ impl Refused {
     #[must_use]
     pub fn answer(&self) -> Option<Bytes> {
         match self {
-            Self::UnsupportedVersion { api: ApiKey::ApiVersions, correlation_id, .. } => {
+            Self::UnsupportedVersion {
+                api: ApiKey::ApiVersions,
+                correlation_id,
+                ..
+            } => {
                 let body = features::unsupported_api_versions_response();
                 response::encode(&body, 0, *correlation_id).ok()
             }
@@ -69,7 +77,9 @@ impl Refused {
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Malformed(_) | Self::UnknownApi { .. } | Self::UnsupportedVersion { .. } => ErrorKind::Invalid,
+            Self::Malformed(_) | Self::UnknownApi { .. } | Self::UnsupportedVersion { .. } => {
+                ErrorKind::Invalid
+            }
         }
     }
 }

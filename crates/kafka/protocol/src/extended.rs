@@ -1,4 +1,5 @@
-//! Messages whose latest version in Kafka 4.3 is missing in the `kafka-protocol` crate, which covers Kafka 4.0.
+//! Messages whose latest version in Kafka 4.3 is missing in the `kafka-protocol` crate, which
+//! covers Kafka 4.0.
 //!
 //! ```text
 //! API              crate  here  change
@@ -15,7 +16,8 @@
 //!                   0      1    number of completed deliveries              (KIP-1226)
 //! ```
 //!
-//! A wrapper dereferences to the message that it wraps. The golden frames compare its encoding with Kafka's.
+//! A wrapper dereferences to the message that it wraps. The golden frames compare its encoding with
+//! Kafka's.
 
 mod log_dirs;
 mod share_data;
@@ -37,7 +39,8 @@ use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, Message, Request, StrBytes};
 use uuid::Uuid;
 
-/// Implements the common parts of a wrapper. Only the encoding of the new versions differs between wrappers.
+/// Implements the common parts of a wrapper. Only the encoding of the new versions differs between
+/// wrappers.
 macro_rules! wrapper {
     ($name:ident, $max:literal) => {
         impl From<kafka_protocol::messages::$name> for $name {
@@ -91,17 +94,23 @@ macro_rules! same_fields {
 
         impl Decodable for $name {
             fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
-                upstream::$name::decode(buf, version.min(<upstream::$name as Message>::VERSIONS.max)).map(Self::from)
+                upstream::$name::decode(
+                    buf,
+                    version.min(<upstream::$name as Message>::VERSIONS.max),
+                )
+                .map(Self::from)
             }
         }
 
         impl Encodable for $name {
             fn encode<B: ByteBufMut>(&self, buf: &mut B, version: i16) -> Result<()> {
-                self.message.encode(buf, version.min(<upstream::$name as Message>::VERSIONS.max))
+                self.message
+                    .encode(buf, version.min(<upstream::$name as Message>::VERSIONS.max))
             }
 
             fn compute_size(&self, version: i16) -> Result<usize> {
-                self.message.compute_size(version.min(<upstream::$name as Message>::VERSIONS.max))
+                self.message
+                    .compute_size(version.min(<upstream::$name as Message>::VERSIONS.max))
             }
         }
     };
@@ -163,7 +172,8 @@ fn put_varint<B: ByteBufMut>(buf: &mut B, value: u32) {
     buf.put_u8(rest as u8);
 }
 
-/// Reads the length of a compact array, or `None` for null. The shape check has verified that enough bytes follow.
+/// Reads the length of a compact array, or `None` for null. The shape check has verified that
+/// enough bytes follow.
 fn get_count<B: ByteBuf>(buf: &mut B) -> Result<Option<u32>> {
     Ok(get_varint(buf)?.checked_sub(1))
 }
@@ -176,8 +186,13 @@ fn put_count<B: ByteBufMut>(buf: &mut B, count: Option<usize>) -> Result<()> {
 }
 
 /// Reads a compact array and decodes each element with `element`.
-fn get_array<B: ByteBuf, T>(buf: &mut B, mut element: impl FnMut(&mut B) -> Result<T>) -> Result<Option<Vec<T>>> {
-    let Some(count) = get_count(buf)? else { return Ok(None) };
+fn get_array<B: ByteBuf, T>(
+    buf: &mut B,
+    mut element: impl FnMut(&mut B) -> Result<T>,
+) -> Result<Option<Vec<T>>> {
+    let Some(count) = get_count(buf)? else {
+        return Ok(None);
+    };
     let mut all = Vec::with_capacity((count as usize).min(buf.remaining()));
     for _ in 0..count {
         all.push(element(buf)?);
@@ -197,7 +212,9 @@ fn put_structs<B: ByteBufMut, T: Encodable>(buf: &mut B, all: &[T], version: i16
 }
 
 fn get_nullable_string<B: ByteBuf>(buf: &mut B) -> Result<Option<StrBytes>> {
-    let Some(len) = get_count(buf)? else { return Ok(None) };
+    let Some(len) = get_count(buf)? else {
+        return Ok(None);
+    };
     Ok(Some(StrBytes::from_utf8(buf.try_get_bytes(len as usize)?)?))
 }
 
@@ -242,7 +259,8 @@ fn put_no_tags<B: ByteBufMut>(buf: &mut B) {
     put_varint(buf, 0);
 }
 
-/// Returns the size of the output of `write`. These messages are small and rare, so encoding them twice is acceptable.
+/// Returns the size of the output of `write`. These messages are small and rare, so encoding them
+/// twice is acceptable.
 fn size_of(write: impl FnOnce(&mut bytes::BytesMut) -> Result<()>) -> Result<usize> {
     let mut buffer = bytes::BytesMut::new();
     write(&mut buffer)?;

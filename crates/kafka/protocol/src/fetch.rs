@@ -1,5 +1,5 @@
-//! Fetch responses with a custom encoder. The frame has slots that the socket fills from files, so records are not
-//! copied.
+//! Fetch responses with a custom encoder. The frame has slots that the socket fills from files, so
+//! records are not copied.
 
 mod encode;
 mod share;
@@ -47,7 +47,8 @@ pub struct PartitionAnswer {
     pub last_stable: Offset,
     /// Log start offset, or [`Offset::NONE`], sent since version 5.
     pub log_start: Offset,
-    /// End of the common history if the follower's log diverges from the leader's, sent since version 12.
+    /// End of the common history if the follower's log diverges from the leader's, sent since
+    /// version 12.
     pub diverging_epoch: Option<DivergingEpoch>,
     /// Current leader, if the request went to another broker, sent since version 12.
     pub current_leader: Option<(BrokerId, LeaderEpoch)>,
@@ -113,7 +114,8 @@ type PartitionSlot = (usize, usize);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     Bytes(Bytes),
-    /// Slot for the records of `answer.topics[topic].partitions[partition]`, exactly `records_len` bytes, never empty.
+    /// Slot for the records of `answer.topics[topic].partitions[partition]`, exactly `records_len`
+    /// bytes, never empty.
     Payload {
         /// Index of the topic in the response.
         topic: usize,

@@ -1,7 +1,8 @@
 //! Shapes of Kafka's messages, and the check of a frame against them before it is decoded.
 //!
-//! The table (`shape/kafka.shapes`) is generated from Kafka's schemas by `cargo xtask shapes`. After the check, enough
-//! bytes follow every length and count in the frame, so a decoder can safely reserve memory for them.
+//! The table (`shape/kafka.shapes`) is generated from Kafka's schemas by `cargo xtask shapes`.
+//! After the check, enough bytes follow every length and count in the frame, so a decoder can
+//! safely reserve memory for them.
 
 mod table;
 mod walk;
@@ -11,14 +12,15 @@ pub use walk::Fault;
 use crate::Malformed;
 use table::TABLE;
 
-/// Maximum total number of array elements in a frame. The limit allows a full fetch of a million partitions. A decoded
-/// element takes up to about 100 bytes.
+/// Maximum total number of array elements in a frame. The limit allows a full fetch of a million
+/// partitions. A decoded element takes up to about 100 bytes.
 pub const ELEMENTS_MAX: usize = 1 << 20;
-/// Maximum total number of unknown tagged fields in a frame. Each costs the decoder a few hundred bytes.
+/// Maximum total number of unknown tagged fields in a frame. Each costs the decoder a few hundred
+/// bytes.
 pub const UNKNOWN_TAGS_MAX: usize = 1_024;
 
-/// Checks every length, count and marker in the body of a request against the remaining bytes. Like Kafka, it ignores
-/// bytes after the body.
+/// Checks every length, count and marker in the body of a request against the remaining bytes. Like
+/// Kafka, it ignores bytes after the body.
 ///
 /// # Errors
 /// Returns [`Malformed::Field`], which names the first invalid field.
@@ -33,13 +35,18 @@ pub fn check_request(api_key: i16, version: i16, body: &[u8]) -> Result<(), Malf
     walk::message(message, version, body).map(|_| ())
 }
 
-/// Checks a blob of Kafka's consumer protocol (`ConsumerProtocolSubscription`, `ConsumerProtocolAssignment`), without
-/// its version.
+/// Checks a blob of Kafka's consumer protocol (`ConsumerProtocolSubscription`,
+/// `ConsumerProtocolAssignment`), without its version.
 ///
 /// # Errors
 /// Returns [`Malformed::Field`], which names the first invalid field.
 pub fn check_blob(name: &str, version: i16, body: &[u8]) -> Result<(), Malformed> {
-    let unknown = || Malformed::Field { message: "blob", version, path: name.to_owned(), fault: Fault::UnknownMessage };
+    let unknown = || Malformed::Field {
+        message: "blob",
+        version,
+        path: name.to_owned(),
+        fault: Fault::UnknownMessage,
+    };
     walk::message(TABLE.blob(name).ok_or_else(unknown)?, version, body).map(|_| ())
 }
 

@@ -1,4 +1,5 @@
-//! Reads OpenTelemetry metrics from PushTelemetry requests: the values of gauges and sums, in protobuf encoding.
+//! Reads OpenTelemetry metrics from PushTelemetry requests: the values of gauges and sums, in
+//! protobuf encoding.
 //!
 //! ```text
 //! MetricsData     1 ResourceMetrics*            ResourceMetrics  2 ScopeMetrics*      ScopeMetrics  2 Metric*
@@ -39,9 +40,13 @@ pub struct MalformedMetrics {
 pub fn points(bytes: &[u8]) -> Result<Vec<Point>, MalformedMetrics> {
     let mut points = Vec::new();
     for_each_field(bytes, |field| {
-        let (1, Value::Bytes(resource)) = field else { return Ok(()) };
+        let (1, Value::Bytes(resource)) = field else {
+            return Ok(());
+        };
         for_each_field(resource, |field| {
-            let (2, Value::Bytes(scope)) = field else { return Ok(()) };
+            let (2, Value::Bytes(scope)) = field else {
+                return Ok(());
+            };
             for_each_field(scope, |field| match field {
                 (2, Value::Bytes(bytes)) => metric(bytes, &mut points),
                 _ => Ok(()),
@@ -53,7 +58,9 @@ pub fn points(bytes: &[u8]) -> Result<Vec<Point>, MalformedMetrics> {
 
 fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Result<(), MalformedMetrics> {
     const DELTA: u64 = 1;
-    let (mut name, mut data, mut is_delta) = ("", &[][..], false);
+    let mut name = "";
+    let mut data = &[][..];
+    let mut is_delta = false;
     for_each_field(bytes, |field| {
         match field {
             (1, Value::Bytes(text)) => {
@@ -71,7 +78,9 @@ fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Result<(), MalformedMetrics>
         Ok(())
     })?;
     for_each_field(data, |field| {
-        let (1, Value::Bytes(point)) = field else { return Ok(()) };
+        let (1, Value::Bytes(point)) = field else {
+            return Ok(());
+        };
         if points.len() < POINTS_MAX {
             points.extend(number_point(name, point, is_delta)?);
         }
@@ -79,8 +88,13 @@ fn metric(bytes: &[u8], points: &mut Vec<Point>) -> Result<(), MalformedMetrics>
     })
 }
 
-fn number_point(name: &str, bytes: &[u8], is_delta: bool) -> Result<Option<Point>, MalformedMetrics> {
-    let (mut value, mut attributes) = (None, Vec::new());
+fn number_point(
+    name: &str,
+    bytes: &[u8],
+    is_delta: bool,
+) -> Result<Option<Point>, MalformedMetrics> {
+    let mut value = None;
+    let mut attributes = Vec::new();
     for_each_field(bytes, |field| {
         match field {
             (4, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
@@ -91,18 +105,25 @@ fn number_point(name: &str, bytes: &[u8], is_delta: bool) -> Result<Option<Point
         }
         Ok(())
     })?;
-    let Some(value) = value.filter(|value| value.is_finite()) else { return Ok(None) };
+    let Some(value) = value.filter(|value| value.is_finite()) else {
+        return Ok(None);
+    };
     attributes.sort_unstable();
     let mut name = match attributes.is_empty() {
         true => name.to_owned(),
         false => format!("{name}{{{}}}", attributes.join(",")),
     };
     name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
-    Ok(Some(Point { name, value, is_delta }))
+    Ok(Some(Point {
+        name,
+        value,
+        is_delta,
+    }))
 }
 
 fn attribute(bytes: &[u8]) -> Result<Option<String>, MalformedMetrics> {
-    let (mut key, mut value) = (String::new(), None);
+    let mut key = String::new();
+    let mut value = None;
     for_each_field(bytes, |field| {
         match field {
             (1, Value::Bytes(text)) => key = String::from_utf8_lossy(text).into_owned(),
@@ -158,14 +179,18 @@ fn for_each_field<'a>(
 }
 
 fn split<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], MalformedMetrics> {
-    let (taken, left) = rest.split_at_checked(len).ok_or(MalformedMetrics { at: rest.len() })?;
+    let (taken, left) = rest
+        .split_at_checked(len)
+        .ok_or(MalformedMetrics { at: rest.len() })?;
     *rest = left;
     Ok(taken)
 }
 
 fn fixed<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], MalformedMetrics> {
     let at = rest.len();
-    split(rest, N)?.try_into().map_err(|_| MalformedMetrics { at })
+    split(rest, N)?
+        .try_into()
+        .map_err(|_| MalformedMetrics { at })
 }
 
 fn varint(rest: &mut &[u8]) -> Result<u64, MalformedMetrics> {
@@ -199,9 +224,22 @@ mod tests {
 
     /// Encodes a push with a single value.
     fn push(name: &str, value: f64, is_delta: bool, attribute: Option<(&str, &str)>) -> Vec<u8> {
-        let pair = attribute
-            .map(|(key, value)| field(7, &[field(1, key.as_bytes()), field(2, &field(1, value.as_bytes()))].concat()));
-        let number = [&[4 << 3 | 1][..], &value.to_le_bytes(), &pair.unwrap_or_default()].concat();
+        let pair = attribute.map(|(key, value)| {
+            field(
+                7,
+                &[
+                    field(1, key.as_bytes()),
+                    field(2, &field(1, value.as_bytes())),
+                ]
+                .concat(),
+            )
+        });
+        let number = [
+            &[4 << 3 | 1][..],
+            &value.to_le_bytes(),
+            &pair.unwrap_or_default(),
+        ]
+        .concat();
         let data = match is_delta {
             true => field(7, &[field(1, &number), vec![2 << 3, 1]].concat()),
             false => field(5, &field(1, &number)),
@@ -212,10 +250,22 @@ mod tests {
 
     #[test]
     fn gauges_and_sums_are_read_with_their_attributes() {
-        let bytes = [push("a.b", 1.5, false, Some(("node.id", "1"))), push("c", 3.0, true, None)].concat();
+        let bytes = [
+            push("a.b", 1.5, false, Some(("node.id", "1"))),
+            push("c", 3.0, true, None),
+        ]
+        .concat();
         let expected = [
-            Point { name: "a.b{node.id=1}".into(), value: 1.5, is_delta: false },
-            Point { name: "c".into(), value: 3.0, is_delta: true },
+            Point {
+                name: "a.b{node.id=1}".into(),
+                value: 1.5,
+                is_delta: false,
+            },
+            Point {
+                name: "c".into(),
+                value: 3.0,
+                is_delta: true,
+            },
         ];
         assert_eq!(points(&bytes).unwrap(), expected);
     }

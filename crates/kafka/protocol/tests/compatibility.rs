@@ -1,6 +1,7 @@
-//! Generates `docs/reference/kafka-compatibility.md`, the served APIs and the differences from Kafka 4.3, from the API table and
-//! the lists next to this file. The test fails if the document is outdated. To update it, run `MILLSTREAM_BLESS=1 cargo
-//! test -p millstream-protocol --test protocol compatibility::`.
+//! Generates `docs/reference/kafka-compatibility.md`, the served APIs and the differences from
+//! Kafka 4.3, from the API table and the lists next to this file. The test fails if the document is
+//! outdated. To update it, run `MILLSTREAM_BLESS=1 cargo test -p millstream-protocol --test
+//! protocol compatibility::`.
 
 mod differences;
 mod kafka;
@@ -17,7 +18,10 @@ use std::path::PathBuf;
 
 fn document_path() -> PathBuf {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    root.ancestors().nth(3).unwrap().join("docs/reference/kafka-compatibility.md")
+    root.ancestors()
+        .nth(3)
+        .unwrap()
+        .join("docs/reference/kafka-compatibility.md")
 }
 
 fn served_versions(key: i16) -> Option<(i16, i16)> {
@@ -26,7 +30,11 @@ fn served_versions(key: i16) -> Option<(i16, i16)> {
 }
 
 fn versions((min, max): (i16, i16)) -> String {
-    if min == max { min.to_string() } else { format!("{min}-{max}") }
+    if min == max {
+        min.to_string()
+    } else {
+        format!("{min}-{max}")
+    }
 }
 
 fn render() -> String {
@@ -41,13 +49,28 @@ fn render() -> String {
     );
     for (key, name, min, max) in KAFKA {
         let served = served_versions(*key).map_or_else(|| "-".to_owned(), versions);
-        let reason = NOT_SERVED.iter().chain(REFUSED).find(|(api, ..)| api == name).map_or("", |(_, reason)| reason);
-        let _ = writeln!(text, "| {key} | {name} | {} | {served} | {reason} |", versions((*min, *max)));
+        let reason = NOT_SERVED
+            .iter()
+            .chain(REFUSED)
+            .find(|(api, ..)| api == name)
+            .map_or("", |(_, reason)| reason);
+        let _ = writeln!(
+            text,
+            "| {key} | {name} | {} | {served} | {reason} |",
+            versions((*min, *max))
+        );
     }
     for (name, reason) in NOT_ADVERTISED_BY_KAFKA {
-        let api = SERVED.iter().find(|api| format!("{api:?}") == *name).unwrap();
+        let api = SERVED
+            .iter()
+            .find(|api| format!("{api:?}") == *name)
+            .unwrap();
         let served = served_versions(*api as i16).map_or_else(String::new, versions);
-        let _ = writeln!(text, "| {} | {name} | - | {served} | {reason} |", *api as i16);
+        let _ = writeln!(
+            text,
+            "| {} | {name} | - | {served} | {reason} |",
+            *api as i16
+        );
     }
     text.push('\n');
     text.push_str(include_str!("compatibility/several_nodes.md"));
@@ -58,15 +81,25 @@ fn render() -> String {
          | API | versions | field | Millstream | reason |\n|---|---|---|---|---|\n",
     );
     for difference in DIFFERENCES.iter().chain(OPTIONS) {
-        let differences::Difference { api, versions, field, behavior, reason } = difference;
-        let _ = writeln!(text, "| `{api}` | {versions} | `{field}` | {behavior} | {reason} |");
+        let differences::Difference {
+            api,
+            versions,
+            field,
+            behavior,
+            reason,
+        } = difference;
+        let _ = writeln!(
+            text,
+            "| `{api}` | {versions} | `{field}` | {behavior} | {reason} |"
+        );
     }
     text
 }
 
 #[test]
 fn document_is_current() {
-    let (path, text) = (document_path(), render());
+    let path = document_path();
+    let text = render();
     if std::env::var_os("MILLSTREAM_BLESS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
@@ -81,12 +114,21 @@ fn document_is_current() {
 #[test]
 fn exactly_the_missing_apis_have_a_reason() {
     for (key, name, min, max) in KAFKA {
-        let is_complete = served_versions(*key).is_some_and(|(low, high)| low <= *min && high >= *max);
+        let is_complete =
+            served_versions(*key).is_some_and(|(low, high)| low <= *min && high >= *max);
         let has_reason = NOT_SERVED.iter().any(|(api, ..)| api == name);
-        assert_eq!(!is_complete, has_reason, "{name}: served {:?} of {min}-{max}", served_versions(*key));
+        assert_eq!(
+            !is_complete,
+            has_reason,
+            "{name}: served {:?} of {min}-{max}",
+            served_versions(*key)
+        );
     }
     for (name, _) in NOT_SERVED {
-        assert!(KAFKA.iter().any(|(_, api, ..)| api == name), "{name} is none of Kafka's");
+        assert!(
+            KAFKA.iter().any(|(_, api, ..)| api == name),
+            "{name} is none of Kafka's"
+        );
     }
 }
 
@@ -95,18 +137,27 @@ fn apis_that_kafka_does_not_advertise_are_listed() {
     for api in SERVED {
         let is_advertised = KAFKA.iter().any(|(key, ..)| *key == *api as i16);
         let name = format!("{api:?}");
-        assert_eq!(!is_advertised, NOT_ADVERTISED_BY_KAFKA.iter().any(|(known, _)| *known == name), "{name}");
+        assert_eq!(
+            !is_advertised,
+            NOT_ADVERTISED_BY_KAFKA
+                .iter()
+                .any(|(known, _)| *known == name),
+            "{name}"
+        );
     }
 }
 
 #[test]
 fn differences_name_an_api_of_kafka() {
     for difference in DIFFERENCES.iter().chain(OPTIONS) {
-        let known = difference.api == "*" || KAFKA.iter().any(|(_, name, ..)| *name == difference.api);
+        let known =
+            difference.api == "*" || KAFKA.iter().any(|(_, name, ..)| *name == difference.api);
         assert!(known, "{}", difference.api);
         let cells = [difference.field, difference.behavior, difference.reason];
         assert!(
-            cells.iter().all(|cell| !cell.is_empty() && !cell.contains('|')),
+            cells
+                .iter()
+                .all(|cell| !cell.is_empty() && !cell.contains('|')),
             "{}: {}",
             difference.api,
             difference.behavior

@@ -1,4 +1,5 @@
-//! Mutates valid frames: no frame panics the decoder or makes it allocate more than a multiple of the frame size.
+//! Mutates valid frames: no frame panics the decoder or makes it allocate more than a multiple of
+//! the frame size.
 //!
 //! The test is deterministic: the seed is fixed, and a failure prints the frame.
 
@@ -9,8 +10,8 @@ use millstream_protocol::{ApiKey, decode};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// Maximum memory for decoding, in bytes per byte of the frame. An empty string in an array is the worst case with 32
-/// bytes.
+/// Maximum memory for decoding, in bytes per byte of the frame. An empty string in an array is the
+/// worst case with 32 bytes.
 const FACTOR: usize = 64;
 /// Additional fixed memory, for a few unknown tagged fields and error messages.
 const OVERHEAD_BYTES: usize = 64 << 10;
@@ -26,7 +27,10 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-#[expect(unsafe_code, reason = "an allocator that counts is the only way to see what a decoder takes")]
+#[expect(
+    unsafe_code,
+    reason = "an allocator that counts is the only way to see what a decoder takes"
+)]
 // SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -83,7 +87,10 @@ fn mutate(frame: &[u8], rng: &mut Rng) -> Vec<u8> {
     for _ in 0..=rng.below(3) {
         let at = rng.below(bytes.len());
         match rng.below(6) {
-            0 => bytes[at..].iter_mut().take(1).for_each(|byte| *byte ^= 1 << rng.below(8)),
+            0 => bytes[at..]
+                .iter_mut()
+                .take(1)
+                .for_each(|byte| *byte ^= 1 << rng.below(8)),
             1 => bytes.truncate(at),
             2 => {
                 let hostile = HOSTILE[rng.below(HOSTILE.len())];
@@ -121,22 +128,35 @@ fn no_mutated_frame_panics_or_takes_much_memory() {
     // The first frame initializes the shape table, whose memory must not count.
     let _ = decode(seeds[0].clone());
     let mut rng = Rng(SEED);
-    let (mut taken_in, mut refused) = (0u64, 0u64);
+    let mut taken_in = 0u64;
+    let mut refused = 0u64;
     for number in 0..FRAMES {
         let frame = Bytes::from(mutate(&seeds[rng.below(seeds.len())], &mut rng));
         let before = ALLOCATED.get();
         let outcome = std::panic::catch_unwind(|| decode(frame.clone()).is_ok());
         let taken = ALLOCATED.get() - before;
-        let hex = || frame.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let hex = || {
+            frame
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        };
         match outcome {
             Ok(true) => taken_in += 1,
             Ok(false) => refused += 1,
             Err(_) => panic!("frame {number} panics: {}", hex()),
         }
-        assert!(taken <= FACTOR * frame.len() + OVERHEAD_BYTES, "frame {number} takes {taken} bytes: {}", hex());
+        assert!(
+            taken <= FACTOR * frame.len() + OVERHEAD_BYTES,
+            "frame {number} takes {taken} bytes: {}",
+            hex()
+        );
     }
     // Both accepted and refused frames must occur, otherwise the mutations test nothing.
-    assert!(taken_in > FRAMES / 50 && refused > FRAMES / 4, "{taken_in} taken in, {refused} refused");
+    assert!(
+        taken_in > FRAMES / 50 && refused > FRAMES / 4,
+        "{taken_in} taken in, {refused} refused"
+    );
 }
 
 fn allocated_by(frame: Bytes) -> usize {
@@ -147,7 +167,12 @@ fn allocated_by(frame: Bytes) -> usize {
 
 /// Returns a frame with an array of `count` copies of `element`, followed by `tail`.
 fn costly_frame(api: ApiKey, version: i16, element: &[u8], count: usize, tail: &[u8]) -> Bytes {
-    let mut frame = [&(api as i16).to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 0xff, 0xff, 0]].concat();
+    let mut frame = [
+        &(api as i16).to_be_bytes()[..],
+        &version.to_be_bytes(),
+        &[0, 0, 0, 1, 0xff, 0xff, 0],
+    ]
+    .concat();
     let mut announced = count + 1;
     while announced >= 0x80 {
         frame.push((announced & 0x7f) as u8 | 0x80);
@@ -172,15 +197,27 @@ fn worst_case_frames_allocate_a_small_multiple_of_their_size() {
         let len = frame.len();
         let taken = allocated_by(frame);
         assert!(taken <= FACTOR * len, "{taken} for {len}");
-        assert!(taken > 8 * len, "{taken} for {len}: too cheap to exercise the memory limit");
+        assert!(
+            taken > 8 * len,
+            "{taken} for {len}: too cheap to exercise the memory limit"
+        );
     }
 }
 
 #[test]
 fn unknown_tagged_fields_use_bounded_memory() {
     let _ = decode(Bytes::new());
-    let frame = costly_frame(ApiKey::Metadata, 9, &[1, 1, 5, 0], UNKNOWN_TAGS_MAX, &[0, 0, 0, 0]);
+    let frame = costly_frame(
+        ApiKey::Metadata,
+        9,
+        &[1, 1, 5, 0],
+        UNKNOWN_TAGS_MAX,
+        &[0, 0, 0, 0],
+    );
     let len = frame.len();
     let taken = allocated_by(frame);
-    assert!(taken <= FACTOR * len + 512 * UNKNOWN_TAGS_MAX, "{taken} for {len}");
+    assert!(
+        taken <= FACTOR * len + 512 * UNKNOWN_TAGS_MAX,
+        "{taken} for {len}"
+    );
 }

@@ -5,16 +5,19 @@ use millstream_protocol::messages::{
     FetchRequest, FetchResponse, HeartbeatRequest, HeartbeatResponse, MetadataRequest,
 };
 use millstream_protocol::{
-    AbortedTransaction, ApiKey, DivergingEpoch, Encodable, Error, FetchAnswer, GROUP_VERSION, METADATA_VERSION,
-    NodeEndpoint, PartitionAnswer, Piece, ResponseKind, SERVED, StrBytes, TRANSACTION_VERSION, TopicAnswer, advertised,
-    api_versions_response, decode_response, encode, encode_fetch, encode_kind, messages, supported,
+    AbortedTransaction, ApiKey, DivergingEpoch, Encodable, Error, FetchAnswer, GROUP_VERSION,
+    METADATA_VERSION, NodeEndpoint, PartitionAnswer, Piece, ResponseKind, SERVED, StrBytes,
+    TRANSACTION_VERSION, TopicAnswer, advertised, api_versions_response, decode_response, encode,
+    encode_fetch, encode_kind, messages, supported,
 };
 use millstream_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId};
 use proptest::prelude::*;
 
 /// Returns record bytes that identify their partition.
 fn records(topic: usize, partition: usize, len: usize) -> Vec<u8> {
-    (0..len).map(|at| (at * 7 + topic * 31 + partition * 101) as u8).collect()
+    (0..len)
+        .map(|at| (at * 7 + topic * 31 + partition * 101) as u8)
+        .collect()
 }
 
 /// Returns the frame as sent by the socket, without its length prefix.
@@ -33,14 +36,21 @@ fn frame_bytes(answer: &FetchAnswer, version: i16) -> Bytes {
     }
     assert_eq!(bytes.len(), frame.len);
     let length = bytes.split_to(4);
-    assert_eq!(length[..], u32::try_from(bytes.len()).unwrap().to_be_bytes());
+    assert_eq!(
+        length[..],
+        u32::try_from(bytes.len()).unwrap().to_be_bytes()
+    );
     bytes.freeze()
 }
 
 /// Compares the decoded response with the original, for the fields that the version contains.
 fn assert_same(answer: &FetchAnswer, version: i16, read: &FetchResponse) {
     assert_eq!(read.throttle_time_ms, answer.throttle_time_ms);
-    let session = if version >= 7 { (answer.error_code, answer.session_id) } else { (0, 0) };
+    let session = if version >= 7 {
+        (answer.error_code, answer.session_id)
+    } else {
+        (0, 0)
+    };
     assert_eq!((read.error_code, read.session_id), session);
     assert_eq!(read.responses.len(), answer.topics.len());
     for (index, (topic, expected)) in read.responses.iter().zip(&answer.topics).enumerate() {
@@ -50,41 +60,95 @@ fn assert_same(answer: &FetchAnswer, version: i16, read: &FetchResponse) {
             assert_eq!(topic.topic.0, expected.name);
         }
         assert_eq!(topic.partitions.len(), expected.partitions.len());
-        for (within, (partition, expected)) in topic.partitions.iter().zip(&expected.partitions).enumerate() {
+        for (within, (partition, expected)) in topic
+            .partitions
+            .iter()
+            .zip(&expected.partitions)
+            .enumerate()
+        {
             assert_partition(expected, version, partition);
             let stored = records(index, within, expected.records_len);
             assert_eq!(partition.records.as_deref(), Some(&stored[..]));
         }
     }
-    let endpoints = if version >= 16 { answer.node_endpoints.len() } else { 0 };
+    let endpoints = if version >= 16 {
+        answer.node_endpoints.len()
+    } else {
+        0
+    };
     assert_eq!(read.node_endpoints.len(), endpoints);
     for (read, expected) in read.node_endpoints.iter().zip(&answer.node_endpoints) {
         assert_eq!(
             (read.node_id.0, &read.host, read.port, &read.rack),
-            (expected.node.0, &expected.host, expected.port, &expected.rack)
+            (
+                expected.node.0,
+                &expected.host,
+                expected.port,
+                &expected.rack
+            )
         );
     }
 }
 
-fn assert_partition(expected: &PartitionAnswer, version: i16, read: &messages::fetch_response::PartitionData) {
-    assert_eq!((read.partition_index, read.error_code), (expected.partition.0, expected.error_code));
-    assert_eq!((read.high_watermark, read.last_stable_offset), (expected.high_watermark.0, expected.last_stable.0));
-    assert_eq!(read.log_start_offset, if version >= 5 { expected.log_start.0 } else { -1 });
-    assert_eq!(read.preferred_read_replica.0, if version >= 11 { expected.preferred_read_replica.0 } else { -1 });
-    let aborted = read
-        .aborted_transactions
-        .as_ref()
-        .map(|all| all.iter().map(|one| (one.producer_id.0, one.first_offset)).collect::<Vec<_>>());
-    let expected_aborted = expected
-        .aborted_transactions
-        .as_ref()
-        .map(|all| all.iter().map(|one| (one.producer.0, one.first_offset.0)).collect::<Vec<_>>());
+fn assert_partition(
+    expected: &PartitionAnswer,
+    version: i16,
+    read: &messages::fetch_response::PartitionData,
+) {
+    assert_eq!(
+        (read.partition_index, read.error_code),
+        (expected.partition.0, expected.error_code)
+    );
+    assert_eq!(
+        (read.high_watermark, read.last_stable_offset),
+        (expected.high_watermark.0, expected.last_stable.0)
+    );
+    assert_eq!(
+        read.log_start_offset,
+        if version >= 5 {
+            expected.log_start.0
+        } else {
+            -1
+        }
+    );
+    assert_eq!(
+        read.preferred_read_replica.0,
+        if version >= 11 {
+            expected.preferred_read_replica.0
+        } else {
+            -1
+        }
+    );
+    let aborted = read.aborted_transactions.as_ref().map(|all| {
+        all.iter()
+            .map(|one| (one.producer_id.0, one.first_offset))
+            .collect::<Vec<_>>()
+    });
+    let expected_aborted = expected.aborted_transactions.as_ref().map(|all| {
+        all.iter()
+            .map(|one| (one.producer.0, one.first_offset.0))
+            .collect::<Vec<_>>()
+    });
     assert_eq!(aborted, expected_aborted);
-    let diverging =
-        expected.diverging_epoch.filter(|_| version >= 12).map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
-    assert_eq!((read.diverging_epoch.epoch, read.diverging_epoch.end_offset), diverging);
-    let leader = expected.current_leader.filter(|_| version >= 12).map_or((-1, -1), |(id, epoch)| (id.0, epoch.0));
-    assert_eq!((read.current_leader.leader_id.0, read.current_leader.leader_epoch), leader);
+    let diverging = expected
+        .diverging_epoch
+        .filter(|_| version >= 12)
+        .map_or((-1, -1), |it| (it.epoch.0, it.end_offset.0));
+    assert_eq!(
+        (read.diverging_epoch.epoch, read.diverging_epoch.end_offset),
+        diverging
+    );
+    let leader = expected
+        .current_leader
+        .filter(|_| version >= 12)
+        .map_or((-1, -1), |(id, epoch)| (id.0, epoch.0));
+    assert_eq!(
+        (
+            read.current_leader.leader_id.0,
+            read.current_leader.leader_epoch
+        ),
+        leader
+    );
 }
 
 fn text() -> impl Strategy<Value = StrBytes> {
@@ -159,30 +223,63 @@ proptest! {
 
 #[test]
 fn fetch_encoding_matches_the_general_encoder() {
-    let mut answer = FetchAnswer { session_id: 5, ..FetchAnswer::default() };
-    let partition = PartitionAnswer { records_len: 300, ..PartitionAnswer::empty(PartitionIndex(3), 0) };
+    let mut answer = FetchAnswer {
+        session_id: 5,
+        ..FetchAnswer::default()
+    };
+    let partition = PartitionAnswer {
+        records_len: 300,
+        ..PartitionAnswer::empty(PartitionIndex(3), 0)
+    };
     let name = StrBytes::from_static_str("topic");
-    answer.topics.push(TopicAnswer { name, id: TopicId::ZERO, partitions: vec![partition] });
+    answer.topics.push(TopicAnswer {
+        name,
+        id: TopicId::ZERO,
+        partitions: vec![partition],
+    });
     for version in 7..=18 {
         let whole = frame_bytes(&answer, version);
         let (_, read) = decode_response::<FetchRequest>(whole.clone(), version).unwrap();
-        assert_eq!(encode(&read, version, 99).unwrap()[4..], whole, "v{version}");
+        assert_eq!(
+            encode(&read, version, 99).unwrap()[4..],
+            whole,
+            "v{version}"
+        );
     }
 }
 
 #[test]
 fn a_fetch_version_that_is_not_served_is_refused() {
     for version in [-1, 3, 19] {
-        assert!(matches!(encode_fetch(&FetchAnswer::default(), version, 1), Err(Error::Encode { .. })), "v{version}");
+        assert!(
+            matches!(
+                encode_fetch(&FetchAnswer::default(), version, 1),
+                Err(Error::Encode { .. })
+            ),
+            "v{version}"
+        );
     }
 }
 
 #[test]
 fn oversized_fetch_response_is_refused() {
-    let partition = PartitionAnswer { records_len: i32::MAX as usize, ..PartitionAnswer::empty(PartitionIndex(0), 0) };
-    let topic = TopicAnswer { name: StrBytes::new(), id: TopicId::ZERO, partitions: vec![partition] };
-    let answer = FetchAnswer { topics: vec![topic], ..FetchAnswer::default() };
-    assert!(matches!(encode_fetch(&answer, 12, 1), Err(Error::TooLarge { .. })));
+    let partition = PartitionAnswer {
+        records_len: i32::MAX as usize,
+        ..PartitionAnswer::empty(PartitionIndex(0), 0)
+    };
+    let topic = TopicAnswer {
+        name: StrBytes::new(),
+        id: TopicId::ZERO,
+        partitions: vec![partition],
+    };
+    let answer = FetchAnswer {
+        topics: vec![topic],
+        ..FetchAnswer::default()
+    };
+    assert!(matches!(
+        encode_fetch(&answer, 12, 1),
+        Err(Error::TooLarge { .. })
+    ));
 }
 
 #[test]
@@ -190,8 +287,12 @@ fn api_versions_reads_back_with_features_in_every_version() {
     for version in 0..=4 {
         let mut frame = encode(&api_versions_response(17, version), version, 3).unwrap();
         let length = frame.split_to(4);
-        assert_eq!(length[..], u32::try_from(frame.len()).unwrap().to_be_bytes());
-        let (correlation_id, read) = decode_response::<messages::ApiVersionsRequest>(frame, version).unwrap();
+        assert_eq!(
+            length[..],
+            u32::try_from(frame.len()).unwrap().to_be_bytes()
+        );
+        let (correlation_id, read) =
+            decode_response::<messages::ApiVersionsRequest>(frame, version).unwrap();
         assert_eq!((correlation_id, read.error_code), (3, 0));
         assert_eq!(read.api_keys.len(), SERVED.len());
         for expected in &read.api_keys {
@@ -200,11 +301,20 @@ fn api_versions_reads_back_with_features_in_every_version() {
         }
         if version >= 3 {
             assert_eq!(read.finalized_features_epoch, 17);
-            assert_eq!(read.finalized_features[0].max_version_level, METADATA_VERSION);
+            assert_eq!(
+                read.finalized_features[0].max_version_level,
+                METADATA_VERSION
+            );
             assert_eq!(read.supported_features[0].name.as_str(), "metadata.version");
-            assert_eq!(read.finalized_features[1].max_version_level, TRANSACTION_VERSION);
+            assert_eq!(
+                read.finalized_features[1].max_version_level,
+                TRANSACTION_VERSION
+            );
             assert_eq!(read.finalized_features[2].max_version_level, GROUP_VERSION);
-            assert_eq!(read.supported_features.len(), if version >= 4 { 4 } else { 1 });
+            assert_eq!(
+                read.supported_features.len(),
+                if version >= 4 { 4 } else { 1 }
+            );
         }
     }
 }
@@ -217,7 +327,8 @@ fn encode_kind_matches_encode() {
         assert_eq!(kind.api(), ApiKey::Heartbeat);
         let frame = encode_kind(&kind, version, 8).unwrap();
         assert_eq!(frame, encode(&body, version, 8).unwrap());
-        let (correlation_id, read) = decode_response::<HeartbeatRequest>(frame.slice(4..), version).unwrap();
+        let (correlation_id, read) =
+            decode_response::<HeartbeatRequest>(frame.slice(4..), version).unwrap();
         assert_eq!((correlation_id, read), (8, body.clone()));
     }
 }
@@ -228,17 +339,31 @@ fn default_responses_have_their_computed_size() {
     for version in supported(ApiKey::Metadata).unwrap() {
         let frame = encode(&body, version, 1).unwrap();
         let header = if version >= 9 { 5 } else { 4 };
-        assert_eq!(frame.len(), 4 + header + body.compute_size(version).unwrap(), "v{version}");
+        assert_eq!(
+            frame.len(),
+            4 + header + body.compute_size(version).unwrap(),
+            "v{version}"
+        );
     }
 }
 
 #[test]
 fn undecodable_response_is_an_error() {
-    for frame in [&b""[..], &[0, 0, 0], &[0, 0, 0, 1], &[0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]] {
-        let error = decode_response::<HeartbeatRequest>(Bytes::copy_from_slice(frame), 4).expect_err("cut short");
+    for frame in [
+        &b""[..],
+        &[0, 0, 0],
+        &[0, 0, 0, 1],
+        &[0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+    ] {
+        let error = decode_response::<HeartbeatRequest>(Bytes::copy_from_slice(frame), 4)
+            .expect_err("cut short");
         assert!(matches!(error, Error::Decode { version: 4, .. }), "{error}");
     }
     assert!(decode_response::<MetadataRequest>(Bytes::new(), 99).is_err());
-    let longer = [&encode(&HeartbeatResponse::default(), 4, 1).unwrap()[4..], b"more"].concat();
+    let longer = [
+        &encode(&HeartbeatResponse::default(), 4, 1).unwrap()[4..],
+        b"more",
+    ]
+    .concat();
     assert!(decode_response::<HeartbeatRequest>(longer.into(), 4).is_err());
 }

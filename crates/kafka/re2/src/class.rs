@@ -3,8 +3,8 @@
 use crate::Translation;
 
 const NAMES: [&str; 14] = [
-    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
-    "xdigit",
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
 ];
 
 impl Translation<'_> {
@@ -24,10 +24,14 @@ impl Translation<'_> {
         self.next().map(drop)
     }
 
-    /// Translates a named class within a class, such as `[:alpha:]` or `\d`. Returns false if none follows.
+    /// Translates a named class within a class, such as `[:alpha:]` or `\d`. Returns false if none
+    /// follows.
     fn named_class(&mut self) -> Option<bool> {
         let rest = self.rest;
-        if let Some((name, rest)) = rest.strip_prefix("[:").and_then(|rest| rest.split_once(":]")) {
+        if let Some((name, rest)) = rest
+            .strip_prefix("[:")
+            .and_then(|rest| rest.split_once(":]"))
+        {
             if !NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
                 return None;
             }

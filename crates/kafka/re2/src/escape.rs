@@ -24,7 +24,8 @@ impl Translation<'_> {
         Some(())
     }
 
-    /// Translates a set of characters such as `\d` or `\pL`, after its backslash. Returns false if it is not a set.
+    /// Translates a set of characters such as `\d` or `\pL`, after its backslash. Returns false if
+    /// it is not a set.
     pub(crate) fn character_set(&mut self) -> Option<bool> {
         for (letter, set) in [("d", "0-9"), ("s", "\\t\\n\\f\\r "), ("w", "0-9A-Za-z_")] {
             if self.eat(letter) {
@@ -45,15 +46,20 @@ impl Translation<'_> {
             let (inner, rest) = self.rest.split_once('}')?;
             (name, self.rest) = (inner.to_owned(), rest);
         }
-        let (name, is_negated) = name.strip_prefix('^').map_or((name.as_str(), is_negated), |name| (name, !is_negated));
-        // Accept only categories and scripts under their exact names. The `regex` crate would accept more properties
-        // and aliases than RE2.
+        let (name, is_negated) = name
+            .strip_prefix('^')
+            .map_or((name.as_str(), is_negated), |name| (name, !is_negated));
+        // Accept only categories and scripts under their exact names. The `regex` crate would
+        // accept more properties and aliases than RE2.
         let kind = if name.len() <= 2 { "gc=" } else { "sc=" };
         let kind = if name == "Any" { "" } else { kind };
         if !name.starts_with(|one: char| one.is_ascii_uppercase()) {
             return None;
         }
-        self.out.push_str(&format!("\\{}{{{kind}{name}}}", if is_negated { 'P' } else { 'p' }));
+        self.out.push_str(&format!(
+            "\\{}{{{kind}{name}}}",
+            if is_negated { 'P' } else { 'p' }
+        ));
         Some(true)
     }
 
@@ -63,7 +69,12 @@ impl Translation<'_> {
         match next {
             // A single non-zero digit would be a backreference, which RE2 does not support.
             '0'..='7' if next == '0' || self.rest.starts_with(is_octal) => {
-                let more = self.rest.chars().take(2).take_while(|one| is_octal(*one)).count();
+                let more = self
+                    .rest
+                    .chars()
+                    .take(2)
+                    .take_while(|one| is_octal(*one))
+                    .count();
                 let (digits, rest) = self.rest.split_at(more);
                 self.rest = rest;
                 char::from_u32(u32::from_str_radix(&format!("{next}{digits}"), 8).ok()?)

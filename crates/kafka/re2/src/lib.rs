@@ -1,7 +1,9 @@
-//! Regular expressions in RE2's syntax, which Kafka's requests carry: topic patterns of consumers and filters for transactional ids.
+//! Regular expressions in RE2's syntax, which Kafka's requests carry: topic patterns of consumers
+//! and filters for transactional ids.
 //!
-//! The `regex` crate matches them. Its own syntax differs in places (`[a&&b]`, `a**`, `\Q.\E`), so this crate parses a pattern and writes an
-//! equivalent one: each character as its code point, and classes as RE2 defines them.
+//! The `regex` crate matches them. Its own syntax differs in places (`[a&&b]`, `a**`, `\Q.\E`), so
+//! this crate parses a pattern and writes an equivalent one: each character as its code point, and
+//! classes as RE2 defines them.
 //!
 //! Source: <https://github.com/google/re2/wiki/Syntax>, and RE2/J, which Kafka uses.
 
@@ -14,15 +16,23 @@ use regex::{Regex, RegexBuilder};
 /// Maximum size of a compiled pattern in bytes.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 
-/// Compiles a pattern that matches whole strings. Returns `None` if RE2 refuses the pattern or if it compiles to more
-/// than 1 MiB.
+/// Compiles a pattern that matches whole strings. Returns `None` if RE2 refuses the pattern or if
+/// it compiles to more than 1 MiB.
 #[must_use]
 pub fn compile(pattern: &str) -> Option<Regex> {
-    let mut translation =
-        Translation { rest: pattern, out: String::new(), flags: String::new(), groups: Vec::new(), depth: 0 };
+    let mut translation = Translation {
+        rest: pattern,
+        out: String::new(),
+        flags: String::new(),
+        groups: Vec::new(),
+        depth: 0,
+    };
     translation.translate()?;
     let whole = format!("^(?:{})$", translation.out);
-    RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).build().ok()
+    RegexBuilder::new(&whole)
+        .size_limit(COMPILED_BYTES_MAX)
+        .build()
+        .ok()
 }
 
 /// A pattern during translation.
@@ -30,8 +40,8 @@ struct Translation<'a> {
     rest: &'a str,
     /// Translated part, in the `regex` crate's syntax.
     out: String,
-    /// Pending flags. They are written after a repetition, because a repetition applies to the element before the
-    /// flags.
+    /// Pending flags. They are written after a repetition, because a repetition applies to the
+    /// element before the flags.
     flags: String,
     /// Names of capture groups.
     groups: Vec<&'a str>,
@@ -85,7 +95,10 @@ impl<'a> Translation<'a> {
     fn open_group(&mut self) -> Option<()> {
         if self.eat("?P<") || self.eat("?<") {
             let (name, rest) = self.rest.split_once('>')?;
-            let is_name = !name.is_empty() && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+            let is_name = !name.is_empty()
+                && name
+                    .chars()
+                    .all(|one| one.is_ascii_alphanumeric() || one == '_');
             if !is_name || self.groups.contains(&name) {
                 return None;
             }
@@ -99,12 +112,16 @@ impl<'a> Translation<'a> {
         Some(())
     }
 
-    /// Translates the flags `i`, `m`, `s` and `U`, set or cleared, for the rest of the group or for a new group.
+    /// Translates the flags `i`, `m`, `s` and `U`, set or cleared, for the rest of the group or for
+    /// a new group.
     fn flags(&mut self) -> Option<()> {
         let end = self.rest.find([':', ')'])?;
         let (flags, rest) = self.rest.split_at(end);
         let (set, unset) = flags.split_once('-').unwrap_or((flags, ""));
-        let is_known = set.chars().chain(unset.chars()).all(|flag| "imsU".contains(flag));
+        let is_known = set
+            .chars()
+            .chain(unset.chars())
+            .all(|flag| "imsU".contains(flag));
         if !is_known || (flags.contains('-') && unset.is_empty()) {
             return None;
         }
@@ -186,7 +203,10 @@ mod tests {
             ("a(?i){2}b", "aaB", "aAb"),
         ] {
             let compiled = compile(pattern).unwrap_or_else(|| panic!("{pattern} is read"));
-            assert!(compiled.is_match(fits) && !compiled.is_match(others), "{pattern}");
+            assert!(
+                compiled.is_match(fits) && !compiled.is_match(others),
+                "{pattern}"
+            );
         }
     }
 

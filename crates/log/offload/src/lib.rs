@@ -1,5 +1,6 @@
-//! Connects the partitions of a node to cold storage. `tier` handles the objects of one partition. This crate decides
-//! which partitions upload or follow their leader, and when a lost log continues from the object store.
+//! Connects the partitions of a node to cold storage. `tier` handles the objects of one partition.
+//! This crate decides which partitions upload or follow their leader, and when a lost log continues
+//! from the object store.
 
 mod cold_storage;
 mod error;

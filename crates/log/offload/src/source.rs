@@ -18,7 +18,10 @@ pub struct PartitionSource {
 impl PartitionSource {
     #[must_use]
     pub fn new(quorum: &Quorum, handle: &PartitionHandle) -> Self {
-        Self { handle: handle.clone(), quorum: quorum.clone() }
+        Self {
+            handle: handle.clone(),
+            quorum: quorum.clone(),
+        }
     }
 
     fn failed(&self, error: &PartitionError) -> Error {
@@ -39,8 +42,12 @@ impl SegmentSource for PartitionSource {
         TopicDescription {
             name: self.handle.topic().to_owned(),
             id,
-            partitions: topic.and_then(|topic| i32::try_from(topic.partitions.len()).ok()).unwrap_or(0),
-            configs: topic.map(|topic| topic.overrides.clone()).unwrap_or_default(),
+            partitions: topic
+                .and_then(|topic| i32::try_from(topic.partitions.len()).ok())
+                .unwrap_or(0),
+            configs: topic
+                .map(|topic| topic.overrides.clone())
+                .unwrap_or_default(),
         }
     }
 
@@ -57,7 +64,9 @@ impl SegmentSource for PartitionSource {
     }
 
     async fn still_leads(&self) -> bool {
-        self.quorum.confirm_leadership(self.handle.id(), self.leader_epoch()).await
+        self.quorum
+            .confirm_leadership(self.handle.id(), self.leader_epoch())
+            .await
     }
 
     fn config(&self) -> Arc<TopicConfig> {
@@ -85,7 +94,10 @@ impl SegmentSource for PartitionSource {
     }
 
     async fn closed_segments(&self) -> Result<Vec<ClosedSegment>, Error> {
-        self.handle.closed_segments().await.map_err(|error| self.failed(&error))
+        self.handle
+            .closed_segments()
+            .await
+            .map_err(|error| self.failed(&error))
     }
 
     fn set_tiered_to(&self, offset: Offset) {
@@ -93,11 +105,17 @@ impl SegmentSource for PartitionSource {
     }
 
     async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error> {
-        self.handle.delete_local_before(offset).await.map_err(|error| self.failed(&error))
+        self.handle
+            .delete_local_before(offset)
+            .await
+            .map_err(|error| self.failed(&error))
     }
 
     async fn start_at(&self, start: Offset) -> Result<(), Error> {
-        self.handle.start_at(start).await.map_err(|error| self.failed(&error))?;
+        self.handle
+            .start_at(start)
+            .await
+            .map_err(|error| self.failed(&error))?;
         Ok(())
     }
 }

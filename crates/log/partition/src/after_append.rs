@@ -1,5 +1,6 @@
-//! Effects of appended batches on everything that depends on the log end: producer state, aborted transactions, snapshots
-//! and the replica. Leaders and followers share this path, so that a follower can take over at any time.
+//! Effects of appended batches on everything that depends on the log end: producer state, aborted
+//! transactions, snapshots and the replica. Leaders and followers share this path, so that a
+//! follower can take over at any time.
 
 use crate::partition::Partition;
 use crate::producer_checkpoint;
@@ -16,7 +17,8 @@ use std::sync::atomic::Ordering;
 pub(crate) struct Written<'a> {
     pub(crate) batches: &'a [Batch],
     pub(crate) placed: Placed,
-    /// Set on a follower. The batches then have their offsets already, with gaps if the leader's log is compacted.
+    /// Set on a follower. The batches then have their offsets already, with gaps if the leader's
+    /// log is compacted.
     pub(crate) are_replicated: bool,
 }
 
@@ -25,24 +27,35 @@ impl Written<'_> {
     fn iter(&self) -> impl Iterator<Item = (Offset, &Batch)> {
         let mut next = self.placed.base_offset;
         self.batches.iter().map(move |batch| {
-            let base = if self.are_replicated { batch.base_offset() } else { next };
+            let base = if self.are_replicated {
+                batch.base_offset()
+            } else {
+                next
+            };
             next = base + i64::from(batch.last_offset_delta()) + 1;
             (base, batch)
         })
     }
 
-    /// Updates everything that depends on the log end after an append, on leaders and followers: aborted transactions,
-    /// snapshots, the sync that the topic requires, and the replica state.
-    pub(crate) async fn apply(&self, partition: &Arc<Partition>) -> Result<(), millstream_storage::Error> {
+    /// Updates everything that depends on the log end after an append, on leaders and followers:
+    /// aborted transactions, snapshots, the sync that the topic requires, and the replica state.
+    pub(crate) async fn apply(
+        &self,
+        partition: &Arc<Partition>,
+    ) -> Result<(), millstream_storage::Error> {
         let ProducerEffects { aborted, snapshots } = apply_to_producers(partition, self);
         if !aborted.is_empty() {
-            // This must happen before the high watermark passes the markers, because readers of committed records advance
-            // past them then.
+            // This must happen before the high watermark passes the markers, because readers of
+            // committed records advance past them then.
             partition.log.add_aborted(&aborted).await?;
-            partition.has_unindexed_aborts.store(false, Ordering::Release);
+            partition
+                .has_unindexed_aborts
+                .store(false, Ordering::Release);
         }
         // A snapshot implies that all aborted transactions below it are in the index.
-        snapshots.into_iter().for_each(|(at, producers)| write_snapshot(partition, at, producers));
+        snapshots
+            .into_iter()
+            .for_each(|(at, producers)| write_snapshot(partition, at, producers));
         sync_due(partition).await?;
         partition.last_write.succeeded();
         {
@@ -56,11 +69,15 @@ impl Written<'_> {
     }
 }
 
-/// Syncs the log if the topic requires it before the response. After an error the log is reopened, because it has records that
-/// the replica state does not count.
+/// Syncs the log if the topic requires it before the response. After an error the log is reopened,
+/// because it has records that the replica state does not count.
 pub(crate) async fn sync_due(partition: &Partition) -> Result<(), millstream_storage::Error> {
     let is_due = partition.log.unflushed_records() >= partition.log.config().flush_messages;
-    let synced = if is_due { partition.log.flush().await } else { Ok(()) };
+    let synced = if is_due {
+        partition.log.flush().await
+    } else {
+        Ok(())
+    };
     synced.inspect_err(|error| {
         if partition.log.failure().is_none() {
             partition.log.take_offline(&error.to_string());
@@ -99,7 +116,11 @@ struct ProducerEffects {
 /// Applies batches to the producer state.
 fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerEffects {
     let placed = &written.placed;
-    let bases = if placed.rolled { partition.log.segment_bases(placed.base_offset) } else { Vec::new() };
+    let bases = if placed.rolled {
+        partition.log.segment_bases(placed.base_offset)
+    } else {
+        Vec::new()
+    };
     let mut producers = partition.producers.lock();
     let mut effects = ProducerEffects::default();
     let mut is_transactional = false;
@@ -111,13 +132,22 @@ fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerE
             };
             effects.snapshots.push((base, known));
         }
-        let completed = apply_batch(&mut producers, batch, base, expiry_timestamp(batch, placed.append_time));
+        let completed = apply_batch(
+            &mut producers,
+            batch,
+            base,
+            expiry_timestamp(batch, placed.append_time),
+        );
         effects.aborted.extend(completed.as_ref().and_then(aborted));
         is_transactional |= batch.is_transactional();
     }
-    partition.producer_state_end.store(placed.next_offset.0, Ordering::Release);
+    partition
+        .producer_state_end
+        .store(placed.next_offset.0, Ordering::Release);
     if !effects.aborted.is_empty() {
-        partition.has_unindexed_aborts.store(true, Ordering::Release);
+        partition
+            .has_unindexed_aborts
+            .store(true, Ordering::Release);
     }
     if is_transactional {
         partition.update_first_unstable(&producers);
@@ -125,11 +155,14 @@ fn apply_to_producers(partition: &Partition, written: &Written<'_>) -> ProducerE
     effects
 }
 
-/// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its offset or a later one.
+/// Writes the full state before Kafka's snapshot, so that a snapshot implies a full state at its
+/// offset or a later one.
 fn write_snapshot(partition: &Partition, at: Offset, producers: ProducerSnapshots) {
     let log = partition.log.clone();
     // No truncation can be running: it needs the writer's `Turn`, which the caller holds.
-    let Ok(truncation_guard) = partition.producer_files.clone().try_read_owned() else { return };
+    let Ok(truncation_guard) = partition.producer_files.clone().try_read_owned() else {
+        return;
+    };
     partition.runtime.tasks.spawn("producer snapshot", async move {
         let _truncation_guard = truncation_guard;
         let written = async {

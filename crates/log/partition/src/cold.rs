@@ -18,13 +18,18 @@ pub struct ColdError {
 /// Reads records below the local start of a log, from the store that holds its older segments.
 #[async_trait]
 pub trait ColdReader: Send + Sync + 'static {
-    /// Reads whole batches as they were stored: at least one, and otherwise at most `max_bytes`. The first batch
-    /// contains `from` or is the first one after it. Returns `None` if there is no cold data at or after `from`.
-    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize)
-    -> Result<Option<Bytes>, ColdError>;
+    /// Reads whole batches as they were stored: at least one, and otherwise at most `max_bytes`.
+    /// The first batch contains `from` or is the first one after it. Returns `None` if there is no
+    /// cold data at or after `from`.
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Option<Bytes>, ColdError>;
 
-    /// Fails if the store has lost records from `offsets.start` to `needed`. Other reads would skip them. The rest of
-    /// `offsets` only completes the error message.
+    /// Fails if the store has lost records from `offsets.start` to `needed`. Other reads would skip
+    /// them. The rest of `offsets` only completes the error message.
     async fn check_coverage(
         &self,
         partition: TopicPartition,
@@ -33,7 +38,11 @@ pub trait ColdReader: Send + Sync + 'static {
     ) -> Result<(), ColdError>;
 
     /// Returns the aborted transactions with records in `offsets` whose markers are in the store.
-    async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, ColdError>;
+    async fn aborted(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<AbortedTxn>, ColdError>;
 
     /// Returns the first cold record with a timestamp at or after `time`.
     async fn offset_for_time(

@@ -3,33 +3,37 @@
 use millstream_types::BrokerId;
 use std::time::Duration;
 
-/// Limit of queued appends per partition. Each connection queues at most one, so this is above the connection limit of
-/// a node.
+/// Limit of queued appends per partition. Each connection queues at most one, so this is above the
+/// connection limit of a node.
 pub(crate) const APPENDS_QUEUED_MAX: usize = 100_000;
-/// Limit of the bytes that one write takes from the queue. The remaining appends wait for the next write.
+/// Limit of the bytes that one write takes from the queue. The remaining appends wait for the next
+/// write.
 pub(crate) const WRITE_BYTES_MAX: usize = 16 << 20;
 
 /// Settings of [`crate::Partitions`].
 #[derive(Debug, Clone)]
 pub struct Config {
     pub local: BrokerId,
-    /// Number of logs opened in parallel at startup. A higher value is faster on disks with parallel I/O and needs more
-    /// memory.
+    /// Number of logs opened in parallel at startup. A higher value is faster on disks with
+    /// parallel I/O and needs more memory.
     pub open_parallel: usize,
     /// Interval of retention checks: Kafka's `log.retention.check.interval.ms`.
     pub retention_interval: Duration,
-    /// Interval of the flusher. It bounds the records that a power failure can lose and that recovery has to check.
+    /// Interval of the flusher. It bounds the records that a power failure can lose and that
+    /// recovery has to check.
     pub flush_interval: Duration,
     /// Interval at which a failed disk is tested for writes.
     pub reopen_interval: Duration,
     /// Interval at which the checkpoint files are written.
     pub checkpoint_interval: Duration,
-    /// Time after which an inactive idempotent producer expires: Kafka's `producer.id.expiration.ms`.
+    /// Time after which an inactive idempotent producer expires: Kafka's
+    /// `producer.id.expiration.ms`.
     pub producer_expiry: Duration,
     /// Bytes per second that are copied while replicas move between data folders: Kafka's
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub move_bytes_per_second: f64,
-    /// Time after which a follower that lags behind is not in sync any more: Kafka's `replica.lag.time.max.ms`.
+    /// Time after which a follower that lags behind is not in sync any more: Kafka's
+    /// `replica.lag.time.max.ms`.
     pub replica_lag_max: Duration,
     pub cleaner: CleanerConfig,
     pub scrub: ScrubConfig,
@@ -48,7 +52,10 @@ impl ScrubConfig {
     /// Creates the defaults: one scrub a day at 8 MiB per second.
     #[must_use]
     pub const fn new() -> Self {
-        Self { interval: Duration::from_secs(86_400), bytes_per_second: 8_388_608.0 }
+        Self {
+            interval: Duration::from_secs(86_400),
+            bytes_per_second: 8_388_608.0,
+        }
     }
 }
 
@@ -65,7 +72,8 @@ pub struct CleanerConfig {
     pub enabled: bool,
     /// Number of logs compacted in parallel.
     pub threads: usize,
-    /// Bytes of memory for keys, shared by all threads. Keys that do not fit need another pass over the log.
+    /// Bytes of memory for keys, shared by all threads. Keys that do not fit need another pass over
+    /// the log.
     pub dedupe_buffer_bytes: usize,
     /// Fraction of the dedupe buffer that may be filled.
     pub load_factor: f64,
@@ -100,7 +108,8 @@ impl Default for CleanerConfig {
 }
 
 impl Config {
-    /// Creates the defaults. They match Kafka's where Kafka has the setting; it has no periodic flusher.
+    /// Creates the defaults. They match Kafka's where Kafka has the setting; it has no periodic
+    /// flusher.
     #[must_use]
     pub const fn new(local: BrokerId) -> Self {
         Self {

@@ -1,14 +1,17 @@
 //! Errors of partitions and data folders.
 
 use crate::ColdError;
-use millstream_types::{DirectoryId, ErrorKind, FolderIdentity, InvalidFolderIdentity, Offset, TopicPartition};
+use millstream_types::{
+    DirectoryId, ErrorKind, FolderIdentity, InvalidFolderIdentity, Offset, TopicPartition,
+};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Error of a partition or a data folder. Cheap to clone, because one failed write answers many appends.
+/// Error of a partition or a data folder. Cheap to clone, because one failed write answers many
+/// appends.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// The partition does not exist, or this broker has no replica of it.
@@ -23,7 +26,8 @@ pub enum Error {
         /// Folder name of the partition: `<topic>-<partition>`.
         name: Arc<str>,
     },
-    /// The replica state does not allow the request: leadership, epochs, offsets or in-sync replicas.
+    /// The replica state does not allow the request: leadership, epochs, offsets or in-sync
+    /// replicas.
     #[error("partition {name}: {source}")]
     Replica {
         /// Folder name of the partition.
@@ -51,7 +55,8 @@ pub enum Error {
         name: Arc<str>,
         source: ColdError,
     },
-    /// The replicas did not confirm an append or a deletion in time. It is in the log and may still reach all of them.
+    /// The replicas did not confirm an append or a deletion in time. It is in the log and may still
+    /// reach all of them.
     #[error(
         "partition {name}: the replicas did not confirm within {waited:?}; the outcome is unknown; `millstream cluster status` shows whether a majority of the nodes runs, which is needed to go on without a replica"
     )]
@@ -61,7 +66,9 @@ pub enum Error {
         waited: Duration,
     },
     /// The queue of appends is full.
-    #[error("partition {name}: {queued} appends are queued, which is the limit: send less, or retry later")]
+    #[error(
+        "partition {name}: {queued} appends are queued, which is the limit: send less, or retry later"
+    )]
     Busy {
         /// Folder name of the partition.
         name: Arc<str>,
@@ -69,7 +76,9 @@ pub enum Error {
         queued: usize,
     },
     /// `DeleteRecords` on a topic without the cleanup policy `delete`.
-    #[error("partition {name}: records of a topic with cleanup.policy=compact can't be deleted by offset")]
+    #[error(
+        "partition {name}: records of a topic with cleanup.policy=compact can't be deleted by offset"
+    )]
     OnlyCompacted {
         /// Folder name of the partition.
         name: Arc<str>,
@@ -111,7 +120,11 @@ pub enum Error {
     FolderEmpty { path: PathBuf },
     /// A data folder was replaced by another one at the same path.
     #[error("{} is not the data folder that was there before: its directory id is {found}, expected {expected}; mount the right disk", path.display())]
-    FolderReplaced { path: PathBuf, expected: DirectoryId, found: DirectoryId },
+    FolderReplaced {
+        path: PathBuf,
+        expected: DirectoryId,
+        found: DirectoryId,
+    },
     /// A data folder belongs to another node or another cluster.
     #[error("{} belongs to {what} {stored}, not {given}; name the right data folder, or an empty one", path.display())]
     WrongFolder {
@@ -131,13 +144,19 @@ pub enum Error {
     SameFolder { first: PathBuf, second: PathBuf },
     /// The identity file of a data folder is malformed.
     #[error("the identity of the data folder {} can't be read: {source}", path.display())]
-    FolderIdentity { path: PathBuf, source: InvalidFolderIdentity },
+    FolderIdentity {
+        path: PathBuf,
+        source: InvalidFolderIdentity,
+    },
     /// The first data folder's list of the other data folders is malformed.
     #[error("{} is damaged: {problem}; mount all data folders, then delete the file: a partition whose folder is missing at that time is created again, empty", path.display())]
     FolderList { path: PathBuf, problem: String },
     /// A disk operation outside of a log failed.
     #[error("{}: {source}", path.display())]
-    Io { path: PathBuf, source: Arc<io::Error> },
+    Io {
+        path: PathBuf,
+        source: Arc<io::Error>,
+    },
 }
 
 impl Error {
@@ -145,7 +164,9 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NotHere { .. } | Self::NotOpen { .. } | Self::Closed { .. } => ErrorKind::NotLeader,
+            Self::NotHere { .. } | Self::NotOpen { .. } | Self::Closed { .. } => {
+                ErrorKind::NotLeader
+            }
             Self::Replica { source, .. } => source.kind(),
             Self::Producer { source, .. } => source.kind(),
             Self::Storage { source, .. } => source.kind(),
@@ -168,8 +189,8 @@ impl Error {
         }
     }
 
-    /// Offsets that cannot be read because their batches are damaged. A reader that may skip them continues after this
-    /// range.
+    /// Offsets that cannot be read because their batches are damaged. A reader that may skip them
+    /// continues after this range.
     #[must_use]
     pub fn damaged_offsets(&self) -> Option<Range<Offset>> {
         match self {
@@ -182,6 +203,9 @@ impl Error {
     }
 
     pub(crate) fn io(path: &Path, error: io::Error) -> Self {
-        Self::Io { path: path.to_owned(), source: Arc::new(error) }
+        Self::Io {
+            path: path.to_owned(),
+            source: Arc::new(error),
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Data folders of a node. The first one holds the metadata and is required. If another one fails, only its partitions
-//! go offline.
+//! Data folders of a node. The first one holds the metadata and is required. If another one fails,
+//! only its partitions go offline.
 
 pub(crate) mod folder;
 pub(crate) mod health;
@@ -41,9 +41,16 @@ impl Layout {
     #[must_use]
     pub fn one(first: &Path) -> Self {
         let none = uuid::Uuid::nil();
-        let identity =
-            FolderIdentity { cluster_id: ClusterId(none), node_id: BrokerId::NONE, directory: DirectoryId(none) };
-        Self { first: first.to_owned(), others: Vec::new(), identity }
+        let identity = FolderIdentity {
+            cluster_id: ClusterId(none),
+            node_id: BrokerId::NONE,
+            directory: DirectoryId(none),
+        };
+        Self {
+            first: first.to_owned(),
+            others: Vec::new(),
+            identity,
+        }
     }
 }
 
@@ -53,7 +60,8 @@ pub struct FolderStatus {
     pub path: PathBuf,
     /// Reason why the folder is offline. `None` while it is online.
     pub failure: Option<String>,
-    /// Reason why the disk rejects writes. `None` while it accepts them. Existing records remain readable.
+    /// Reason why the disk rejects writes. `None` while it accepts them. Existing records remain
+    /// readable.
     pub refusal: Option<String>,
     /// Set if the folder is offline or its disk hangs.
     pub is_broken: bool,
@@ -72,16 +80,22 @@ pub struct Folders {
 }
 
 impl Folders {
-    /// Opens the data folders and creates new ones. `boot` is [`crate::boot_id`]. An unusable folder other than the
-    /// first is marked as offline.
+    /// Opens the data folders and creates new ones. `boot` is [`crate::boot_id`]. An unusable
+    /// folder other than the first is marked as offline.
     ///
     /// # Errors
-    /// The first folder is unusable, or another folder belongs to another node, is in use by another process, or is
-    /// configured twice.
-    pub async fn open(runtime: &Runtime, layout: &Layout, boot: Option<&str>) -> Result<Self, Error> {
+    /// The first folder is unusable, or another folder belongs to another node, is in use by
+    /// another process, or is configured twice.
+    pub async fn open(
+        runtime: &Runtime,
+        layout: &Layout,
+        boot: Option<&str>,
+    ) -> Result<Self, Error> {
         let paths = std::iter::once(&layout.first).chain(&layout.others);
-        let all: Vec<Arc<Folder>> =
-            paths.enumerate().map(|(place, path)| Arc::new(Folder::new(runtime, path, place))).collect();
+        let all: Vec<Arc<Folder>> = paths
+            .enumerate()
+            .map(|(place, path)| Arc::new(Folder::new(runtime, path, place)))
+            .collect();
         all[0].open_first(boot).await?;
         let stored = read_record(runtime, &layout.first).await?;
         let folders = Self {
@@ -96,7 +110,8 @@ impl Folders {
         let mut empty = Vec::new();
         for folder in &folders.all[1..] {
             match folders.open_other(folder, true).await {
-                // An empty folder may mean a missing disk. That can be decided only after all folders have been read.
+                // An empty folder may mean a missing disk. That can be decided only after all
+                // folders have been read.
                 Err(Error::FolderEmpty { .. }) => empty.push(folder),
                 outcome => folders.note_outcome(folder, outcome).await?,
             }
@@ -107,19 +122,25 @@ impl Folders {
             folders.note_outcome(folder, outcome).await?;
         }
         let record = folders.stored.lock().await.clone();
-        *folders.locations.lock() = ReplicaLocations::new(&record, folders.all.len(), |id| folders.index_of(id));
+        *folders.locations.lock() =
+            ReplicaLocations::new(&record, folders.all.len(), |id| folders.index_of(id));
         Ok(folders)
     }
 
     async fn note_outcome(&self, folder: &Folder, outcome: Result<(), Error>) -> Result<(), Error> {
         match outcome {
-            Err(error @ (Error::FolderInUse { .. } | Error::WrongFolder { .. } | Error::SameFolder { .. })) => {
-                Err(error)
-            }
+            Err(
+                error @ (Error::FolderInUse { .. }
+                | Error::WrongFolder { .. }
+                | Error::SameFolder { .. }),
+            ) => Err(error),
             Err(error) => {
                 let stored = self.stored.lock().await;
                 // The partitions belong to the folder that was last at this path.
-                let last = stored.directories.iter().find(|(_, path)| **path == folder.path);
+                let last = stored
+                    .directories
+                    .iter()
+                    .find(|(_, path)| **path == folder.path);
                 if let Some((id, _)) = last.filter(|(id, _)| self.index_of(**id).is_none()) {
                     folder.set_id(*id);
                 }
@@ -144,7 +165,10 @@ impl Folders {
     pub(crate) async fn reopen(&self, folder: &Folder) -> Result<(), Error> {
         if folder.index == 0 {
             // The folder must not be created again: its content is missing.
-            folder.check_present().await.map_err(|cause| Error::io(&folder.path, io::Error::other(cause)))?;
+            folder
+                .check_present()
+                .await
+                .map_err(|cause| Error::io(&folder.path, io::Error::other(cause)))?;
             return folder.open_first(self.boot.as_deref()).await;
         }
         let are_present = self.has_replicas(folder).await;
@@ -152,21 +176,38 @@ impl Folders {
     }
 
     async fn open_other(&self, folder: &Folder, are_present: bool) -> Result<(), Error> {
-        folder.open(&self.runtime, (&self.identity, self.boot.as_deref()), are_present).await?;
-        let same = self.all.iter().find(|other| other.index != folder.index && self.id_of(other) == folder.id());
+        folder
+            .open(
+                &self.runtime,
+                (&self.identity, self.boot.as_deref()),
+                are_present,
+            )
+            .await?;
+        let same = self
+            .all
+            .iter()
+            .find(|other| other.index != folder.index && self.id_of(other) == folder.id());
         match same {
-            Some(other) => Err(Error::SameFolder { first: other.path.clone(), second: folder.path.clone() }),
+            Some(other) => Err(Error::SameFolder {
+                first: other.path.clone(),
+                second: folder.path.clone(),
+            }),
             None => Ok(()),
         }
     }
 
     fn index_of(&self, id: DirectoryId) -> Option<usize> {
-        self.all.iter().find(|folder| self.id_of(folder) == Some(id)).map(|folder| folder.index)
+        self.all
+            .iter()
+            .find(|folder| self.id_of(folder) == Some(id))
+            .map(|folder| folder.index)
     }
 
     /// Directory id, or `None` if the folder was never read.
     pub(crate) fn id_of(&self, folder: &Folder) -> Option<DirectoryId> {
-        folder.id().or((folder.index == 0).then_some(self.identity.directory))
+        folder
+            .id()
+            .or((folder.index == 0).then_some(self.identity.directory))
     }
 
     /// Returns whether the id belongs to a current or former data folder of this node.
@@ -212,9 +253,13 @@ impl Folders {
             .collect()
     }
 
-    /// Records that a replica was found in a folder. Returns the other folder if the replica was already found in one.
+    /// Records that a replica was found in a folder. Returns the other folder if the replica was
+    /// already found in one.
     pub(crate) fn found(&self, replica: TopicPartition, folder: &Folder) -> Option<Arc<Folder>> {
-        self.locations.lock().found(replica, folder.index).map(|other| self.all[other].clone())
+        self.locations
+            .lock()
+            .found(replica, folder.index)
+            .map(|other| self.all[other].clone())
     }
 
     /// Folder in which a replica was found or created.
@@ -234,7 +279,9 @@ impl Folders {
 
     /// Records that a missing replica belongs to the folder with that directory id.
     pub(crate) fn expect_in(&self, replica: TopicPartition, id: DirectoryId) {
-        let place = self.index_of(id).map_or(ReplicaLocation::MissingFolder(id), ReplicaLocation::In);
+        let place = self
+            .index_of(id)
+            .map_or(ReplicaLocation::MissingFolder(id), ReplicaLocation::In);
         self.locations.lock().set(replica, place);
     }
 
@@ -247,7 +294,11 @@ impl Folders {
     }
 
     /// Assigns folders to new replicas and writes the assignment to the first folder.
-    pub(crate) async fn choose(&self, replicas: impl IntoIterator<Item = TopicPartition>, avoid: &[usize]) {
+    pub(crate) async fn choose(
+        &self,
+        replicas: impl IntoIterator<Item = TopicPartition>,
+        avoid: &[usize],
+    ) {
         let mut new = Vec::new();
         {
             let mut locations = self.locations.lock();
@@ -259,32 +310,46 @@ impl Folders {
                 }
             }
         }
-        let Err(error) = self.store().await else { return };
+        let Err(error) = self.store().await else {
+            return;
+        };
         tracing::error!(%error, "could not write the list of partitions per data folder; new partitions are created in the first folder");
         let mut locations = self.locations.lock();
-        new.into_iter().for_each(|replica| locations.set_only_folder(replica, 0));
+        new.into_iter()
+            .for_each(|replica| locations.set_only_folder(replica, 0));
     }
 
-    /// Returns which folders can take new replicas. Folders with recent write failures are used only if there are no
-    /// others.
+    /// Returns which folders can take new replicas. Folders with recent write failures are used
+    /// only if there are no others.
     fn usable(&self, avoid: &[usize]) -> Vec<bool> {
         let is_online = |folder: &Arc<Folder>| folder.is_online() && !avoid.contains(&folder.index);
-        let is_healthy = |folder: &Arc<Folder>| is_online(folder) && !folder.is_suspect.load(Ordering::Acquire);
+        let is_healthy =
+            |folder: &Arc<Folder>| is_online(folder) && !folder.is_suspect.load(Ordering::Acquire);
         let well: Vec<bool> = self.all.iter().map(is_healthy).collect();
-        if well.contains(&true) { well } else { self.all.iter().map(is_online).collect() }
+        if well.contains(&true) {
+            well
+        } else {
+            self.all.iter().map(is_online).collect()
+        }
     }
 
     pub(crate) fn forget(&self, replicas: impl IntoIterator<Item = TopicPartition>) {
         let mut locations = self.locations.lock();
-        replicas.into_iter().for_each(|replica| locations.forget(replica));
+        replicas
+            .into_iter()
+            .for_each(|replica| locations.forget(replica));
     }
 
     /// Removes replicas of partitions that no longer exist.
     pub(crate) fn retain(&self, is_local: impl Fn(TopicPartition) -> bool) {
         let mut locations = self.locations.lock();
-        let gone: Vec<TopicPartition> =
-            locations.iter().map(|(replica, _)| replica).filter(|replica| !is_local(*replica)).collect();
-        gone.into_iter().for_each(|replica| locations.forget(replica));
+        let gone: Vec<TopicPartition> = locations
+            .iter()
+            .map(|(replica, _)| replica)
+            .filter(|replica| !is_local(*replica))
+            .collect();
+        gone.into_iter()
+            .for_each(|replica| locations.forget(replica));
     }
 
     /// Writes the record of the other folders to the first folder if it has changed.
@@ -297,7 +362,11 @@ impl Folders {
         if *stored != record {
             let path = self.record_path();
             let text = Bytes::from(record.text());
-            self.runtime.disk.write_atomic(&path, text).await.map_err(|error| Error::io(&path, error))?;
+            self.runtime
+                .disk
+                .write_atomic(&path, text)
+                .await
+                .map_err(|error| Error::io(&path, error))?;
             *stored = record;
         }
         Ok(())
@@ -313,11 +382,20 @@ impl Folders {
             };
             record.replicas.extend(id.map(|id| (replica, id)));
         }
-        let seen = self.all.iter().filter_map(|folder| Some((folder.id()?, folder.path.clone())));
+        let seen = self
+            .all
+            .iter()
+            .filter_map(|folder| Some((folder.id()?, folder.path.clone())));
         record.directories.extend(seen);
-        let gone = record.replicas.values().filter(|id| !record.directories.contains_key(id));
+        let gone = record
+            .replicas
+            .values()
+            .filter(|id| !record.directories.contains_key(id));
         let gone: Vec<DirectoryId> = gone.copied().collect();
-        record.directories.extend(gone.into_iter().filter_map(|id| Some((id, self.last_seen.get(&id)?.clone()))));
+        record.directories.extend(
+            gone.into_iter()
+                .filter_map(|id| Some((id, self.last_seen.get(&id)?.clone()))),
+        );
         record
     }
 
@@ -335,19 +413,30 @@ impl Folders {
     }
 
     /// Returns the folder of the replica, or the reason why the replica cannot be served from it.
-    pub(crate) fn folder_of(&self, replica: TopicPartition, name: &str) -> Result<Arc<Folder>, Error> {
+    pub(crate) fn folder_of(
+        &self,
+        replica: TopicPartition,
+        name: &str,
+    ) -> Result<Arc<Folder>, Error> {
         match self.location(replica) {
             None => Ok(self.first().clone()),
             Some(ReplicaLocation::In(number)) => {
                 let folder = &self.all[number];
                 match folder.failure() {
                     None => Ok(folder.clone()),
-                    Some(cause) => Err(Error::FolderOffline { name: name.into(), path: folder.path.clone(), cause }),
+                    Some(cause) => Err(Error::FolderOffline {
+                        name: name.into(),
+                        path: folder.path.clone(),
+                        cause,
+                    }),
                 }
             }
-            Some(ReplicaLocation::MissingFolder(id)) => {
-                Err(Error::FolderGone { name: name.into(), path: self.last_path(id), id, record: self.record_path() })
-            }
+            Some(ReplicaLocation::MissingFolder(id)) => Err(Error::FolderGone {
+                name: name.into(),
+                path: self.last_path(id),
+                id,
+                record: self.record_path(),
+            }),
             Some(ReplicaLocation::Duplicated(first, second)) => Err(Error::TwoFolders {
                 name: name.into(),
                 first: self.all[first].path.clone(),
@@ -369,7 +458,8 @@ impl Folders {
             }
         }
         for (id, partitions) in gone {
-            let (folder, known) = (self.last_path(id), self.record_path());
+            let folder = self.last_path(id);
+            let known = self.record_path();
             tracing::error!(folder = %folder.display(), directory = %id, partitions, known_by = %known.display(), "the node was started without a data folder that has partitions; they are offline");
         }
         for folder in &self.all {
@@ -383,9 +473,18 @@ impl Folders {
 
 async fn read_record(runtime: &Runtime, first: &Path) -> Result<Record, Error> {
     let path = first.join(record::NAME);
-    if !runtime.disk.exists(&path).await.map_err(|error| Error::io(&path, error))? {
+    if !runtime
+        .disk
+        .exists(&path)
+        .await
+        .map_err(|error| Error::io(&path, error))?
+    {
         return Ok(Record::default());
     }
-    let content = runtime.disk.read(&path).await.map_err(|error| Error::io(&path, error))?;
+    let content = runtime
+        .disk
+        .read(&path)
+        .await
+        .map_err(|error| Error::io(&path, error))?;
     Record::parse(&content).map_err(|problem| Error::FolderList { path, problem })
 }

@@ -6,8 +6,9 @@
 //!                        +--> replicate: append | truncate after a divergence | restart at the leader's log start
 //! ```
 //!
-//! All changes of a log happen in the writer's turn and only while the replica still follows in the epoch of the fetch. A
-//! partition whose disk is slow or broken is left out of the fetches until its pending write completes.
+//! All changes of a log happen in the writer's turn and only while the replica still follows in the
+//! epoch of the fetch. A partition whose disk is slow or broken is left out of the fetches until
+//! its pending write completes.
 
 mod fetcher;
 mod replicate;
@@ -35,7 +36,12 @@ pub(crate) struct Fetchers {
 
 impl Fetchers {
     pub(crate) fn new(leaders: Option<Arc<dyn Leaders>>, runtime: &Runtime, tasks: &Tasks) -> Self {
-        Self { leaders, runtime: runtime.clone(), tasks: tasks.clone(), inboxes: Mutex::default() }
+        Self {
+            leaders,
+            runtime: runtime.clone(),
+            tasks: tasks.clone(),
+            inboxes: Mutex::default(),
+        }
     }
 
     /// Copies the partition from its current leader from now on, and no longer from an earlier one.
@@ -46,7 +52,13 @@ impl Fetchers {
         let mut inboxes = self.inboxes.lock();
         inboxes.entry(leader).or_insert_with(|| {
             let inbox = Arc::new(Inbox::default());
-            let fetcher = Fetcher::new(leader, leaders.clone(), &self.runtime, &self.tasks, inbox.clone());
+            let fetcher = Fetcher::new(
+                leader,
+                leaders.clone(),
+                &self.runtime,
+                &self.tasks,
+                inbox.clone(),
+            );
             self.tasks.spawn("replica fetcher", fetcher.run());
             inbox
         });
@@ -56,14 +68,21 @@ impl Fetchers {
             } else if partition.log.missing().is_empty() {
                 inbox.put(partition.id, Some(partition.clone()));
             } else {
-                writer::run_eagerly(partition, "missing records", fetch_missing(partition.clone(), inbox.clone()));
+                writer::run_eagerly(
+                    partition,
+                    "missing records",
+                    fetch_missing(partition.clone(), inbox.clone()),
+                );
             }
         }
     }
 
     /// Stops copying the partition.
     pub(crate) fn forget(&self, partition: TopicPartition) {
-        self.inboxes.lock().values().for_each(|inbox| inbox.put(partition, None));
+        self.inboxes
+            .lock()
+            .values()
+            .for_each(|inbox| inbox.put(partition, None));
     }
 }
 
@@ -79,7 +98,8 @@ async fn fetch_missing(partition: Arc<Partition>, inbox: Arc<Inbox>) {
 fn position(partition: &Partition, leader: BrokerId) -> Option<FetchPosition> {
     let leader_epoch = {
         let replica = partition.replica.lock();
-        (replica.assignment().leader == leader && !replica.is_leader()).then(|| replica.leader_epoch())?
+        (replica.assignment().leader == leader && !replica.is_leader())
+            .then(|| replica.leader_epoch())?
     };
     let log = &partition.log;
     (!partition.closed.load(Ordering::Acquire)).then(|| FetchPosition {

@@ -2,7 +2,9 @@
 
 use crate::partition::Partition;
 use crate::writer::Appending;
-use crate::{AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, maintenance, producers};
+use crate::{
+    AppendOptions, Appended, Bounds, EpochEnd, Error, Isolation, Meter, maintenance, producers,
+};
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log};
@@ -36,7 +38,8 @@ impl PartitionHandle {
         self.0.id
     }
 
-    /// Returns whether both handles refer to the same open log. After a disk failure the log is reopened.
+    /// Returns whether both handles refer to the same open log. After a disk failure the log is
+    /// reopened.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -78,40 +81,54 @@ impl PartitionHandle {
             timestamps: (!config.log_append_time).then_some(before..=after),
             append_time: config.log_append_time,
             // A batch header contains the latest timestamp of its records, but not the earliest.
-            validate_compressed: !config.log_append_time && config.message_timestamp_before_max_ms < i64::MAX,
+            validate_compressed: !config.log_append_time
+                && config.message_timestamp_before_max_ms < i64::MAX,
             stored: stored_compression(&config),
             ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
         }
     }
 
-    /// Appends batches that have passed [`millstream_record::check`], and answers according to `options.acks`. Appends
-    /// all of them or none.
+    /// Appends batches that have passed [`millstream_record::check`], and answers according to
+    /// `options.acks`. Appends all of them or none.
     ///
     /// # Errors
-    /// `Replica` for leadership, epochs and in-sync replicas; `Producer` for epochs and sequences; `Storage` if the log
-    /// could not be written; `Timeout` if it was written, but the in-sync replicas did not confirm in time; `Busy`;
-    /// `Closed`.
-    pub async fn append(&self, batches: Vec<Batch>, options: AppendOptions) -> Result<Appended, Error> {
+    /// `Replica` for leadership, epochs and in-sync replicas; `Producer` for epochs and sequences;
+    /// `Storage` if the log could not be written; `Timeout` if it was written, but the in-sync
+    /// replicas did not confirm in time; `Busy`; `Closed`.
+    pub async fn append(
+        &self,
+        batches: Vec<Batch>,
+        options: AppendOptions,
+    ) -> Result<Appended, Error> {
         self.begin_append(batches, options)?.done().await
     }
 
-    /// Queues an append. It is written after all appends that were queued before it. [`Appending::done`] returns the
-    /// outcome.
+    /// Queues an append. It is written after all appends that were queued before it.
+    /// [`Appending::done`] returns the outcome.
     ///
     /// # Errors
     /// `Replica`, `Busy` and `Closed`, as [`PartitionHandle::append`].
-    pub fn begin_append(&self, batches: Vec<Batch>, options: AppendOptions) -> Result<Appending, Error> {
+    pub fn begin_append(
+        &self,
+        batches: Vec<Batch>,
+        options: AppendOptions,
+    ) -> Result<Appending, Error> {
         let partition = &self.0;
         partition.check_open()?;
         {
             let replica = partition.replica.lock();
-            replica.check_epoch(options.leader_epoch).map_err(|error| partition.refused(error))?;
-            replica.check_append(options.acks).map_err(|error| partition.refused(error))?;
+            replica
+                .check_epoch(options.leader_epoch)
+                .map_err(|error| partition.refused(error))?;
+            replica
+                .check_append(options.acks)
+                .map_err(|error| partition.refused(error))?;
         }
         Appending::begin(partition, batches, &options)
     }
 
-    /// Waits until every in-sync replica has the appended records, for at most `limit` after `begun`.
+    /// Waits until every in-sync replica has the appended records, for at most `limit` after
+    /// `begun`.
     pub(crate) async fn wait_until_committed(
         &self,
         appended: &Appended,
@@ -141,23 +158,32 @@ impl PartitionHandle {
     /// Returns whether every in-sync replica has the appended records.
     pub(crate) fn is_committed(&self, appended: &Appended) -> Result<bool, Error> {
         let replica = self.0.replica.lock();
-        let (local, leader, epoch) = (replica.local(), replica.assignment().leader, replica.leader_epoch());
+        let local = replica.local();
+        let leader = replica.assignment().leader;
+        let epoch = replica.leader_epoch();
         if epoch != appended.leader_epoch {
             // Even if this broker leads again, a leader in between may have replaced the records.
-            return Err(self.0.refused(millstream_replica::Error::NotLeader { local, leader, epoch }));
+            return Err(self.0.refused(millstream_replica::Error::NotLeader {
+                local,
+                leader,
+                epoch,
+            }));
         }
-        let committed = replica.committed(appended.next_offset).map_err(|error| self.0.refused(error))?;
+        let committed = replica
+            .committed(appended.next_offset)
+            .map_err(|error| self.0.refused(error))?;
         Ok(committed == Committed::Yes)
     }
 
-    /// Watches the high watermark. The value is [`Offset::NONE`] after the partition was closed on this broker.
+    /// Watches the high watermark. The value is [`Offset::NONE`] after the partition was closed on
+    /// this broker.
     #[must_use]
     pub fn high_watermark(&self) -> watch::Receiver<Offset> {
         self.0.high_watermark.subscribe()
     }
 
-    /// Waits until the last stable offset is above `from`, which means that readers of committed records have more to
-    /// read.
+    /// Waits until the last stable offset is above `from`, which means that readers of committed
+    /// records have more to read.
     ///
     /// # Errors
     /// `Closed` if the partition was removed.
@@ -168,28 +194,39 @@ impl PartitionHandle {
             if now == Offset::NONE || (now > from && self.0.bounds().last_stable > from) {
                 return self.0.check_open();
             }
-            // The last stable offset passes a transaction only when the high watermark passes its marker, so this wait
-            // sees it. The sender lives as long as the partition, and this future holds the partition.
+            // The last stable offset passes a transaction only when the high watermark passes its
+            // marker, so this wait sees it. The sender lives as long as the partition, and this
+            // future holds the partition.
             let _ = high_watermark.changed().await;
         }
     }
 
-    /// End offset of the epoch `requested` on this replica. `current` is the epoch that the caller considers current;
-    /// `NONE` skips the check.
+    /// End offset of the epoch `requested` on this replica. `current` is the epoch that the caller
+    /// considers current; `NONE` skips the check.
     ///
     /// # Errors
     /// `Replica` for epochs and leadership.
-    pub fn epoch_end(&self, current: LeaderEpoch, requested: LeaderEpoch) -> Result<EpochEnd, Error> {
+    pub fn epoch_end(
+        &self,
+        current: LeaderEpoch,
+        requested: LeaderEpoch,
+    ) -> Result<EpochEnd, Error> {
         self.check_leads(current)?;
         let end = self.0.log.epoch_end(requested);
-        Ok(end.map_or(EpochEnd { epoch: LeaderEpoch::NONE, end_offset: Offset::NONE }, |end| EpochEnd {
-            epoch: end.epoch,
-            end_offset: end.end_offset,
-        }))
+        Ok(end.map_or(
+            EpochEnd {
+                epoch: LeaderEpoch::NONE,
+                end_offset: Offset::NONE,
+            },
+            |end| EpochEnd {
+                epoch: end.epoch,
+                end_offset: end.end_offset,
+            },
+        ))
     }
 
-    /// Moves the log start offset to `before`, or to the high watermark for [`Offset::NONE`]. Returns the new log start
-    /// offset.
+    /// Moves the log start offset to `before`, or to the high watermark for [`Offset::NONE`].
+    /// Returns the new log start offset.
     ///
     /// # Errors
     /// `Replica` for leadership and an offset out of range; `OnlyCompacted`; `Storage`.
@@ -198,14 +235,28 @@ impl PartitionHandle {
         self.check_leads(LeaderEpoch::NONE)?;
         let config = partition.log.config();
         if config.compact && !config.delete {
-            return Err(Error::OnlyCompacted { name: partition.name.clone() });
+            return Err(Error::OnlyCompacted {
+                name: partition.name.clone(),
+            });
         }
-        let Bounds { log_start: start, high_watermark: end, .. } = partition.bounds();
+        let Bounds {
+            log_start: start,
+            high_watermark: end,
+            ..
+        } = partition.bounds();
         let before = if before == Offset::NONE { end } else { before };
         if before < Offset::ZERO || before > end {
-            return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: before, start, end }));
+            return Err(
+                partition.refused(millstream_replica::Error::OffsetOutOfRange {
+                    offset: before,
+                    start,
+                    end,
+                }),
+            );
         }
-        maintenance::delete_before(partition, before).await.map_err(|error| partition.failed(error))?;
+        maintenance::delete_before(partition, before)
+            .await
+            .map_err(|error| partition.failed(error))?;
         Ok(partition.update_log_start())
     }
 
@@ -238,7 +289,11 @@ impl PartitionHandle {
     /// # Errors
     /// `Storage`.
     pub async fn closed_segments(&self) -> Result<Vec<ClosedSegment>, Error> {
-        self.0.log.closed_segments().await.map_err(|error| self.0.failed(error))
+        self.0
+            .log
+            .closed_segments()
+            .await
+            .map_err(|error| self.0.failed(error))
     }
 
     /// Closes the active segment so that it can be offloaded. Does nothing if the segment is empty.
@@ -246,25 +301,38 @@ impl PartitionHandle {
     /// # Errors
     /// `Storage`.
     pub async fn roll(&self) -> Result<(), Error> {
-        self.0.log.roll().await.map_err(|error| self.0.failed(error))?;
+        self.0
+            .log
+            .roll()
+            .await
+            .map_err(|error| self.0.failed(error))?;
         Ok(())
     }
 
-    /// Deletes local segments that end before `offset` and have been offloaded. Returns the number of deleted segments.
+    /// Deletes local segments that end before `offset` and have been offloaded. Returns the number
+    /// of deleted segments.
     ///
     /// # Errors
     /// `Storage`.
     pub async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error> {
-        self.0.log.delete_local_before(offset).await.map_err(|error| self.0.failed(error))
+        self.0
+            .log
+            .delete_local_before(offset)
+            .await
+            .map_err(|error| self.0.failed(error))
     }
 
-    /// Moves the log start offset after older segments were deleted from the object store. Returns the new log start
-    /// offset.
+    /// Moves the log start offset after older segments were deleted from the object store. Returns
+    /// the new log start offset.
     ///
     /// # Errors
     /// `Storage`.
     pub async fn start_at(&self, start: Offset) -> Result<Offset, Error> {
-        self.0.log.delete_before(start).await.map_err(|error| self.0.failed(error))?;
+        self.0
+            .log
+            .delete_before(start)
+            .await
+            .map_err(|error| self.0.failed(error))?;
         Ok(self.0.update_log_start())
     }
 
@@ -273,8 +341,8 @@ impl PartitionHandle {
         self.0.tiered_to.fetch_max(offset.0, Ordering::AcqRel);
     }
 
-    /// Sets the log start offset to the local start after everything was removed from the object store. Returns the log
-    /// start offset.
+    /// Sets the log start offset to the local start after everything was removed from the object
+    /// store. Returns the log start offset.
     ///
     /// # Errors
     /// `Storage`.
@@ -290,7 +358,8 @@ impl PartitionHandle {
         Offset(self.0.tiered_to.load(Ordering::Acquire))
     }
 
-    /// First offset on the disk of the leader that this replica follows. The leader has earlier records in its object store.
+    /// First offset on the disk of the leader that this replica follows. The leader has earlier
+    /// records in its object store.
     #[must_use]
     pub fn leader_local_start(&self) -> Offset {
         Offset(self.0.leader_local_start.load(Ordering::Acquire))
@@ -302,8 +371,8 @@ impl PartitionHandle {
         &self.0.log
     }
 
-    /// Reloads offsets and producer state after the log was changed directly, by a recovery from the object store. Must
-    /// not run concurrently with appends.
+    /// Reloads offsets and producer state after the log was changed directly, by a recovery from
+    /// the object store. Must not run concurrently with appends.
     ///
     /// # Errors
     /// Errors of the log.
@@ -313,7 +382,9 @@ impl PartitionHandle {
         {
             let mut producers = partition.producers.lock();
             *producers = loaded;
-            partition.producer_state_end.store(partition.log.log_end().0, Ordering::Release);
+            partition
+                .producer_state_end
+                .store(partition.log.log_end().0, Ordering::Release);
             partition.update_first_unstable(&producers);
         }
         let mut replica = partition.replica.lock();
@@ -323,14 +394,18 @@ impl PartitionHandle {
         Ok(())
     }
 
-    /// Checks that this node leads the partition and, unless `epoch` is `NONE`, that `epoch` is current.
+    /// Checks that this node leads the partition and, unless `epoch` is `NONE`, that `epoch` is
+    /// current.
     ///
     /// # Errors
     /// `Replica` for epochs and leadership.
     pub fn check_leads(&self, epoch: LeaderEpoch) -> Result<(), Error> {
         self.0.check_open()?;
         let replica = self.0.replica.lock();
-        replica.check_epoch(epoch).and_then(|()| replica.check_leader()).map_err(|error| self.0.refused(error))
+        replica
+            .check_epoch(epoch)
+            .and_then(|()| replica.check_leader())
+            .map_err(|error| self.0.refused(error))
     }
 
     /// Returns whether a reader with this isolation level can read a record at or after `from` now.

@@ -43,26 +43,50 @@ impl PartitionHandle {
         if let Some(end) = self.update_follower_position(fetch)? {
             return Ok(FollowerRead::Diverged(end));
         }
-        let FetchPosition { offset: from, leader_epoch, .. } = fetch.position;
-        let FollowerFetch { max_bytes, at_least_one, .. } = *fetch;
-        let request = ReadRequest { from, max_bytes, at_least_one, leader_epoch, isolation: Isolation::LogEnd };
+        let FetchPosition {
+            offset: from,
+            leader_epoch,
+            ..
+        } = fetch.position;
+        let FollowerFetch {
+            max_bytes,
+            at_least_one,
+            ..
+        } = *fetch;
+        let request = ReadRequest {
+            from,
+            max_bytes,
+            at_least_one,
+            leader_epoch,
+            isolation: Isolation::LogEnd,
+        };
         Ok(FollowerRead::Records(self.read(request).await?))
     }
 
-    /// Notes the position of a follower without a read. Returns the common end of both logs if they differ; the position
-    /// does not count then.
+    /// Notes the position of a follower without a read. Returns the common end of both logs if they
+    /// differ; the position does not count then.
     ///
     /// # Errors
     /// As [`PartitionHandle::fetch_as_replica`].
-    pub fn update_follower_position(&self, fetch: &FollowerFetch) -> Result<Option<EpochEnd>, Error> {
-        let FetchPosition { offset, leader_epoch, last_fetched_epoch, .. } = fetch.position;
+    pub fn update_follower_position(
+        &self,
+        fetch: &FollowerFetch,
+    ) -> Result<Option<EpochEnd>, Error> {
+        let FetchPosition {
+            offset,
+            leader_epoch,
+            last_fetched_epoch,
+            ..
+        } = fetch.position;
         let partition = &self.0;
         if last_fetched_epoch != LeaderEpoch::NONE {
             let end = self.epoch_end(leader_epoch, last_fetched_epoch)?;
             if end.end_offset == Offset::NONE {
                 // A new leader has not started its epoch in the log yet.
-                let (requested, current) = (last_fetched_epoch, partition.replica.lock().leader_epoch());
-                return Err(partition.refused(millstream_replica::Error::UnknownEpoch { requested, current }));
+                let requested = last_fetched_epoch;
+                let current = partition.replica.lock().leader_epoch();
+                return Err(partition
+                    .refused(millstream_replica::Error::UnknownEpoch { requested, current }));
             }
             if end.epoch < last_fetched_epoch || end.end_offset < offset {
                 return Ok(Some(end));
@@ -72,7 +96,8 @@ impl PartitionHandle {
         Ok(None)
     }
 
-    /// Waits until all records before `end` are committed. A new leader does not know that until its followers have fetched.
+    /// Waits until all records before `end` are committed. A new leader does not know that until
+    /// its followers have fetched.
     ///
     /// # Errors
     /// `Replica` if this broker does not lead the partition any more; `Closed`.
@@ -92,21 +117,31 @@ impl PartitionHandle {
     /// # Errors
     /// `Replica`: a new leader has to wait for its followers.
     pub fn check_high_watermark(&self) -> Result<(), Error> {
-        self.0.replica.lock().check_high_watermark().map_err(|error| self.0.refused(error))
+        self.0
+            .replica
+            .lock()
+            .check_high_watermark()
+            .map_err(|error| self.0.refused(error))
     }
 
-    /// Waits until the replicas on all running brokers have deleted the records before `start`. Returns the lowest log start
-    /// offset.
+    /// Waits until the replicas on all running brokers have deleted the records before `start`.
+    /// Returns the lowest log start offset.
     ///
     /// # Errors
-    /// `Timeout` after `limit`; `Replica` if this broker does not lead the partition any more; `Closed`.
-    pub async fn wait_for_low_watermark(&self, start: Offset, limit: Duration) -> Result<Offset, Error> {
+    /// `Timeout` after `limit`; `Replica` if this broker does not lead the partition any more;
+    /// `Closed`.
+    pub async fn wait_for_low_watermark(
+        &self,
+        start: Offset,
+        limit: Duration,
+    ) -> Result<Offset, Error> {
         let partition = &self.0;
         let deleted = async {
             loop {
                 let fetched = partition.follower_fetched.notified();
                 self.check_leads(LeaderEpoch::NONE)?;
-                let is_running = |broker| partition.isr_changes.is_eligible(broker, BrokerEpoch::NONE);
+                let is_running =
+                    |broker| partition.isr_changes.is_eligible(broker, BrokerEpoch::NONE);
                 let low_watermark = partition.replica.lock().low_watermark(is_running);
                 if low_watermark >= start {
                     return Ok(low_watermark);
@@ -125,9 +160,15 @@ impl PartitionHandle {
 }
 
 impl Partition {
-    /// Records a follower's position, which can complete waiting appends and change the in-sync replicas.
+    /// Records a follower's position, which can complete waiting appends and change the in-sync
+    /// replicas.
     fn record_follower_fetch(&self, fetch: &FollowerFetch) -> Result<(), Error> {
-        let FollowerFetch { broker, broker_epoch, position, .. } = *fetch;
+        let FollowerFetch {
+            broker,
+            broker_epoch,
+            position,
+            ..
+        } = *fetch;
         let fetched = Fetched {
             broker,
             broker_epoch,
@@ -137,7 +178,9 @@ impl Partition {
         };
         let now = self.runtime.clock.elapsed();
         let mut replica = self.replica.lock();
-        let went_back = replica.followers().any(|(one, known)| one == broker && position.offset < known.log_end);
+        let went_back = replica
+            .followers()
+            .any(|(one, known)| one == broker && position.offset < known.log_end);
         let noted = replica
             .check_epoch(position.leader_epoch)
             .and_then(|()| replica.check_readable(position.offset))
@@ -151,8 +194,8 @@ impl Partition {
         }
         drop(replica);
         if went_back {
-            // This may be a late request of a closed connection. The current session must name its position again, or the
-            // follower would count as lagging until the next append.
+            // This may be a late request of a closed connection. The current session must name its
+            // position again, or the follower would count as lagging until the next append.
             self.observers.note(true);
         }
         self.follower_fetched.notify_waiters();

@@ -1,5 +1,5 @@
-//! Partitions of this broker: opens their logs, applies the quorum's image, and gives other crates an async handle per
-//! partition.
+//! Partitions of this broker: opens their logs, applies the quorum's image, and gives other crates
+//! an async handle per partition.
 //!
 //! ```text
 //!   image (quorum) --> Partitions --> Partition: replica (pure) + producers (pure) + Log (storage)
@@ -51,12 +51,13 @@ pub use maintenance::checkpoint_file::{
 pub use meter::Meter;
 pub use millstream_storage::AbortedTxn;
 pub use port::{
-    ClusterPorts, Controller, FetchPosition, IsrChange, IsrRefused, LeaderSession, Leaders, ReplicaFetch,
-    ReplicaFetched, ReplicaRecords, ReplicaRefused,
+    ClusterPorts, Controller, FetchPosition, IsrChange, IsrRefused, LeaderSession, Leaders,
+    ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 pub use producer_checkpoint::{decode as decode_producers, encode as encode_producers};
 pub use request::{
-    AppendOptions, Appended, Bounds, Chunk, EpochEnd, Isolation, OffsetAt, Origin, Read, ReadRequest, TimeQuery,
+    AppendOptions, Appended, Bounds, Chunk, EpochEnd, Isolation, OffsetAt, Origin, Read,
+    ReadRequest, TimeQuery,
 };
 pub use service::{Deps, Partitions};
 pub use transactions::marker_batch;

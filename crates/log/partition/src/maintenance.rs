@@ -1,4 +1,5 @@
-//! Periodic maintenance of partitions: retention, flushes, checkpoints, producer expiration and gauges.
+//! Periodic maintenance of partitions: retention, flushes, checkpoints, producer expiration and
+//! gauges.
 
 pub(crate) mod checkpoint_file;
 pub(crate) mod cleaner;
@@ -11,12 +12,14 @@ use crate::partition::Partition;
 use crate::service::{Shared, Slot};
 use crate::{Bounds, Error, PartitionHandle, producers};
 use bytes::Bytes;
-use checkpoint_file::{HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS};
+use checkpoint_file::{
+    HIGH_WATERMARKS, HIGH_WATERMARKS_BY_ID, LOG_STARTS, Offsets, RECOVERY_POINTS,
+};
 use millstream_runtime::{refill_reserve, release_for_deletion, restore_reserve};
 use millstream_storage::{Error as LogError, Log};
 use millstream_telemetry::catalogue::{
-    LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT, REFUSING_FOLDERS, UNDER_MIN_ISR,
-    UNDER_REPLICATED,
+    LEADER_COUNT, LOG_FLUSH_TIME, OFFLINE_FOLDERS, OFFLINE_REPLICAS, PARTITION_COUNT,
+    REFUSING_FOLDERS, UNDER_MIN_ISR, UNDER_REPLICATED,
 };
 use millstream_types::{ErrorKind, Offset};
 use std::future::Future;
@@ -30,43 +33,58 @@ use tokio::sync::oneshot;
 /// Number of logs from which one sync of the whole file system is cheaper than a sync per file.
 const GROUP_SYNC_LOGS_MIN: usize = 16;
 
-/// Bytes since the last checkpoint from which a sync of the whole file system is also used for fewer logs. The kernel's
-/// writeback threads do the work at a lower cost than fsync.
+/// Bytes since the last checkpoint from which a sync of the whole file system is also used for
+/// fewer logs. The kernel's writeback threads do the work at a lower cost than fsync.
 const GROUP_SYNC_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes since the last checkpoint from which a flush triggers a checkpoint. Recovery after a crash reads these bytes
-/// twice.
+/// Bytes since the last checkpoint from which a flush triggers a checkpoint. Recovery after a crash
+/// reads these bytes twice.
 const UNCHECKED_BYTES_MAX: u64 = 1 << 30;
 
-/// Interval of producer expiration, as in Kafka. Producers that write old timestamps keep their state until the next
-/// round.
+/// Interval of producer expiration, as in Kafka. Producers that write old timestamps keep their
+/// state until the next round.
 const PRODUCER_EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-type Round = for<'a> fn(&'a Arc<Shared>, &'a Arc<Folder>) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+type Round =
+    for<'a> fn(&'a Arc<Shared>, &'a Arc<Folder>) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Starts the periodic tasks. Each data folder has its own, so that no folder waits for the disk of another.
+/// Starts the periodic tasks. Each data folder has its own, so that no folder waits for the disk of
+/// another.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
     let config = &shared.config;
     let rounds: [(&'static str, Duration, Round); 5] = [
-        ("retention", config.retention_interval, |shared, folder| Box::pin(apply_retention(shared, folder))),
-        ("producer expiry", PRODUCER_EXPIRY_INTERVAL, |shared, folder| {
-            Box::pin(async move { expire_producers(shared, folder) })
+        ("retention", config.retention_interval, |shared, folder| {
+            Box::pin(apply_retention(shared, folder))
         }),
-        ("flusher", config.flush_interval, |shared, folder| Box::pin(flush(shared, folder))),
+        (
+            "producer expiry",
+            PRODUCER_EXPIRY_INTERVAL,
+            |shared, folder| Box::pin(async move { expire_producers(shared, folder) }),
+        ),
+        ("flusher", config.flush_interval, |shared, folder| {
+            Box::pin(flush(shared, folder))
+        }),
         ("revival", config.reopen_interval, |shared, folder| {
             Box::pin(async move {
                 reopen::reopen(shared, folder).await;
             })
         }),
-        ("checkpoints", config.checkpoint_interval, |shared, folder| Box::pin(checkpoint_now(shared, folder))),
+        (
+            "checkpoints",
+            config.checkpoint_interval,
+            |shared, folder| Box::pin(checkpoint_now(shared, folder)),
+        ),
     ];
     for folder in shared.folders.all() {
         spawn_flush_ms_timer(shared, folder);
-        shared
-            .tasks
-            .spawn_until_stopped("high watermarks", high_watermarks::write_on_change(shared.clone(), folder.clone()));
+        shared.tasks.spawn_until_stopped(
+            "high watermarks",
+            high_watermarks::write_on_change(shared.clone(), folder.clone()),
+        );
         for (name, interval, round) in rounds {
-            let (owned, folder, shutdown) = (shared.clone(), folder.clone(), shared.tasks.shutdown());
+            let owned = shared.clone();
+            let folder = folder.clone();
+            let shutdown = shared.tasks.shutdown();
             // Shutdown interrupts the wait between two rounds, but not a round.
             shared.tasks.spawn(name, async move {
                 loop {
@@ -87,7 +105,9 @@ const FLUSH_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Syncs logs whose `flush.ms` is shorter than the interval of the flusher.
 fn spawn_flush_ms_timer(shared: &Arc<Shared>, folder: &Arc<Folder>) {
-    let (owned, folder, shutdown) = (shared.clone(), folder.clone(), shared.tasks.shutdown());
+    let owned = shared.clone();
+    let folder = folder.clone();
+    let shutdown = shared.tasks.shutdown();
     shared.tasks.spawn("prompt flusher", async move {
         loop {
             let all = owned.open_in(&folder);
@@ -123,11 +143,15 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
         if shared.cleaners.is_compacting(partition.id) || !partition.replica.lock().is_leader() {
-            // A log that is being compacted is handled in the next round. Followers delete what their leader has deleted.
+            // A log that is being compacted is handled in the next round. Followers delete what
+            // their leader has deleted.
             continue;
         }
         let retained = async {
-            let start = partition.log.retained_from(now, partition.bounds().high_watermark).await?;
+            let start = partition
+                .log
+                .retained_from(now, partition.bounds().high_watermark)
+                .await?;
             delete_before(partition, start).await
         };
         if let Err(error) = retained.await {
@@ -154,16 +178,22 @@ fn expire_producers(shared: &Shared, folder: &Arc<Folder>) {
     }
 }
 
-/// Deletes the records before `start`. A log stores its producer state and its new offsets before it deletes segments, so a full
-/// disk gets reserved space for that.
+/// Deletes the records before `start`. A log stores its producer state and its new offsets before
+/// it deletes segments, so a full disk gets reserved space for that.
 pub(crate) async fn delete_before(partition: &Partition, start: Offset) -> Result<(), LogError> {
-    let (log, disk, folder) = (&partition.log, &*partition.runtime.disk, &partition.folder.path);
+    let log = &partition.log;
+    let disk = &*partition.runtime.disk;
+    let folder = &partition.folder.path;
     let delete = async || {
         producers::checkpoint_before_deletion(partition, start).await?;
         log.delete_before(start).await.map(drop)
     };
-    let (mut deleted, mut released) = (delete().await, 0);
-    while deleted.as_ref().is_err_and(|error| error.kind() == ErrorKind::Exhausted) {
+    let mut deleted = delete().await;
+    let mut released = 0;
+    while deleted
+        .as_ref()
+        .is_err_and(|error| error.kind() == ErrorKind::Exhausted)
+    {
         let freed = freed_bytes(log, start);
         if freed == 0 || !release_for_deletion(disk, folder, freed).await {
             break;
@@ -179,7 +209,10 @@ fn freed_bytes(log: &Log, start: Offset) -> u64 {
     if start >= log.log_end() {
         return log.size();
     }
-    let kept = log.segment_bases(Offset::ZERO).into_iter().rfind(|base| *base <= start);
+    let kept = log
+        .segment_bases(Offset::ZERO)
+        .into_iter()
+        .rfind(|base| *base <= start);
     kept.map_or(0, |kept| log.size().saturating_sub(log.size_from(kept)))
 }
 
@@ -189,22 +222,28 @@ pub(crate) async fn flush(shared: &Arc<Shared>, folder: &Arc<Folder>) {
         return;
     }
     let time = shared.metrics.histogram(&LOG_FLUSH_TIME, &[]);
-    let (all, begun) = (shared.open_in(folder), shared.runtime.clock.elapsed());
+    let all = shared.open_in(folder);
+    let begun = shared.runtime.clock.elapsed();
     for handle in &all {
         if let Err(error) = handle.0.log.trim_preallocation().await {
             tracing::warn!(partition = %handle.0.name, %error, "could not remove the preallocated zeros after the last record of a log");
         }
     }
-    let unflushed = all.iter().map(|handle| &handle.0.log).filter(|log| log.unflushed_records() > 0).cloned();
-    // Logs with their own flush settings are synced one by one, so that their callers do not wait for a sync of the
-    // whole file system. With many such logs, the shared sync is faster.
+    let unflushed = all
+        .iter()
+        .map(|handle| &handle.0.log)
+        .filter(|log| log.unflushed_records() > 0)
+        .cloned();
+    // Logs with their own flush settings are synced one by one, so that their callers do not wait
+    // for a sync of the whole file system. With many such logs, the shared sync is faster.
     let (mut individual, mut grouped): (Vec<Log>, Vec<Log>) =
         unflushed.partition(|log| log.config().flush_messages < i64::MAX);
     if individual.len() >= GROUP_SYNC_LOGS_MIN {
         grouped.append(&mut individual);
     }
     if grouped.len() >= GROUP_SYNC_LOGS_MIN || unchecked_bytes(&all) >= GROUP_SYNC_BYTES_MIN {
-        let outcomes = run_on_disk_pool(shared, async move { Log::flush_all(&grouped).await }).await;
+        let outcomes =
+            run_on_disk_pool(shared, async move { Log::flush_all(&grouped).await }).await;
         outcomes.into_iter().flatten().for_each(log_flush_error);
         time.observe(shared.runtime.clock.elapsed().saturating_sub(begun));
     } else {
@@ -243,17 +282,24 @@ pub(crate) async fn checkpoint_now(shared: &Arc<Shared>, folder: &Arc<Folder>) {
         return;
     }
     let handles = shared.open_in(folder);
-    let truncation_guard: Vec<_> =
-        handles.iter().map(|handle| handle.0.producer_files.clone().try_read_owned().ok()).collect();
+    let truncation_guard: Vec<_> = handles
+        .iter()
+        .map(|handle| handle.0.producer_files.clone().try_read_owned().ok())
+        .collect();
     let state_to_checkpoint: Vec<_> = handles
         .iter()
         .zip(&truncation_guard)
         .map(|(handle, truncation_guard)| {
-            truncation_guard.as_ref().and_then(|_| producers::state_to_checkpoint(&handle.0))
+            truncation_guard
+                .as_ref()
+                .and_then(|_| producers::state_to_checkpoint(&handle.0))
         })
         .collect();
     let sizes: Vec<u64> = handles.iter().map(|handle| handle.0.log.size()).collect();
-    let places: Vec<Option<Offset>> = state_to_checkpoint.iter().map(|kept| kept.as_ref().map(|(at, _)| *at)).collect();
+    let places: Vec<Option<Offset>> = state_to_checkpoint
+        .iter()
+        .map(|kept| kept.as_ref().map(|(at, _)| *at))
+        .collect();
     let logs: Vec<Log> = handles.iter().map(|handle| handle.0.log.clone()).collect();
     let outcomes = run_on_disk_pool(shared, async move {
         if logs.len() >= GROUP_SYNC_LOGS_MIN {
@@ -273,11 +319,16 @@ pub(crate) async fn checkpoint_now(shared: &Arc<Shared>, folder: &Arc<Folder>) {
                 let partition = &handle.0;
                 partition.checkpointed_bytes.store(size, Ordering::Release);
                 partition.producer_checkpoint_offset.store(
-                    at.map_or(partition.producer_checkpoint_offset.load(Ordering::Acquire), |at| at.0),
+                    at.map_or(
+                        partition.producer_checkpoint_offset.load(Ordering::Acquire),
+                        |at| at.0,
+                    ),
                     Ordering::Release,
                 );
             }
-            Err(error) => tracing::warn!(%error, "could not write a recovery point; recovery will take longer"),
+            Err(error) => {
+                tracing::warn!(%error, "could not write a recovery point; recovery will take longer")
+            }
         }
     }
     if let Err(error) = write_checkpoints(shared, folder).await {
@@ -296,7 +347,11 @@ async fn checkpoint_one(log: &Log, kept: Option<(Offset, Bytes)>) -> Result<(), 
 /// Bytes appended since the last checkpoints of the logs.
 fn unchecked_bytes(handles: &[PartitionHandle]) -> u64 {
     let since = |handle: &PartitionHandle| {
-        handle.0.log.size().saturating_sub(handle.0.checkpointed_bytes.load(Ordering::Acquire))
+        handle
+            .0
+            .log
+            .size()
+            .saturating_sub(handle.0.checkpointed_bytes.load(Ordering::Acquire))
     };
     handles.iter().map(since).sum()
 }
@@ -314,15 +369,25 @@ pub(crate) async fn rewrite_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folde
 
 /// Writes Kafka's checkpoint files of a data folder.
 async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result<(), Error> {
-    let (mut recovery, mut high, mut starts) = (Offsets::new(), Offsets::new(), Offsets::new());
+    let mut recovery = Offsets::new();
+    let mut high = Offsets::new();
+    let mut starts = Offsets::new();
     let mut high_by_id = Offsets::new();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
         let key = (partition.topic.to_string(), partition.id.partition.0);
-        let Bounds { log_start, local_start, high_watermark, .. } = partition.bounds();
+        let Bounds {
+            log_start,
+            local_start,
+            high_watermark,
+            ..
+        } = partition.bounds();
         recovery.insert(key.clone(), partition.log.recovery_point());
         high.insert(key.clone(), high_watermark);
-        high_by_id.insert((partition.id.topic.to_string(), partition.id.partition.0), high_watermark);
+        high_by_id.insert(
+            (partition.id.topic.to_string(), partition.id.partition.0),
+            high_watermark,
+        );
         if log_start > Offset::ZERO && log_start >= local_start {
             starts.insert(key, log_start);
         }
@@ -341,9 +406,22 @@ async fn write_checkpoints(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result
 /// Updates the gauges of the broker.
 pub(crate) fn update_gauges(shared: &Shared) {
     let partitions = shared.partitions.read();
-    let (mut leaders, mut behind, mut below_min, mut failed) = (0, 0, 0, 0);
-    let folders_offline = shared.folders.all().iter().filter(|folder| !folder.is_online()).count();
-    let folders_refusing = shared.folders.all().iter().filter(|folder| folder.refusal().is_some()).count();
+    let mut leaders = 0;
+    let mut behind = 0;
+    let mut below_min = 0;
+    let mut failed = 0;
+    let folders_offline = shared
+        .folders
+        .all()
+        .iter()
+        .filter(|folder| !folder.is_online())
+        .count();
+    let folders_refusing = shared
+        .folders
+        .all()
+        .iter()
+        .filter(|folder| folder.refusal().is_some())
+        .count();
     for slot in partitions.values() {
         let Slot::Open(handle) = slot else {
             failed += 1;
@@ -365,16 +443,26 @@ pub(crate) fn update_gauges(shared: &Shared) {
         (&UNDER_REPLICATED, behind),
         (&UNDER_MIN_ISR, below_min),
         (&OFFLINE_REPLICAS, failed),
-        (&OFFLINE_FOLDERS, i64::try_from(folders_offline).unwrap_or(i64::MAX)),
-        (&REFUSING_FOLDERS, i64::try_from(folders_refusing).unwrap_or(i64::MAX)),
+        (
+            &OFFLINE_FOLDERS,
+            i64::try_from(folders_offline).unwrap_or(i64::MAX),
+        ),
+        (
+            &REFUSING_FOLDERS,
+            i64::try_from(folders_refusing).unwrap_or(i64::MAX),
+        ),
     ] {
         shared.metrics.gauge(gauge, &[]).set(value);
     }
 }
 
-/// Closes a data folder cleanly and releases its lock. `is_quiet` is set if no background task uses the folder any
-/// more.
-pub(crate) async fn close_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_quiet: bool) -> Result<(), Error> {
+/// Closes a data folder cleanly and releases its lock. `is_quiet` is set if no background task uses
+/// the folder any more.
+pub(crate) async fn close_folder(
+    shared: &Arc<Shared>,
+    folder: &Arc<Folder>,
+    is_quiet: bool,
+) -> Result<(), Error> {
     let handles = shared.open_in(folder);
     if !folder.is_online() {
         handles.iter().for_each(|handle| handle.0.close());
@@ -382,7 +470,8 @@ pub(crate) async fn close_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_
         return Ok(());
     }
     if is_quiet {
-        // Kafka's snapshot has only the last batch of each producer, but a producer can retry five after the restart.
+        // Kafka's snapshot has only the last batch of each producer, but a producer can retry five
+        // after the restart.
         checkpoint_now(shared, folder).await;
     }
     let closed = close(shared, folder, &handles).await;
@@ -395,9 +484,13 @@ pub(crate) async fn close_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_
     Ok(())
 }
 
-/// Closes partitions cleanly: finishes queued appends, syncs the logs, and saves the producer state for the next start.
+/// Closes partitions cleanly: finishes queued appends, syncs the logs, and saves the producer state
+/// for the next start.
 async fn close(shared: &Shared, folder: &Folder, handles: &[PartitionHandle]) -> Result<(), Error> {
-    let producers: Vec<Bytes> = handles.iter().map(|handle| producers::snapshot(&handle.0.producers.lock())).collect();
+    let producers: Vec<Bytes> = handles
+        .iter()
+        .map(|handle| producers::snapshot(&handle.0.producers.lock()))
+        .collect();
     handles.iter().for_each(|handle| handle.0.close());
     let logs: Vec<Log> = handles.iter().map(|handle| handle.0.log.clone()).collect();
     let closed = run_on_disk_pool(shared, async move {
@@ -410,7 +503,15 @@ async fn close(shared: &Shared, folder: &Folder, handles: &[PartitionHandle]) ->
         }
         outcomes
     });
-    let panicked = || Error::io(&folder.path, io::Error::other("closing the logs did not end"));
+    let panicked = || {
+        Error::io(
+            &folder.path,
+            io::Error::other("closing the logs did not end"),
+        )
+    };
     let outcomes = closed.await.ok_or_else(panicked)?;
-    handles.iter().zip(outcomes).try_for_each(|(handle, outcome)| outcome.map_err(|error| handle.0.failed(error)))
+    handles
+        .iter()
+        .zip(outcomes)
+        .try_for_each(|(handle, outcome)| outcome.map_err(|error| handle.0.failed(error)))
 }

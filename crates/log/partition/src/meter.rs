@@ -1,12 +1,12 @@
-//! Metrics of partitions. Counters are looked up once and stored, which keeps lookups off the hot path. Gauges are
-//! computed when metrics are read.
+//! Metrics of partitions. Counters are looked up once and stored, which keeps lookups off the hot
+//! path. Gauges are computed when metrics are read.
 
 use crate::Bounds;
 use crate::service::Shared;
 use millstream_telemetry::catalogue::{
     BYTES_IN, BYTES_OUT, EXPORTER_PARTITION_END, EXPORTER_PARTITION_START, FAILED_FETCH_REQUESTS,
-    FAILED_PRODUCE_REQUESTS, FETCH_REQUESTS, LOG_DAMAGED_BATCHES, LOG_END, LOG_SEGMENTS, LOG_SIZE, LOG_START,
-    MESSAGES_IN, PRODUCE_REQUESTS,
+    FAILED_PRODUCE_REQUESTS, FETCH_REQUESTS, LOG_DAMAGED_BATCHES, LOG_END, LOG_SEGMENTS, LOG_SIZE,
+    LOG_START, MESSAGES_IN, PRODUCE_REQUESTS,
 };
 use millstream_telemetry::{Counter, Gauge, Metrics, Readings};
 
@@ -50,7 +50,9 @@ impl Meter {
             &FETCH_REQUESTS,
             &FAILED_FETCH_REQUESTS,
         ];
-        counters.into_iter().for_each(|counter| metrics.forget(counter.definition(), &[topic]));
+        counters
+            .into_iter()
+            .for_each(|counter| metrics.forget(counter.definition(), &[topic]));
     }
 }
 
@@ -60,7 +62,12 @@ pub(crate) fn read(shared: &Shared, readings: &mut Readings) {
     for handle in shared.open() {
         let partition = &handle.0;
         let index = partition.id.partition.to_string();
-        let Bounds { log_start, log_end, high_watermark, .. } = partition.bounds();
+        let Bounds {
+            log_start,
+            log_end,
+            high_watermark,
+            ..
+        } = partition.bounds();
         for (gauge, value) in [
             (&LOG_SIZE, number(partition.log.size())),
             (&LOG_SEGMENTS, number(partition.log.segment_count() as u64)),

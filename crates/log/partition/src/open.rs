@@ -1,4 +1,5 @@
-//! Opens the logs of partitions, at the start of the node, after their creation, and after a disk failure.
+//! Opens the logs of partitions, at the start of the node, after their creation, and after a disk
+//! failure.
 
 use crate::folders::folder::Folder;
 use crate::folders::scan;
@@ -35,8 +36,8 @@ pub(crate) enum PartitionOperation {
     Reopen(Recovery),
 }
 
-/// Runs an operation on partitions, several per job on the disk pool, because each takes dozens of small file
-/// operations. Returns the number of partitions that are writable afterwards.
+/// Runs an operation on partitions, several per job on the disk pool, because each takes dozens of
+/// small file operations. Returns the number of partitions that are writable afterwards.
 pub(crate) async fn run_in_batches(
     shared: &Arc<Shared>,
     work: Vec<(Arc<Topic>, PartitionIndex)>,
@@ -45,14 +46,18 @@ pub(crate) async fn run_in_batches(
     let usable = Arc::new(AtomicUsize::new(0));
     let mut jobs = Vec::new();
     for chunk in work.chunks(PARTITIONS_PER_JOB) {
-        let (owned, chunk, usable) = (shared.clone(), chunk.to_vec(), usable.clone());
+        let owned = shared.clone();
+        let chunk = chunk.to_vec();
+        let usable = usable.clone();
         let job = async move {
             for (topic, index) in chunk {
                 let is_usable = match operation {
                     PartitionOperation::Open(shutdown_state) => {
                         open_and_assign(owned.clone(), topic, index, shutdown_state).await
                     }
-                    PartitionOperation::Reopen(recovery) => reopen(&owned, &topic, index, recovery).await,
+                    PartitionOperation::Reopen(recovery) => {
+                        reopen(&owned, &topic, index, recovery).await
+                    }
                 };
                 usable.fetch_add(usize::from(is_usable), Ordering::Relaxed);
             }
@@ -61,7 +66,10 @@ pub(crate) async fn run_in_batches(
         jobs.push(async move { disk.run(Box::pin(job)).await });
     }
     let parallel = shared.config.open_parallel;
-    let outcomes: Vec<std::io::Result<()>> = futures::stream::iter(jobs).buffer_unordered(parallel).collect().await;
+    let outcomes: Vec<std::io::Result<()>> = futures::stream::iter(jobs)
+        .buffer_unordered(parallel)
+        .collect()
+        .await;
     for error in outcomes.into_iter().filter_map(Result::err) {
         tracing::error!(%error, "opening partitions panicked; some are not served; this is a bug in Millstream");
     }
@@ -78,7 +86,14 @@ pub(crate) async fn reopen(
 ) -> bool {
     let id = TopicPartition::new(topic.id, index);
     shared.partitions.write().remove(&id);
-    if !open_and_assign(shared.clone(), topic.clone(), index, ShutdownState::Known(recovery)).await {
+    if !open_and_assign(
+        shared.clone(),
+        topic.clone(),
+        index,
+        ShutdownState::Known(recovery),
+    )
+    .await
+    {
         return false;
     }
     let handle = match shared.partitions.read().get(&id) {
@@ -88,7 +103,8 @@ pub(crate) async fn reopen(
     handle.0.log.rewrite_unsynced().await.is_ok()
 }
 
-/// Opens the partition if necessary, and applies its state and options. Returns whether it is open afterwards.
+/// Opens the partition if necessary, and applies its state and options. Returns whether it is open
+/// afterwards.
 async fn open_and_assign(
     shared: Arc<Shared>,
     topic: Arc<Topic>,
@@ -99,20 +115,27 @@ async fn open_and_assign(
     let open = match shared.partitions.read().get(&id) {
         Some(Slot::Open(handle)) => Some(handle.clone()),
         // The log may have files that need a recovery, which only `folders/reopen.rs` runs.
-        Some(Slot::Failed(error)) if matches!(shutdown_state, ShutdownState::New) && is_disk_error(error) => {
+        Some(Slot::Failed(error))
+            if matches!(shutdown_state, ShutdownState::New) && is_disk_error(error) =>
+        {
             return false;
         }
         Some(Slot::Failed(_)) | None => None,
     };
     let opened = match open {
         Some(replica) => Ok(replica),
-        None => open_in_usable_folder(&shared, &topic, index, shutdown_state).await.map(PartitionHandle),
+        None => open_in_usable_folder(&shared, &topic, index, shutdown_state)
+            .await
+            .map(PartitionHandle),
     };
     let slot = match opened {
         Ok(replica) => Slot::Open(replica),
         Err(error) => {
             // An offline folder is logged once, not for each of its partitions.
-            if !matches!(error, Error::FolderOffline { .. } | Error::FolderGone { .. }) {
+            if !matches!(
+                error,
+                Error::FolderOffline { .. } | Error::FolderGone { .. }
+            ) {
                 tracing::error!(topic = %topic.name, partition = index.0, %error, "could not open a partition");
             }
             Slot::Failed(error)
@@ -123,21 +146,26 @@ async fn open_and_assign(
         Slot::Failed(_) => None,
     };
     // A log that only moved between data folders stayed open, so it cannot have lost records.
-    if !matches!(shutdown_state, ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)) {
+    if !matches!(
+        shutdown_state,
+        ShutdownState::New | ShutdownState::Known(Recovery::CLEAN)
+    ) {
         lost_records::hold_back_if_lost(&shared, &topic, id, &slot);
     }
     if let Some(replica) = &opened {
         roles::apply_assignment(&shared, replica);
     }
     shared.partitions.write().insert(id, slot);
-    // An image that arrived before the replica was inserted into the map has not been applied to it.
+    // An image that arrived before the replica was inserted into the map has not been applied to
+    // it.
     if let Some(replica) = &opened {
         roles::apply_assignment(&shared, replica);
     }
     opened.is_some()
 }
 
-/// Opens the partition in its data folder. A new partition that does not fit there is created in another folder.
+/// Opens the partition in its data folder. A new partition that does not fit there is created in
+/// another folder.
 async fn open_in_usable_folder(
     shared: &Arc<Shared>,
     topic: &Topic,
@@ -155,9 +183,16 @@ async fn open_in_usable_folder(
         };
         folder.is_suspect.store(true, Ordering::Release);
         avoid.push(folder.index);
-        let has_others = shared.folders.all().iter().any(|other| other.is_online() && !avoid.contains(&other.index));
-        let tries_other_folder = matches!(shutdown_state, ShutdownState::New) && is_disk_error(&error) && has_others;
-        if !tries_other_folder || !scan::remove_failed_replica(shared, &folder, (&topic.name, id)).await {
+        let has_others = shared
+            .folders
+            .all()
+            .iter()
+            .any(|other| other.is_online() && !avoid.contains(&other.index));
+        let tries_other_folder =
+            matches!(shutdown_state, ShutdownState::New) && is_disk_error(&error) && has_others;
+        if !tries_other_folder
+            || !scan::remove_failed_replica(shared, &folder, (&topic.name, id)).await
+        {
             return Err(error);
         }
         tracing::warn!(partition = name, folder = %folder.path.display(), %error, "could not create a partition in a data folder; trying another one");
@@ -168,8 +203,10 @@ async fn open_in_usable_folder(
 
 /// Returns whether the error may disappear once the disk works again.
 pub(crate) fn is_disk_error(error: &Error) -> bool {
-    matches!(error, Error::Storage { .. } | Error::Io { .. } | Error::FolderOffline { .. })
-        && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted)
+    matches!(
+        error,
+        Error::Storage { .. } | Error::Io { .. } | Error::FolderOffline { .. }
+    ) && matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted)
 }
 
 async fn open_partition(
@@ -179,10 +216,20 @@ async fn open_partition(
     shutdown_state: ShutdownState,
 ) -> Result<Arc<Partition>, Error> {
     let dir = folder.path.clone();
-    let id = LogId { dir, topic: topic.name.to_string(), partition: TopicPartition::new(topic.id, index) };
-    shared.moves.promote(shared, folder, (&topic.name, index, id.partition)).await?;
+    let id = LogId {
+        dir,
+        topic: topic.name.to_string(),
+        partition: TopicPartition::new(topic.id, index),
+    };
+    shared
+        .moves
+        .promote(shared, folder, (&topic.name, index, id.partition))
+        .await?;
     let name = millstream_storage::folder_name(&topic.name, index);
-    let failed = |error| Error::Storage { name: name.as_str().into(), source: Arc::new(error) };
+    let failed = |error| Error::Storage {
+        name: name.as_str().into(),
+        source: Arc::new(error),
+    };
     let recovery = match shutdown_state {
         ShutdownState::AtStart => folder.recovery(),
         ShutdownState::New => Recovery::CLEAN,
@@ -192,19 +239,24 @@ async fn open_partition(
     let opened = Log::open(shared.runtime.clone(), id.clone(), config.clone(), recovery).await;
     let is_recreated = matches!(opened, Err(LogError::WrongTopic { .. }));
     let log = match opened {
-        // The topic was deleted and created again while this broker was offline. These files belong to the old topic.
+        // The topic was deleted and created again while this broker was offline. These files belong
+        // to the old topic.
         Err(LogError::WrongTopic { .. }) => {
             scan::rename_as_stray(shared, folder, &name).await?;
-            Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN).await.map_err(failed)?
+            Log::open(shared.runtime.clone(), id, config, Recovery::CLEAN)
+                .await
+                .map_err(failed)?
         }
         opened => opened.map_err(failed)?,
     };
-    // The process may have been killed between a write and its sync. Readers must not see records that a power failure
-    // can still lose.
+    // The process may have been killed between a write and its sync. Readers must not see records
+    // that a power failure can still lose.
     if log.unflushed_records() >= log.config().flush_messages {
         log.flush().await.map_err(failed)?;
     }
-    let high_watermark = check_end(shared, &log, (topic, index), (shutdown_state, recovery)).await.map_err(failed)?;
+    let high_watermark = check_end(shared, &log, (topic, index), (shutdown_state, recovery))
+        .await
+        .map_err(failed)?;
     let partition = Partition::new(Parts {
         topic: topic.name.clone(),
         runtime: shared.runtime.clone(),
@@ -224,32 +276,57 @@ async fn open_partition(
     Ok(partition)
 }
 
-/// Compares the end of an opened log with the offsets that it had before. Returns its last known high watermark.
+/// Compares the end of an opened log with the offsets that it had before. Returns its last known
+/// high watermark.
 async fn check_end(
     shared: &Shared,
     log: &Log,
     (topic, index): (&Topic, PartitionIndex),
     (shutdown_state, recovery): (ShutdownState, Recovery),
 ) -> Result<Offset, LogError> {
-    let replicas = topic.partition(index).map_or(0, |partition| partition.replicas.len());
-    let closed = shared.closed_logs.lock().get(&TopicPartition::new(topic.id, index)).copied();
+    let replicas = topic
+        .partition(index)
+        .map_or(0, |partition| partition.replicas.len());
+    let closed = shared
+        .closed_logs
+        .lock()
+        .get(&TopicPartition::new(topic.id, index))
+        .copied();
     if let Some(closed) = closed.filter(|closed| log.log_end() < closed.log_end) {
         tracing::warn!(folder = %log.folder().display(), first = log.log_end().0, last = closed.log_end.0 - 1, "the disk has returned without records that were not synced");
-        // Other replicas may have committed these records with this one. An only replica skips their offsets.
+        // Other replicas may have committed these records with this one. An only replica skips
+        // their offsets.
         log.continue_at(closed.log_end, replicas > 1).await?;
     }
-    let committed_end = shared.committed_ends.lock().remove(&(topic.id.to_string(), index.0));
+    let committed_end = shared
+        .committed_ends
+        .lock()
+        .remove(&(topic.id.to_string(), index.0));
     // A partition that was assigned to this broker after its start has no files yet.
     let committed_end = committed_end.filter(|_| !matches!(shutdown_state, ShutdownState::New));
-    if let Some(committed_end) = committed_end.filter(|committed_end| log.log_end() < *committed_end) {
+    if let Some(committed_end) =
+        committed_end.filter(|committed_end| log.log_end() < *committed_end)
+    {
         continue_log(log, committed_end, (recovery, replicas)).await?;
     }
-    let stored = shared.high_watermarks.lock().remove(&(topic.name.to_string(), index.0));
-    Ok(closed.map(|closed| closed.high_watermark).or(committed_end).or(stored).unwrap_or(Offset::ZERO))
+    let stored = shared
+        .high_watermarks
+        .lock()
+        .remove(&(topic.name.to_string(), index.0));
+    Ok(closed
+        .map(|closed| closed.high_watermark)
+        .or(committed_end)
+        .or(stored)
+        .unwrap_or(Offset::ZERO))
 }
 
-/// Continues a log after a high watermark that an earlier process stored, so that no offset is used twice.
-async fn continue_log(log: &Log, end: Offset, (recovery, replicas): (Recovery, usize)) -> Result<(), LogError> {
+/// Continues a log after a high watermark that an earlier process stored, so that no offset is used
+/// twice.
+async fn continue_log(
+    log: &Log,
+    end: Offset,
+    (recovery, replicas): (Recovery, usize),
+) -> Result<(), LogError> {
     let is_power_lost = !recovery.clean && !recovery.same_boot;
     if !is_power_lost || log.size() == 0 {
         return log.continue_at(end, true).await;

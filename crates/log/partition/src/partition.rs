@@ -45,30 +45,33 @@ pub(crate) struct Partition {
     pub(crate) producers: Mutex<Producers>,
     /// Offset up to which the log is applied to `producers`. Changed under the same lock.
     pub(crate) producer_state_end: AtomicI64,
-    /// Set while `producers` contains aborted transactions that are missing in the log's index of aborted transactions.
-    /// Changed under the same lock.
+    /// Set while `producers` contains aborted transactions that are missing in the log's index of
+    /// aborted transactions. Changed under the same lock.
     pub(crate) has_unindexed_aborts: AtomicBool,
     /// Offset of the producer state in the last checkpoint.
     pub(crate) producer_checkpoint_offset: AtomicI64,
-    /// Read-locked while producer state is on its way to a file, and write-locked while the log is truncated, so that no
-    /// file describes records that were removed.
+    /// Read-locked while producer state is on its way to a file, and write-locked while the log is
+    /// truncated, so that no file describes records that were removed.
     pub(crate) producer_files: Arc<tokio::sync::RwLock<()>>,
     /// Size of the log at the last checkpoint. A recovery checks everything after it.
     pub(crate) checkpointed_bytes: AtomicU64,
-    /// First offset of the oldest open transaction, or [`STABLE`]. Readers load it after the high watermark: it
-    /// decreases before the high watermark passes a transaction's first record, and increases after the high watermark
-    /// has passed its marker.
+    /// First offset of the oldest open transaction, or [`STABLE`]. Readers load it after the high
+    /// watermark: it decreases before the high watermark passes a transaction's first record, and
+    /// increases after the high watermark has passed its marker.
     pub(crate) first_unstable: AtomicI64,
-    /// High watermark. Becomes [`Offset::NONE`] when the partition is closed, which wakes all waiting tasks.
+    /// High watermark. Becomes [`Offset::NONE`] when the partition is closed, which wakes all
+    /// waiting tasks.
     pub(crate) high_watermark: watch::Sender<Offset>,
     pub(crate) closed: AtomicBool,
-    /// Set while the replica moves to another data folder, and afterwards. Callers have to retry errors of this log.
+    /// Set while the replica moves to another data folder, and afterwards. Callers have to retry
+    /// errors of this log.
     pub(crate) is_moving: AtomicBool,
     /// Offset below which the object store has everything.
     pub(crate) tiered_to: AtomicI64,
     /// First local offset of the leader, as this follower last heard it.
     pub(crate) leader_local_start: AtomicI64,
-    /// Set while the log has records from before it was opened. Its disk may have been restored from an old copy.
+    /// Set while the log has records from before it was opened. Its disk may have been restored
+    /// from an old copy.
     pub(crate) has_earlier_records: AtomicBool,
     /// Number of damaged ranges of the log that the gauge of the node includes.
     pub(crate) counted_damage: AtomicI64,
@@ -92,11 +95,25 @@ pub(crate) struct Parts {
 impl Partition {
     /// Creates a partition for an open log. It is not a leader until it is assigned.
     pub(crate) async fn new(parts: Parts) -> Result<Arc<Self>, Error> {
-        let Parts { topic, runtime, folder, log, cold, meter, local, isr_changes, high_watermark } = parts;
+        let Parts {
+            topic,
+            runtime,
+            folder,
+            log,
+            cold,
+            meter,
+            local,
+            isr_changes,
+            high_watermark,
+        } = parts;
         let id = log.id().partition;
         let name: Arc<str> = millstream_storage::folder_name(&topic, id.partition).into();
-        let failed = |error| Error::Storage { name: name.clone(), source: Arc::new(error) };
-        let (producers, producer_checkpoint_offset) = producers::load(&log).await.map_err(failed)?;
+        let failed = |error| Error::Storage {
+            name: name.clone(),
+            source: Arc::new(error),
+        };
+        let (producers, producer_checkpoint_offset) =
+            producers::load(&log).await.map_err(failed)?;
         let producer_state_end = AtomicI64::new(log.log_end().0);
         let checkpointed_bytes = log.size();
         let replica = Replica::new(local, log.log_start(), log.log_end(), high_watermark);
@@ -135,9 +152,13 @@ impl Partition {
         }))
     }
 
-    /// Applies the partition's state from the quorum. This changes only memory: the caller updates the log. Returns
-    /// `None` if a newer state was already applied.
-    pub(crate) fn assign(&self, assignment: &Assignment, config: &Arc<TopicConfig>) -> Option<Change> {
+    /// Applies the partition's state from the quorum. This changes only memory: the caller updates
+    /// the log. Returns `None` if a newer state was already applied.
+    pub(crate) fn assign(
+        &self,
+        assignment: &Assignment,
+        config: &Arc<TopicConfig>,
+    ) -> Option<Change> {
         self.log.set_config(config.clone());
         let mut replica = self.replica.lock();
         let change = replica.assign(assignment).ok()?;
@@ -160,8 +181,8 @@ impl Partition {
             if moved {
                 *published = now;
             }
-            // Waking has a cost even without receivers. A new receiver reads the current value, because the change
-            // happens under the lock.
+            // Waking has a cost even without receivers. A new receiver reads the current value,
+            // because the change happens under the lock.
             moved && self.high_watermark.receiver_count() > 0
         });
         if moved {
@@ -202,13 +223,20 @@ impl Partition {
     }
 
     pub(crate) fn check_open(&self) -> Result<(), Error> {
-        if self.closed.load(Ordering::Acquire) { Err(Error::Closed { name: self.name.clone() }) } else { Ok(()) }
+        if self.closed.load(Ordering::Acquire) {
+            Err(Error::Closed {
+                name: self.name.clone(),
+            })
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn bounds(&self) -> Bounds {
         let local_start = self.log.local_start();
         let replica = self.replica.lock();
-        let (log_start, high_watermark) = (replica.log_start(), replica.high_watermark());
+        let log_start = replica.log_start();
+        let high_watermark = replica.high_watermark();
         let first_unstable = Offset(self.first_unstable.load(Ordering::Acquire));
         Bounds {
             log_start,
@@ -222,13 +250,21 @@ impl Partition {
     }
 
     pub(crate) fn refused(&self, source: millstream_replica::Error) -> Error {
-        Error::Replica { name: self.name.clone(), source }
+        Error::Replica {
+            name: self.name.clone(),
+            source,
+        }
     }
 
     pub(crate) fn failed(&self, error: millstream_storage::Error) -> Error {
         if self.is_moving.load(Ordering::Acquire) {
-            return Error::Closed { name: self.name.clone() };
+            return Error::Closed {
+                name: self.name.clone(),
+            };
         }
-        Error::Storage { name: self.name.clone(), source: Arc::new(error) }
+        Error::Storage {
+            name: self.name.clone(),
+            source: Arc::new(error),
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Ports to the other nodes of the cluster: the controller, and the brokers that lead the partitions which this broker
-//! follows.
+//! Ports to the other nodes of the cluster: the controller, and the brokers that lead the
+//! partitions which this broker follows.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -20,22 +20,25 @@ pub struct ClusterPorts {
 /// The controller, on this node or another one.
 #[async_trait]
 pub trait Controller: Send + Sync {
-    /// Requests changes of in-sync replicas. Returns one result per change, after the image of this node has the
-    /// accepted ones.
+    /// Requests changes of in-sync replicas. Returns one result per change, after the image of this
+    /// node has the accepted ones.
     ///
     /// # Errors
     /// The controller did not answer. Some or all changes may have been applied.
-    async fn alter_isr(&self, changes: Vec<IsrChange>)
-    -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String>;
+    async fn alter_isr(
+        &self,
+        changes: Vec<IsrChange>,
+    ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String>;
 
-    /// Describes logs of this broker. Returns whether all reports were of the current leader epochs, after the image of
-    /// this node has their effects.
+    /// Describes logs of this broker. Returns whether all reports were of the current leader
+    /// epochs, after the image of this node has their effects.
     ///
     /// # Errors
     /// The controller did not answer.
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String>;
 
-    /// Marks replicas of this broker as offline or online. Returns after the image of this node has the effects.
+    /// Marks replicas of this broker as offline or online. Returns after the image of this node has
+    /// the effects.
     ///
     /// # Errors
     /// The controller did not answer.
@@ -76,7 +79,8 @@ pub trait LeaderSession: Send {
 
 #[derive(Debug, Clone)]
 pub struct ReplicaFetch {
-    /// All partitions that are followed now. The session sends only what has changed since the last fetch.
+    /// All partitions that are followed now. The session sends only what has changed since the last
+    /// fetch.
     pub partitions: Vec<FetchPosition>,
     /// Time that the leader may wait for records.
     pub max_wait: Duration,
@@ -106,7 +110,8 @@ pub struct ReplicaFetched {
 
 #[derive(Debug, Clone)]
 pub struct ReplicaRecords {
-    /// Consecutive batches from the position on. They are not checked yet. Empty if only the offsets below have changed.
+    /// Consecutive batches from the position on. They are not checked yet. Empty if only the
+    /// offsets below have changed.
     pub records: Bytes,
     /// High watermark of the leader.
     pub high_watermark: Offset,
@@ -119,10 +124,13 @@ pub struct ReplicaRecords {
 /// Reason why a follower gets no records.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaRefused {
-    /// The logs differ. The follower has to truncate its log to `end_offset`, or to the end of `epoch` in its own log if
-    /// that is lower (KIP-595).
+    /// The logs differ. The follower has to truncate its log to `end_offset`, or to the end of
+    /// `epoch` in its own log if that is lower (KIP-595).
     #[error("the logs differ after offset {end_offset}, which ends epoch {epoch}")]
-    Diverged { epoch: LeaderEpoch, end_offset: Offset },
+    Diverged {
+        epoch: LeaderEpoch,
+        end_offset: Offset,
+    },
     /// The leader's log does not contain the position. It begins at `log_start`.
     #[error("the position is outside of the leader's log, which begins at {log_start}")]
     OutOfRange { log_start: Offset },

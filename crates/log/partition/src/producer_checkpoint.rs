@@ -1,4 +1,5 @@
-//! Codec of the producer state that the log stores with each checkpoint. The log checks its integrity.
+//! Codec of the producer state that the log stores with each checkpoint. The log checks its
+//! integrity.
 //!
 //! ```text
 //! producers i32, of each:   id i64 | epoch i16 | coordinator epoch i32 | last timestamp i64 | open transaction's first offset i64 or -1
@@ -53,7 +54,10 @@ fn read(content: &mut Bytes) -> Result<Memory, TryGetError> {
         memory.producers.push(producer(content)?);
     }
     for _ in 0..content.try_get_i32()? {
-        memory.ended.push((Offset(content.try_get_i64()?), Offset(content.try_get_i64()?)));
+        memory.ended.push((
+            Offset(content.try_get_i64()?),
+            Offset(content.try_get_i64()?),
+        ));
     }
     Ok(memory)
 }
@@ -64,7 +68,8 @@ fn producer(content: &mut Bytes) -> Result<FullProducerState, TryGetError> {
         epoch: ProducerEpoch(content.try_get_i16()?),
         coordinator_epoch: content.try_get_i32()?,
         last_timestamp: TimestampMs(content.try_get_i64()?),
-        current_txn_first_offset: Some(Offset(content.try_get_i64()?)).filter(|&offset| offset != Offset::NONE),
+        current_txn_first_offset: Some(Offset(content.try_get_i64()?))
+            .filter(|&offset| offset != Offset::NONE),
         batches: Vec::new(),
     };
     for _ in 0..content.try_get_i32()? {
@@ -97,7 +102,10 @@ mod tests {
             coordinator_epoch: -1,
             current_txn_first_offset: (id % 2 == 0).then_some(Offset(40 + id)),
         };
-        Memory { producers: (0..producers).map(producer).collect(), ended: vec![(Offset(7), Offset(9))] }
+        Memory {
+            producers: (0..producers).map(producer).collect(),
+            ended: vec![(Offset(7), Offset(9))],
+        }
     }
 
     #[test]
@@ -114,6 +122,9 @@ mod tests {
 
     #[test]
     fn a_wrong_count_allocates_no_memory() {
-        assert_eq!(decode(Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0, 0])), None);
+        assert_eq!(
+            decode(Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0, 0])),
+            None
+        );
     }
 }

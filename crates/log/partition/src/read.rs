@@ -16,7 +16,11 @@ impl PartitionHandle {
     pub async fn read(&self, request: ReadRequest) -> Result<Read, Error> {
         let partition = &*self.0;
         self.check_leads(request.leader_epoch)?;
-        partition.replica.lock().check_readable(request.from).map_err(|error| partition.refused(error))?;
+        partition
+            .replica
+            .lock()
+            .check_readable(request.from)
+            .map_err(|error| partition.refused(error))?;
         partition.meter.fetch_requests.inc();
         let bounds = partition.bounds();
         let below = bounds.end(request.isolation);
@@ -26,19 +30,43 @@ impl PartitionHandle {
         match partition.read_local(request, below).await {
             Ok(read) => Ok(from_slice(read, bounds)),
             Err(millstream_storage::Error::NotLocal { local_start, .. }) => {
-                match Box::pin(read_cold(partition, request, Bounds { local_start, ..bounds })).await? {
+                match Box::pin(read_cold(
+                    partition,
+                    request,
+                    Bounds {
+                        local_start,
+                        ..bounds
+                    },
+                ))
+                .await?
+                {
                     Some(read) => Ok(read),
                     None => {
-                        let local = Box::pin(partition.read_local(ReadRequest { from: local_start, ..request }, below));
-                        local.await.map(|read| from_slice(read, bounds)).map_err(|error| partition.failed(error))
+                        let local = Box::pin(partition.read_local(
+                            ReadRequest {
+                                from: local_start,
+                                ..request
+                            },
+                            below,
+                        ));
+                        local
+                            .await
+                            .map(|read| from_slice(read, bounds))
+                            .map_err(|error| partition.failed(error))
                     }
                 }
             }
-            // Retention or DeleteRecords may have moved the log start offset after the check, without an update of the
-            // replica yet.
+            // Retention or DeleteRecords may have moved the log start offset after the check,
+            // without an update of the replica yet.
             Err(millstream_storage::Error::OutOfRange { offset, start, end }) => {
                 partition.update_log_start();
-                Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset, start, end }))
+                Err(
+                    partition.refused(millstream_replica::Error::OffsetOutOfRange {
+                        offset,
+                        start,
+                        end,
+                    }),
+                )
             }
             Err(error) => {
                 let error = partition.failed(error);
@@ -48,38 +76,60 @@ impl PartitionHandle {
                 // The object store may have an intact copy of a damaged batch.
                 let is_tiered = request.from.0 < partition.tiered_to.load(Ordering::Acquire);
                 if error.kind() == ErrorKind::Corrupt && partition.cold.is_some() && is_tiered {
-                    return Box::pin(read_cold(partition, request, bounds)).await.ok().flatten().ok_or(error);
+                    return Box::pin(read_cold(partition, request, bounds))
+                        .await
+                        .ok()
+                        .flatten()
+                        .ok_or(error);
                 }
                 Err(error)
             }
         }
     }
 
-    /// Looks up an offset. `epoch` is the epoch that the caller considers current; `NONE` skips the check. Returns
-    /// `None` if no record matches.
+    /// Looks up an offset. `epoch` is the epoch that the caller considers current; `NONE` skips the
+    /// check. Returns `None` if no record matches.
     ///
     /// # Errors
     /// `Replica` for epochs and leadership; `Storage`; `Cold`.
-    pub async fn offset_for_time(&self, query: TimeQuery, epoch: LeaderEpoch) -> Result<Option<OffsetAt>, Error> {
+    pub async fn offset_for_time(
+        &self,
+        query: TimeQuery,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<OffsetAt>, Error> {
         let partition = &*self.0;
         self.check_leads(epoch)?;
         let bounds = partition.bounds();
-        let at =
-            |offset: Offset| OffsetAt { offset, timestamp: TimestampMs::NONE, leader_epoch: self.epoch_at(offset) };
+        let at = |offset: Offset| OffsetAt {
+            offset,
+            timestamp: TimestampMs::NONE,
+            leader_epoch: self.epoch_at(offset),
+        };
         Ok(match query {
             TimeQuery::Earliest => Some(at(bounds.log_start)),
             TimeQuery::EarliestLocal => Some(at(bounds.local_start)),
             TimeQuery::Latest(isolation) => {
                 let offset = bounds.end(isolation);
-                Some(OffsetAt { offset, timestamp: TimestampMs::NONE, leader_epoch: bounds.leader_epoch })
+                Some(OffsetAt {
+                    offset,
+                    timestamp: TimestampMs::NONE,
+                    leader_epoch: bounds.leader_epoch,
+                })
             }
             TimeQuery::LatestTiered => {
                 let tiered_to = Offset(partition.tiered_to.load(Ordering::Acquire));
                 (tiered_to > Offset::ZERO).then(|| at(Offset(tiered_to.0 - 1)))
             }
             TimeQuery::MaxTimestamp => {
-                let found = partition.log.offset_of_max_timestamp().await.map_err(|error| partition.failed(error))?;
-                found.map(|(offset, timestamp)| OffsetAt { timestamp, ..at(offset) })
+                let found = partition
+                    .log
+                    .offset_of_max_timestamp()
+                    .await
+                    .map_err(|error| partition.failed(error))?;
+                found.map(|(offset, timestamp)| OffsetAt {
+                    timestamp,
+                    ..at(offset)
+                })
             }
             TimeQuery::At(time) => self.first_at(time, bounds).await?,
         })
@@ -87,68 +137,159 @@ impl PartitionHandle {
 
     async fn first_at(&self, time: TimestampMs, bounds: Bounds) -> Result<Option<OffsetAt>, Error> {
         let partition = &*self.0;
-        if let Some(cold) = partition.cold.as_ref().filter(|_| bounds.log_start < bounds.local_start) {
-            let held =
-                cold.check_coverage(partition.id, bounds.log_start..bounds.local_start, bounds.local_start).await;
+        if let Some(cold) = partition
+            .cold
+            .as_ref()
+            .filter(|_| bounds.log_start < bounds.local_start)
+        {
+            let held = cold
+                .check_coverage(
+                    partition.id,
+                    bounds.log_start..bounds.local_start,
+                    bounds.local_start,
+                )
+                .await;
             held.map_err(|error| failed_cold(partition, error))?;
-            let found =
-                cold.offset_for_time(partition.id, time).await.map_err(|error| failed_cold(partition, error))?;
+            let found = cold
+                .offset_for_time(partition.id, time)
+                .await
+                .map_err(|error| failed_cold(partition, error))?;
             // For records that are both cold and local, the local lookup is used.
-            if let Some(found) = found.filter(|found| (bounds.log_start..bounds.local_start).contains(&found.offset)) {
+            if let Some(found) =
+                found.filter(|found| (bounds.log_start..bounds.local_start).contains(&found.offset))
+            {
                 return Ok(Some(found));
             }
         }
-        let found = partition.log.offset_for_time(time).await.map_err(|error| partition.failed(error))?;
+        let found = partition
+            .log
+            .offset_for_time(time)
+            .await
+            .map_err(|error| partition.failed(error))?;
         let found = found.filter(|(offset, _)| *offset < bounds.high_watermark);
-        Ok(found.map(|(offset, timestamp)| OffsetAt { offset, timestamp, leader_epoch: self.epoch_at(offset) }))
+        Ok(found.map(|(offset, timestamp)| OffsetAt {
+            offset,
+            timestamp,
+            leader_epoch: self.epoch_at(offset),
+        }))
     }
 
     fn epoch_at(&self, offset: Offset) -> LeaderEpoch {
         let epochs = self.0.log.epochs();
-        epochs.at(offset).or_else(|| epochs.iter().next().map(|(epoch, _)| epoch)).unwrap_or(LeaderEpoch::NONE)
+        epochs
+            .at(offset)
+            .or_else(|| epochs.iter().next().map(|(epoch, _)| epoch))
+            .unwrap_or(LeaderEpoch::NONE)
     }
 }
 
 fn from_slice((slice, aborted): (Slice, Vec<AbortedTxn>), bounds: Bounds) -> Read {
     let len = slice.len();
-    let records = slice.records.filter(|range| range.len > 0).map(Chunk::File).into_iter().collect();
-    Read { records, len, bounds, aborted }
+    let records = slice
+        .records
+        .filter(|range| range.len > 0)
+        .map(Chunk::File)
+        .into_iter()
+        .collect();
+    Read {
+        records,
+        len,
+        bounds,
+        aborted,
+    }
 }
 
 const fn empty_read(bounds: Bounds) -> Read {
-    Read { records: Vec::new(), len: 0, bounds, aborted: Vec::new() }
+    Read {
+        records: Vec::new(),
+        len: 0,
+        bounds,
+        aborted: Vec::new(),
+    }
 }
 
-/// Reads from the object store. Returns `None` if the offsets from there to the local log have no records.
-async fn read_cold(partition: &Partition, request: ReadRequest, bounds: Bounds) -> Result<Option<Read>, Error> {
-    let ReadRequest { from, max_bytes, at_least_one, .. } = request;
+/// Reads from the object store. Returns `None` if the offsets from there to the local log have no
+/// records.
+async fn read_cold(
+    partition: &Partition,
+    request: ReadRequest,
+    bounds: Bounds,
+) -> Result<Option<Read>, Error> {
+    let ReadRequest {
+        from,
+        max_bytes,
+        at_least_one,
+        ..
+    } = request;
     let Some(cold) = &partition.cold else {
-        let (start, end) = (bounds.local_start, bounds.log_end);
-        return Err(partition.refused(millstream_replica::Error::OffsetOutOfRange { offset: from, start, end }));
+        let start = bounds.local_start;
+        let end = bounds.log_end;
+        return Err(
+            partition.refused(millstream_replica::Error::OffsetOutOfRange {
+                offset: from,
+                start,
+                end,
+            }),
+        );
     };
     if max_bytes == 0 && !at_least_one {
         return Ok(Some(empty_read(bounds)));
     }
     let failed = |error| failed_cold(partition, error);
-    cold.check_coverage(partition.id, from..bounds.local_start.max(from + 1), from + 1).await.map_err(failed)?;
-    let bytes = cold.read(partition.id, from, max_bytes).await.map_err(failed)?.unwrap_or_default();
+    cold.check_coverage(
+        partition.id,
+        from..bounds.local_start.max(from + 1),
+        from + 1,
+    )
+    .await
+    .map_err(failed)?;
+    let bytes = cold
+        .read(partition.id, from, max_bytes)
+        .await
+        .map_err(failed)?
+        .unwrap_or_default();
     let batches = split(bytes.clone()).map_err(|error| failed(damaged(&error)))?;
-    let first = batches.first().map_or(bounds.local_start, Batch::base_offset);
-    partition.log.check_not_missing(from..first).map_err(|error| partition.failed(error))?;
-    let Some(next) = batches.last().map(Batch::next_offset) else { return Ok(None) };
+    let first = batches
+        .first()
+        .map_or(bounds.local_start, Batch::base_offset);
+    partition
+        .log
+        .check_not_missing(from..first)
+        .map_err(|error| partition.failed(error))?;
+    let Some(next) = batches.last().map(Batch::next_offset) else {
+        return Ok(None);
+    };
     let mut aborted = Vec::new();
     if request.isolation == Isolation::ReadCommitted {
-        // The store has the markers of its segments even if their local indexes were lost. Later markers are only local.
-        aborted = cold.aborted(partition.id, from..next).await.map_err(failed)?;
-        aborted.extend(partition.log.aborted(from, next).await.map_err(|error| partition.failed(error))?);
+        // The store has the markers of its segments even if their local indexes were lost. Later
+        // markers are only local.
+        aborted = cold
+            .aborted(partition.id, from..next)
+            .await
+            .map_err(failed)?;
+        aborted.extend(
+            partition
+                .log
+                .aborted(from, next)
+                .await
+                .map_err(|error| partition.failed(error))?,
+        );
         aborted.sort_by_key(|txn| txn.last_offset);
         aborted.dedup();
     }
-    Ok(Some(Read { len: bytes.len(), records: vec![Chunk::Bytes(bytes)], aborted, ..empty_read(bounds) }))
+    Ok(Some(Read {
+        len: bytes.len(),
+        records: vec![Chunk::Bytes(bytes)],
+        aborted,
+        ..empty_read(bounds)
+    }))
 }
 
 fn damaged(error: &millstream_record::Error) -> ColdError {
-    ColdError { kind: ErrorKind::Corrupt, message: format!("the copy in the object store is damaged: {error}") }
+    ColdError {
+        kind: ErrorKind::Corrupt,
+        message: format!("the copy in the object store is damaged: {error}"),
+    }
 }
 
 impl Partition {
@@ -157,18 +298,30 @@ impl Partition {
         request: ReadRequest,
         below: Offset,
     ) -> Result<(Slice, Vec<AbortedTxn>), millstream_storage::Error> {
-        let ReadRequest { from, max_bytes, at_least_one, isolation, .. } = request;
+        let ReadRequest {
+            from,
+            max_bytes,
+            at_least_one,
+            isolation,
+            ..
+        } = request;
         let read = || async {
             match isolation {
-                Isolation::ReadCommitted => self.log.read_committed(from, below, max_bytes, at_least_one).await,
-                Isolation::ReadUncommitted | Isolation::LogEnd => {
-                    self.log.read(from, below, max_bytes, at_least_one).await.map(|slice| (slice, Vec::new()))
+                Isolation::ReadCommitted => {
+                    self.log
+                        .read_committed(from, below, max_bytes, at_least_one)
+                        .await
                 }
+                Isolation::ReadUncommitted | Isolation::LogEnd => self
+                    .log
+                    .read(from, below, max_bytes, at_least_one)
+                    .await
+                    .map(|slice| (slice, Vec::new())),
             }
         };
         match read().await {
-            // A batch header is damaged, here or in a later batch. After the log has located the damage, the batches
-            // around it are readable.
+            // A batch header is damaged, here or in a later batch. After the log has located the
+            // damage, the batches around it are readable.
             Err(millstream_storage::Error::Corrupt { offsets: None, .. }) => {
                 // Boxed to keep the future of every fetch small.
                 Box::pin(async {
@@ -183,5 +336,8 @@ impl Partition {
 }
 
 fn failed_cold(partition: &Partition, source: ColdError) -> Error {
-    Error::Cold { name: partition.name.clone(), source }
+    Error::Cold {
+        name: partition.name.clone(),
+        source,
+    }
 }

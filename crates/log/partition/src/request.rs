@@ -19,8 +19,8 @@ pub enum Origin {
     Client,
     /// A coordinator that writes to its internal topic. Size and timestamp limits do not apply.
     Coordinator,
-    /// A task or connector of this node. The checks are those of a client, but the batches are trusted to be well
-    /// formed.
+    /// A task or connector of this node. The checks are those of a client, but the batches are
+    /// trusted to be well formed.
     Internal,
 }
 
@@ -29,7 +29,8 @@ pub struct AppendOptions {
     /// Replicas that must have the records before the append is answered.
     pub acks: Acks,
     pub origin: Origin,
-    /// Time to wait for the in-sync replicas. After a timeout the outcome is unknown; the append has not failed.
+    /// Time to wait for the in-sync replicas. After a timeout the outcome is unknown; the append
+    /// has not failed.
     pub timeout: Duration,
     /// Epoch that the caller considers current. `NONE` skips the check.
     pub leader_epoch: LeaderEpoch,
@@ -127,11 +128,19 @@ pub struct ReadRequest {
 }
 
 impl ReadRequest {
-    /// Creates a request for committed records from `from` on: at least one batch, and otherwise at most `max_bytes`.
+    /// Creates a request for committed records from `from` on: at least one batch, and otherwise at
+    /// most `max_bytes`.
     #[must_use]
     pub const fn new(from: Offset, max_bytes: usize) -> Self {
-        let (leader_epoch, isolation) = (LeaderEpoch::NONE, Isolation::ReadCommitted);
-        Self { from, max_bytes, at_least_one: true, leader_epoch, isolation }
+        let leader_epoch = LeaderEpoch::NONE;
+        let isolation = Isolation::ReadCommitted;
+        Self {
+            from,
+            max_bytes,
+            at_least_one: true,
+            leader_epoch,
+            isolation,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Applies the quorum's image. Roles of open replicas change at once, in memory. Logs are opened and removed by another
-//! task, so that no change of a leader waits for a disk.
+//! Applies the quorum's image. Roles of open replicas change at once, in memory. Logs are opened
+//! and removed by another task, so that no change of a leader waits for a disk.
 //!
 //! ```text
 //!   image --> Roles --lead | follow--> Partition
@@ -47,14 +47,25 @@ pub(crate) struct Roles {
 impl Roles {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let image = shared.image.clone();
-        Self { shared, image, applied: BTreeMap::new() }
+        Self {
+            shared,
+            image,
+            applied: BTreeMap::new(),
+        }
     }
 
-    /// Scans the data folders. An unusable folder is marked as offline, except for the first one, which the node needs.
+    /// Scans the data folders. An unusable folder is marked as offline, except for the first one,
+    /// which the node needs.
     pub(crate) async fn begin(&mut self) -> Result<(), Error> {
         self.wait_for_registration().await;
-        let (shared, image) = (&self.shared, self.image.borrow().clone());
-        for folder in shared.folders.all().iter().filter(|folder| folder.is_online()) {
+        let shared = &self.shared;
+        let image = self.image.borrow().clone();
+        for folder in shared
+            .folders
+            .all()
+            .iter()
+            .filter(|folder| folder.is_online())
+        {
             match scan::run(shared, &image, folder).await {
                 Err(error) if folder.index == 0 => return Err(error),
                 Err(error) => drop(folder.fail(error.to_string())),
@@ -62,7 +73,9 @@ impl Roles {
             }
         }
         let is_known = |id: TopicPartition| {
-            image.topic(id.topic).is_some_and(|topic| is_local(&shared.config, topic, id.partition))
+            image
+                .topic(id.topic)
+                .is_some_and(|topic| is_local(&shared.config, topic, id.partition))
         };
         shared.folders.retain(is_known);
         log_dir_moves::resolve(shared, true).await;
@@ -70,12 +83,20 @@ impl Roles {
         Ok(())
     }
 
-    /// Waits until the image has this broker's registration. The image of a node that was restarted is older at first, and
-    /// replicas of topics that it does not have yet would look like remains of deleted topics.
+    /// Waits until the image has this broker's registration. The image of a node that was restarted
+    /// is older at first, and replicas of topics that it does not have yet would look like remains
+    /// of deleted topics.
     async fn wait_for_registration(&mut self) {
-        let Some(cluster) = &self.shared.cluster else { return };
-        let (local, epoch) = (self.shared.config.local, cluster.controller.broker_epoch());
-        let is_registered = |image: &Arc<Image>| image.broker(local).is_some_and(|broker| broker.epoch >= epoch);
+        let Some(cluster) = &self.shared.cluster else {
+            return;
+        };
+        let local = self.shared.config.local;
+        let epoch = cluster.controller.broker_epoch();
+        let is_registered = |image: &Arc<Image>| {
+            image
+                .broker(local)
+                .is_some_and(|broker| broker.epoch >= epoch)
+        };
         // The sender lives as long as the quorum, which stops after the partitions.
         let _ = self.image.wait_for(is_registered).await;
     }
@@ -103,28 +124,49 @@ impl Roles {
         }
     }
 
-    /// Applies the latest image to the open replicas. Returns the logs that have to be opened or removed.
+    /// Applies the latest image to the open replicas. Returns the logs that have to be opened or
+    /// removed.
     fn apply_latest(&mut self) -> LogChanges {
         let image = self.image.borrow_and_update().clone();
-        let (shared, mut changes, mut has_new_leaders) = (self.shared.clone(), LogChanges::default(), false);
-        let gone: Vec<TopicId> = self.applied.keys().copied().filter(|topic| image.topic(*topic).is_none()).collect();
-        for topic in gone.into_iter().filter_map(|topic| self.applied.remove(&topic)) {
-            changes.removed.extend(local_partitions(&shared.config, &topic).map(|index| (topic.clone(), index)));
+        let shared = self.shared.clone();
+        let mut changes = LogChanges::default();
+        let mut has_new_leaders = false;
+        let gone: Vec<TopicId> = self
+            .applied
+            .keys()
+            .copied()
+            .filter(|topic| image.topic(*topic).is_none())
+            .collect();
+        for topic in gone
+            .into_iter()
+            .filter_map(|topic| self.applied.remove(&topic))
+        {
+            changes.removed.extend(
+                local_partitions(&shared.config, &topic).map(|index| (topic.clone(), index)),
+            );
         }
         for topic in image.topics() {
-            if self.applied.get(&topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+            if self
+                .applied
+                .get(&topic.id)
+                .is_some_and(|known| Arc::ptr_eq(known, topic))
+            {
                 continue;
             }
             let before = self.applied.insert(topic.id, topic.clone());
             for index in local_partitions(&shared.config, topic) {
                 match open(&shared, TopicPartition::new(topic.id, index)) {
-                    Some(_) if before.as_ref().is_some_and(|before| is_unchanged(before, topic, index)) => {}
+                    Some(_)
+                        if before
+                            .as_ref()
+                            .is_some_and(|before| is_unchanged(before, topic, index)) => {}
                     Some(replica) => has_new_leaders |= apply_assignment(&shared, &replica.0),
                     None => changes.assigned.push((topic.clone(), index)),
                 }
             }
-            let before =
-                before.into_iter().flat_map(|before| local_partitions(&shared.config, &before).collect::<Vec<_>>());
+            let before = before
+                .into_iter()
+                .flat_map(|before| local_partitions(&shared.config, &before).collect::<Vec<_>>());
             for index in before.filter(|index| !is_local(&shared.config, topic, *index)) {
                 if let Some(replica) = open(&shared, TopicPartition::new(topic.id, index)) {
                     apply_assignment(&shared, &replica.0);
@@ -181,7 +223,15 @@ async fn change_logs(shared: &Arc<Shared>, changes: LogChanges, shutdown_state: 
     health::check_others(shared).await;
     let mut assigned = changes.assigned;
     assigned.retain(|(topic, index)| is_assigned(shared, TopicPartition::new(topic.id, *index)));
-    shared.folders.choose(assigned.iter().map(|(topic, index)| TopicPartition::new(topic.id, *index)), &[]).await;
+    shared
+        .folders
+        .choose(
+            assigned
+                .iter()
+                .map(|(topic, index)| TopicPartition::new(topic.id, *index)),
+            &[],
+        )
+        .await;
     open::run_in_batches(shared, assigned, PartitionOperation::Open(shutdown_state)).await;
     maintenance::update_gauges(shared);
     shared.changed();
@@ -201,7 +251,9 @@ async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
     shared.closed_logs.lock().remove(&id);
     let slot = shared.partitions.write().remove(&id);
     shared.folders.forget([id]);
-    let Some(Slot::Open(replica)) = slot else { return };
+    let Some(Slot::Open(replica)) = slot else {
+        return;
+    };
     replica.0.close();
     if let Err(error) = replica.0.log.delete().await {
         tracing::error!(partition = %replica.0.name, %error, "could not delete the log of a partition that is not on this broker any more; the next start sets it aside");
@@ -210,21 +262,34 @@ async fn remove(shared: &Shared, topic: &Topic, index: PartitionIndex) {
 
 /// Returns whether the latest image assigns the partition to this broker.
 fn is_assigned(shared: &Shared, id: TopicPartition) -> bool {
-    shared.image.borrow().topic(id.topic).is_some_and(|topic| is_local(&shared.config, topic, id.partition))
+    shared
+        .image
+        .borrow()
+        .topic(id.topic)
+        .is_some_and(|topic| is_local(&shared.config, topic, id.partition))
 }
 
 pub(crate) fn is_local(config: &Config, topic: &Topic, index: PartitionIndex) -> bool {
-    topic.partition(index).is_some_and(|partition| partition.replicas.contains(&config.local))
+    topic
+        .partition(index)
+        .is_some_and(|partition| partition.replicas.contains(&config.local))
 }
 
 /// Returns whether two versions of a topic share their options and the state of a partition.
 fn is_unchanged(before: &Topic, now: &Topic, index: PartitionIndex) -> bool {
     let states = before.partition(index).zip(now.partition(index));
-    Arc::ptr_eq(&before.config, &now.config) && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
+    Arc::ptr_eq(&before.config, &now.config)
+        && states.is_some_and(|(before, now)| std::ptr::eq(before, now))
 }
 
-pub(crate) fn local_partitions<'a>(config: &'a Config, topic: &'a Topic) -> impl Iterator<Item = PartitionIndex> + 'a {
-    topic.partitions().filter(|(_, partition)| partition.replicas.contains(&config.local)).map(|(index, _)| index)
+pub(crate) fn local_partitions<'a>(
+    config: &'a Config,
+    topic: &'a Topic,
+) -> impl Iterator<Item = PartitionIndex> + 'a {
+    topic
+        .partitions()
+        .filter(|(_, partition)| partition.replicas.contains(&config.local))
+        .map(|(index, _)| index)
 }
 
 pub(crate) fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandle> {
@@ -234,8 +299,8 @@ pub(crate) fn open(shared: &Shared, id: TopicPartition) -> Option<PartitionHandl
     }
 }
 
-/// Applies the state and the options that a partition has in the latest image to its replica. Returns whether the leader
-/// has changed.
+/// Applies the state and the options that a partition has in the latest image to its replica.
+/// Returns whether the leader has changed.
 pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> bool {
     if shared.unreported_losses.lock().contains(&partition.id) {
         return false;
@@ -243,8 +308,12 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
     // Without the lock, one of two callers could apply an older image after a newer one.
     let _guard = shared.assignment_lock.lock();
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();
-    let state = topic.as_ref().and_then(|topic| Some((topic, topic.partition(partition.id.partition)?)));
-    let Some((topic, state)) = state else { return false };
+    let state = topic
+        .as_ref()
+        .and_then(|topic| Some((topic, topic.partition(partition.id.partition)?)));
+    let Some((topic, state)) = state else {
+        return false;
+    };
     let assignment = Assignment {
         leader: state.leader,
         leader_epoch: state.leader_epoch,
@@ -273,7 +342,8 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
     }
 }
 
-/// Starts the epoch of a new leader at the end of its log, after the last write of its earlier role.
+/// Starts the epoch of a new leader at the end of its log, after the last write of its earlier
+/// role.
 fn begin_epoch(partition: &Arc<Partition>, epoch: LeaderEpoch) {
     let owned = partition.clone();
     writer::run_eagerly(partition, "leader epoch", async move {
@@ -283,7 +353,11 @@ fn begin_epoch(partition: &Arc<Partition>, epoch: LeaderEpoch) {
             replica.is_leader() && replica.leader_epoch() == epoch
         };
         // The first append would also start the epoch, but followers need the epoch earlier.
-        let begun = if is_current { owned.log.assign_epoch(epoch).await } else { Ok(()) };
+        let begun = if is_current {
+            owned.log.assign_epoch(epoch).await
+        } else {
+            Ok(())
+        };
         turn.drain();
         if let Err(error) = begun {
             tracing::warn!(partition = %owned.name, %error, "could not start a leader epoch");

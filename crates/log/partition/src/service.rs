@@ -13,8 +13,8 @@ use crate::maintenance::scrub::Scrubber;
 use crate::maintenance::{cleaner, scrub};
 use crate::roles::{PendingLogChanges, Roles};
 use crate::{
-    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, lost_records, maintenance, meter,
-    offline_replicas, roles, synced_topics,
+    ClusterPorts, ColdReader, Error, FolderStatus, Folders, PartitionHandle, lost_records,
+    maintenance, meter, offline_replicas, roles, synced_topics,
 };
 use futures::future::join_all;
 use millstream_metadata::Image;
@@ -57,7 +57,8 @@ pub(crate) struct Shared {
     pub(crate) isr_changes: Arc<IsrChanges>,
     pub(crate) image: watch::Receiver<Arc<Image>>,
     pub(crate) partitions: RwLock<BTreeMap<TopicPartition, Slot>>,
-    /// High watermarks from the checkpoints of the last process. Entries are removed as logs are opened.
+    /// High watermarks from the checkpoints of the last process. Entries are removed as logs are
+    /// opened.
     pub(crate) high_watermarks: Mutex<checkpoint_file::Offsets>,
     /// Checkpointed high watermarks by topic id. A log never assigns an offset below its entry.
     pub(crate) committed_ends: Mutex<checkpoint_file::Offsets>,
@@ -65,7 +66,8 @@ pub(crate) struct Shared {
     pub(crate) closed_logs: Mutex<BTreeMap<TopicPartition, reopen::ClosedLog>>,
     /// Replicas that have lost records. They get no role until the controller knows that.
     pub(crate) unreported_losses: Mutex<BTreeSet<TopicPartition>>,
-    /// Topics whose logs sync every write, because the stored list of `synced_topics.rs` may name them.
+    /// Topics whose logs sync every write, because the stored list of `synced_topics.rs` may name
+    /// them.
     pub(crate) synced_topics: Mutex<BTreeSet<TopicId>>,
     pub(crate) cleaners: Cleaners,
     pub(crate) scrubber: Scrubber,
@@ -85,18 +87,25 @@ pub(crate) struct Shared {
 /// State of a partition that is assigned to this broker.
 pub(crate) enum Slot {
     Open(PartitionHandle),
-    /// The log could not be opened. `folders/reopen.rs` retries after a disk error, and the next change of the metadata after other errors.
+    /// The log could not be opened. `folders/reopen.rs` retries after a disk error, and the next
+    /// change of the metadata after other errors.
     Failed(Error),
 }
 
 impl Partitions {
-    /// Opens the logs of all partitions that the image assigns to this broker, then follows the image. If a log cannot
-    /// be opened, only its partition fails.
+    /// Opens the logs of all partitions that the image assigns to this broker, then follows the
+    /// image. If a log cannot be opened, only its partition fails.
     ///
     /// # Errors
     /// The first data folder is unusable.
     pub async fn start(config: Config, folders: Folders, deps: Deps) -> Result<Self, Error> {
-        let Deps { runtime, metrics, image, cold, cluster } = deps;
+        let Deps {
+            runtime,
+            metrics,
+            image,
+            cold,
+            cluster,
+        } = deps;
         let tasks = runtime.tasks.child();
         let cleaners = Cleaners::new(config.cleaner, &runtime, &tasks);
         let scrubber = Scrubber::new(config.scrub, &runtime, &tasks);
@@ -144,7 +153,10 @@ impl Partitions {
         roles.open_all().await;
         log_dir_moves::restart_interrupted(&shared);
         shared.tasks.spawn("roles follow the image", roles.run());
-        shared.tasks.spawn("logs follow the image", roles::run_log_changes(shared.clone()));
+        shared.tasks.spawn(
+            "logs follow the image",
+            roles::run_log_changes(shared.clone()),
+        );
         maintenance::spawn(&shared);
         isr_changes::spawn(&shared);
         lost_records::spawn(&shared);
@@ -166,27 +178,53 @@ impl Partitions {
             None => {}
         }
         let image = self.0.image.borrow();
-        let is_local = image.partition(partition).is_some_and(|state| state.replicas.contains(&self.0.config.local));
-        Err(if is_local { Error::NotOpen { partition } } else { Error::NotHere { partition } })
+        let is_local = image
+            .partition(partition)
+            .is_some_and(|state| state.replicas.contains(&self.0.config.local));
+        Err(if is_local {
+            Error::NotOpen { partition }
+        } else {
+            Error::NotHere { partition }
+        })
     }
 
-    /// Looks up a partition by topic name. Returns `None` if the partition does not exist on any broker.
+    /// Looks up a partition by topic name. Returns `None` if the partition does not exist on any
+    /// broker.
     ///
     /// # Errors
     /// As [`Partitions::get`].
-    pub fn named(&self, topic: &str, index: PartitionIndex) -> Result<Option<PartitionHandle>, Error> {
-        let found = self.0.image.borrow().topic_named(topic).filter(|topic| topic.partition(index).is_some()).cloned();
-        found.map(|topic| self.get(TopicPartition::new(topic.id, index))).transpose()
+    pub fn named(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+    ) -> Result<Option<PartitionHandle>, Error> {
+        let found = self
+            .0
+            .image
+            .borrow()
+            .topic_named(topic)
+            .filter(|topic| topic.partition(index).is_some())
+            .cloned();
+        found
+            .map(|topic| self.get(TopicPartition::new(topic.id, index)))
+            .transpose()
     }
 
     /// Returns a partition and waits up to `limit` until it is open.
     ///
     /// # Errors
     /// As [`Partitions::get`], after the wait.
-    pub async fn ready(&self, partition: TopicPartition, limit: Duration) -> Result<PartitionHandle, Error> {
+    pub async fn ready(
+        &self,
+        partition: TopicPartition,
+        limit: Duration,
+    ) -> Result<PartitionHandle, Error> {
         let mut changes = self.changes();
         let opened = async {
-            while matches!(self.get(partition), Err(Error::NotOpen { .. } | Error::NotHere { .. })) {
+            while matches!(
+                self.get(partition),
+                Err(Error::NotOpen { .. } | Error::NotHere { .. })
+            ) {
                 if changes.changed().await.is_err() {
                     return;
                 }
@@ -206,7 +244,8 @@ impl Partitions {
         self.0.open()
     }
 
-    /// Counter that increases whenever a partition is opened or closed here or its leadership changes.
+    /// Counter that increases whenever a partition is opened or closed here or its leadership
+    /// changes.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
@@ -227,15 +266,18 @@ impl Partitions {
         }
     }
 
-    /// Names of the partitions with damaged or missing records, and of those that could not be opened, each with its
-    /// problem: at most `limit`.
+    /// Names of the partitions with damaged or missing records, and of those that could not be
+    /// opened, each with its problem: at most `limit`.
     #[must_use]
     pub fn problems(&self, limit: usize) -> Vec<(String, String)> {
         let ids: Vec<TopicPartition> = self.0.partitions.read().keys().copied().collect();
         let image = self.0.image.borrow().clone();
         let named = |id: TopicPartition| {
             let topic = image.topic(id.topic)?;
-            Some((millstream_storage::folder_name(&topic.name, id.partition), self.problem(id)?))
+            Some((
+                millstream_storage::folder_name(&topic.name, id.partition),
+                self.problem(id)?,
+            ))
         };
         ids.into_iter().filter_map(named).take(limit).collect()
     }
@@ -248,12 +290,28 @@ impl Partitions {
 
     /// Applies retention now instead of at the next interval.
     pub async fn retain_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| maintenance::apply_retention(&self.0, folder))).await;
+        join_all(
+            self.0
+                .folders
+                .all()
+                .iter()
+                .map(|folder| maintenance::apply_retention(&self.0, folder)),
+        )
+        .await;
     }
 
     /// Reopens logs now that were closed after a disk failure. Returns the number of reopened logs.
     pub async fn reopen_failed_now(&self) -> usize {
-        join_all(self.0.folders.all().iter().map(|folder| reopen::reopen(&self.0, folder))).await.into_iter().sum()
+        join_all(
+            self.0
+                .folders
+                .all()
+                .iter()
+                .map(|folder| reopen::reopen(&self.0, folder)),
+        )
+        .await
+        .into_iter()
+        .sum()
     }
 
     /// Replaces the compaction settings.
@@ -263,7 +321,9 @@ impl Partitions {
 
     /// Replaces the expiration time of idempotent producers.
     pub fn set_producer_expiry(&self, expiry: Duration) {
-        self.0.producer_expiry_ms.store(milliseconds(expiry), Ordering::Relaxed);
+        self.0
+            .producer_expiry_ms
+            .store(milliseconds(expiry), Ordering::Relaxed);
     }
 
     /// Replaces the rate limit for moves between data folders.
@@ -283,22 +343,41 @@ impl Partitions {
 
     /// Syncs all logs now.
     pub async fn flush_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| maintenance::flush(&self.0, folder))).await;
+        join_all(
+            self.0
+                .folders
+                .all()
+                .iter()
+                .map(|folder| maintenance::flush(&self.0, folder)),
+        )
+        .await;
     }
 
     /// Writes checkpoints now: recovery points and producer state.
     pub async fn checkpoint_now(&self) {
-        join_all(self.0.folders.all().iter().map(|folder| maintenance::checkpoint_now(&self.0, folder))).await;
+        join_all(
+            self.0
+                .folders
+                .all()
+                .iter()
+                .map(|folder| maintenance::checkpoint_now(&self.0, folder)),
+        )
+        .await;
     }
 
-    /// Stops the service. Syncs and closes every log, and marks each data folder as cleanly shut down if it had no
-    /// error. Later appends fail.
+    /// Stops the service. Syncs and closes every log, and marks each data folder as cleanly shut
+    /// down if it had no error. Later appends fail.
     ///
     /// # Errors
     /// The first error. The next start recovers the logs of that data folder.
     pub async fn close(&self) -> Result<(), Error> {
         let in_time = self.0.tasks.stop_and_wait(STOP_LIMIT).await;
-        let closing = self.0.folders.all().iter().map(|folder| maintenance::close_folder(&self.0, folder, in_time));
+        let closing = self
+            .0
+            .folders
+            .all()
+            .iter()
+            .map(|folder| maintenance::close_folder(&self.0, folder, in_time));
         join_all(closing).await.into_iter().collect()
     }
 }

@@ -1,8 +1,10 @@
-//! Topics with `flush.messages=1`, whose replicas on this broker stay eligible as leaders after a power failure.
+//! Topics with `flush.messages=1`, whose replicas on this broker stay eligible as leaders after a
+//! power failure.
 //!
-//! The option alone does not show that a replica has its records on disk: it may have been set a moment before the failure, or
-//! while the broker was down. The broker therefore stores a list of topics for its next registration. A topic enters the list after
-//! its logs were synced, and its logs sync every write until it has left the list.
+//! The option alone does not show that a replica has its records on disk: it may have been set a
+//! moment before the failure, or while the broker was down. The broker therefore stores a list of
+//! topics for its next registration. A topic enters the list after its logs were synced, and its
+//! logs sync every write until it has left the list.
 
 use crate::service::Shared;
 use crate::{Controller, roles};
@@ -22,15 +24,25 @@ pub(crate) async fn load(shared: &Shared) {
 /// Returns the options for the logs of a topic.
 pub(crate) fn log_config(shared: &Shared, topic: &Topic) -> Arc<TopicConfig> {
     if topic.config.flush_messages > 1 && shared.synced_topics.lock().contains(&topic.id) {
-        return Arc::new(TopicConfig { flush_messages: 1, ..(*topic.config).clone() });
+        return Arc::new(TopicConfig {
+            flush_messages: 1,
+            ..(*topic.config).clone()
+        });
     }
     topic.config.clone()
 }
 
 /// Starts the task that updates the list, if the node can be part of a cluster.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
-    let Some(controller) = shared.cluster.as_ref().map(|cluster| cluster.controller.clone()) else { return };
-    let (owned, shutdown) = (shared.clone(), shared.tasks.shutdown());
+    let Some(controller) = shared
+        .cluster
+        .as_ref()
+        .map(|cluster| cluster.controller.clone())
+    else {
+        return;
+    };
+    let owned = shared.clone();
+    let shutdown = shared.tasks.shutdown();
     shared.tasks.spawn("synced topics", async move {
         let mut changes = owned.changes.subscribe();
         let mut stored = owned.synced_topics.lock().clone();
@@ -45,14 +57,23 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     });
 }
 
-/// Brings the stored list in line with the latest image. After a failure, the next change of the partitions tries again.
+/// Brings the stored list in line with the latest image. After a failure, the next change of the
+/// partitions tries again.
 async fn update(shared: &Shared, controller: &dyn Controller, stored: &mut BTreeSet<TopicId>) {
     let image = shared.image.borrow().clone();
     // An only replica is always eligible.
     let needs_entry = |topic: &&Arc<Topic>| {
-        topic.config.flush_messages == 1 && topic.partitions.iter().any(|partition| partition.replicas.len() > 1)
+        topic.config.flush_messages == 1
+            && topic
+                .partitions
+                .iter()
+                .any(|partition| partition.replicas.len() > 1)
     };
-    let wanted: BTreeSet<TopicId> = image.topics().filter(needs_entry).map(|topic| topic.id).collect();
+    let wanted: BTreeSet<TopicId> = image
+        .topics()
+        .filter(needs_entry)
+        .map(|topic| topic.id)
+        .collect();
     if wanted == *stored && wanted == *shared.synced_topics.lock() {
         return;
     }
@@ -69,15 +90,22 @@ async fn update(shared: &Shared, controller: &dyn Controller, stored: &mut BTree
     }
     *stored = next;
     let released = &std::mem::replace(&mut *shared.synced_topics.lock(), wanted.clone()) - &wanted;
-    for replica in shared.open().iter().filter(|replica| released.contains(&replica.id().topic)) {
+    for replica in shared
+        .open()
+        .iter()
+        .filter(|replica| released.contains(&replica.id().topic))
+    {
         roles::apply_assignment(shared, &replica.0);
     }
 }
 
-/// Makes the logs of a topic sync every write, and syncs their earlier records. Returns whether that worked for all of them.
+/// Makes the logs of a topic sync every write, and syncs their earlier records. Returns whether
+/// that worked for all of them.
 async fn sync_logs(shared: &Shared, topic: &Topic) -> bool {
     for index in roles::local_partitions(&shared.config, topic) {
-        let Some(replica) = roles::open(shared, TopicPartition::new(topic.id, index)) else { return false };
+        let Some(replica) = roles::open(shared, TopicPartition::new(topic.id, index)) else {
+            return false;
+        };
         // The task that applies images may not have reached this replica yet.
         roles::apply_assignment(shared, &replica.0);
         if replica.0.log.flush().await.is_err() {

@@ -1,17 +1,25 @@
-//! Transactions in a partition: verification of their first batch, markers, and reads that skip aborted transactions.
+//! Transactions in a partition: verification of their first batch, markers, and reads that skip
+//! aborted transactions.
 
-use crate::{AbortedTxn, AppendOptions, Appended, Bounds, Error, Isolation, Origin, PartitionHandle, ReadRequest};
+use crate::{
+    AbortedTxn, AppendOptions, Appended, Bounds, Error, Isolation, Origin, PartitionHandle,
+    ReadRequest,
+};
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_txn::{Guard, Marker, SnapshotEntry, VerificationRequest, Version};
 use millstream_types::{LeaderEpoch, Offset, TimestampMs};
 
 impl PartitionHandle {
-    /// Creates the append guard for a batch that starts a transaction in this partition. Call it before the request to
-    /// the transaction coordinator. Returns `None` if the transaction is already open here.
+    /// Creates the append guard for a batch that starts a transaction in this partition. Call it
+    /// before the request to the transaction coordinator. Returns `None` if the transaction is
+    /// already open here.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`.
-    pub fn verify(&self, request: &VerificationRequest) -> Result<Option<Guard>, millstream_txn::Error> {
+    pub fn verify(
+        &self,
+        request: &VerificationRequest,
+    ) -> Result<Option<Guard>, millstream_txn::Error> {
         let now = self.0.runtime.clock.now();
         self.0.producers.lock().verify(request, now)
     }
@@ -20,9 +28,20 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// As [`PartitionHandle::append`].
-    pub async fn end_transaction(&self, marker: &Marker, version: Version) -> Result<Appended, Error> {
+    pub async fn end_transaction(
+        &self,
+        marker: &Marker,
+        version: Version,
+    ) -> Result<Appended, Error> {
         let batch = marker_batch(marker, self.0.runtime.clock.now());
-        self.append(vec![batch], AppendOptions { version, ..AppendOptions::new(Origin::Coordinator) }).await
+        self.append(
+            vec![batch],
+            AppendOptions {
+                version,
+                ..AppendOptions::new(Origin::Coordinator)
+            },
+        )
+        .await
     }
 
     /// Producers with state in this partition, by id (DescribeProducers).
@@ -31,16 +50,27 @@ impl PartitionHandle {
         self.0.producers.lock().snapshot()
     }
 
-    /// Reads committed batches from `from` for internal readers: at least one, and otherwise at most `max_bytes`.
-    /// Batches of aborted transactions are returned without their records, so that the reader can advance past them.
+    /// Reads committed batches from `from` for internal readers: at least one, and otherwise at
+    /// most `max_bytes`. Batches of aborted transactions are returned without their records, so
+    /// that the reader can advance past them.
     ///
     /// # Errors
     /// As [`PartitionHandle::read_batches`].
-    pub async fn read_committed(&self, from: Offset, max_bytes: usize) -> Result<(Vec<Batch>, Bounds), Error> {
-        let request = ReadRequest { isolation: Isolation::ReadCommitted, ..ReadRequest::new(from, max_bytes) };
+    pub async fn read_committed(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<(Vec<Batch>, Bounds), Error> {
+        let request = ReadRequest {
+            isolation: Isolation::ReadCommitted,
+            ..ReadRequest::new(from, max_bytes)
+        };
         let (mut batches, read) = self.read_verified(request).await?;
         if !read.aborted.is_empty() {
-            for batch in batches.iter_mut().filter(|batch| is_aborted(batch, &read.aborted)) {
+            for batch in batches
+                .iter_mut()
+                .filter(|batch| is_aborted(batch, &read.aborted))
+            {
                 *batch = batch.without_records();
             }
         }
@@ -49,10 +79,13 @@ impl PartitionHandle {
 }
 
 fn is_aborted(batch: &Batch, aborted: &[AbortedTxn]) -> bool {
-    let within = |txn: &AbortedTxn| (txn.first_offset..txn.last_offset).contains(&batch.base_offset());
+    let within =
+        |txn: &AbortedTxn| (txn.first_offset..txn.last_offset).contains(&batch.base_offset());
     batch.is_transactional()
         && !batch.is_control()
-        && aborted.iter().any(|txn| txn.producer == batch.producer_id() && within(txn))
+        && aborted
+            .iter()
+            .any(|txn| txn.producer == batch.producer_id() && within(txn))
 }
 
 /// Creates the control batch of a transaction marker.
@@ -63,5 +96,7 @@ pub fn marker_batch(marker: &Marker, now: TimestampMs) -> Batch {
         .transactional()
         .control();
     builder.push(now, Some(&marker.key()), Some(&marker.value()), []);
-    builder.build(Offset::ZERO, LeaderEpoch::NONE).expect("one record of ten bytes fits in a batch")
+    builder
+        .build(Offset::ZERO, LeaderEpoch::NONE)
+        .expect("one record of ten bytes fits in a batch")
 }

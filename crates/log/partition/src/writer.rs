@@ -1,5 +1,5 @@
-//! The combining writer: the first caller drains the queue for all others, so appends are ordered without a lock across
-//! I/O.
+//! The combining writer: the first caller drains the queue for all others, so appends are ordered
+//! without a lock across I/O.
 //!
 //! ```text
 //!   append A --+
@@ -7,8 +7,8 @@
 //!   append C --+        (the first caller polls the drain itself; a drain that blocks moves to a task of its own)
 //! ```
 //!
-//! A caller with several appends, such as a connection with several requests in its buffer, queues them all before it
-//! starts the first write, so that they share one write.
+//! A caller with several appends, such as a connection with several requests in its buffer, queues
+//! them all before it starts the first write, so that they share one write.
 //!
 //! Dropping a caller's future loses no append: a drain that blocks never belongs to that future.
 
@@ -54,7 +54,8 @@ struct Entry {
     answer: oneshot::Sender<Answer>,
 }
 
-/// A queued append. It is written after all appends that were queued before it, even if this value is dropped.
+/// A queued append. It is written after all appends that were queued before it, even if this value
+/// is dropped.
 #[must_use = "the append is written only after `write`, `done` or a drop"]
 pub struct Appending {
     partition: Arc<Partition>,
@@ -74,10 +75,26 @@ impl Appending {
         batches: Vec<Batch>,
         options: &AppendOptions,
     ) -> Result<Self, Error> {
-        let AppendOptions { acks, leader_epoch, guard, version, timeout, .. } = *options;
+        let AppendOptions {
+            acks,
+            leader_epoch,
+            guard,
+            version,
+            timeout,
+            ..
+        } = *options;
         let (answer, answered) = oneshot::channel();
         let bytes = batches.iter().map(Batch::size).sum();
-        let entry = Entry { batches, bytes, acks, leader_epoch, guard, version, duplicate: None, answer };
+        let entry = Entry {
+            batches,
+            bytes,
+            acks,
+            leader_epoch,
+            guard,
+            version,
+            duplicate: None,
+            answer,
+        };
         let has_turn = enqueue(partition, entry)?;
         Ok(Self {
             turn: has_turn.then(|| Turn(Some(partition.clone()))),
@@ -101,8 +118,8 @@ impl Appending {
         }
     }
 
-    /// Like [`Appending::write`], for a caller that waits only for this append: a sync that the topic requires runs on
-    /// this thread.
+    /// Like [`Appending::write`], for a caller that waits only for this append: a sync that the
+    /// topic requires runs on this thread.
     pub fn write_and_sync(&mut self) {
         if let Some(turn) = self.turn.take() {
             let disk = self.partition.runtime.disk.clone();
@@ -117,12 +134,17 @@ impl Appending {
     /// As [`PartitionHandle::append`].
     pub async fn done(mut self) -> Result<Appended, Error> {
         self.write();
-        let closed = |_| Err(Error::Closed { name: self.partition.name.clone() });
+        let closed = |_| {
+            Err(Error::Closed {
+                name: self.partition.name.clone(),
+            })
+        };
         let appended = (&mut self.answered).await.unwrap_or_else(closed)?;
         if self.acks == Acks::All {
             let handle = self.partition();
             if !handle.is_committed(&appended)? {
-                // Boxed to keep the future small. A partition without other replicas never gets here.
+                // Boxed to keep the future small. A partition without other replicas never gets
+                // here.
                 Box::pin(handle.wait_until_committed(&appended, self.begun, self.timeout)).await?;
             }
         }
@@ -135,14 +157,17 @@ fn enqueue(partition: &Partition, entry: Entry) -> Result<bool, Error> {
     let mut queue = partition.queue.lock();
     let queued = queue.waiting.len();
     if queued >= APPENDS_QUEUED_MAX {
-        return Err(Error::Busy { name: partition.name.clone(), queued });
+        return Err(Error::Busy {
+            name: partition.name.clone(),
+            queued,
+        });
     }
     queue.waiting.push_back(entry);
     Ok(!std::mem::replace(&mut queue.draining, true))
 }
 
-/// Waits until no write is in progress, and blocks further writes until the turn is dropped. New appends wait in the
-/// queue.
+/// Waits until no write is in progress, and blocks further writes until the turn is dropped. New
+/// appends wait in the queue.
 pub(crate) async fn pause(partition: &Arc<Partition>) -> Turn {
     loop {
         let turn = {
@@ -172,18 +197,29 @@ pub(crate) struct Turn(Option<Arc<Partition>>);
 impl Turn {
     /// Writes what was queued meanwhile, and ends the turn.
     pub(crate) fn drain(mut self) {
-        let Some(partition) = self.0.take() else { return };
+        let Some(partition) = self.0.take() else {
+            return;
+        };
         if let Some(entries) = take(&partition) {
             run_eagerly(&partition.clone(), "append", drain(partition, entries));
         }
     }
 }
 
-/// Runs a future that completes at its first poll in most cases. Otherwise it continues in a task, so that it does not
-/// end with the caller. The task polls the future again and registers its own waker.
-pub(crate) fn run_eagerly(partition: &Partition, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+/// Runs a future that completes at its first poll in most cases. Otherwise it continues in a task,
+/// so that it does not end with the caller. The task polls the future again and registers its own
+/// waker.
+pub(crate) fn run_eagerly(
+    partition: &Partition,
+    name: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
     let mut work = Box::pin(work);
-    if work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+    if work
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_pending()
+    {
         partition.runtime.tasks.spawn(name, work);
     }
 }
@@ -193,7 +229,11 @@ impl Drop for Turn {
         if let Some(partition) = self.0.take()
             && let Some(entries) = take(&partition)
         {
-            partition.runtime.tasks.clone().spawn("append", drain(partition, entries));
+            partition
+                .runtime
+                .tasks
+                .clone()
+                .spawn("append", drain(partition, entries));
         }
     }
 }
@@ -217,13 +257,15 @@ async fn drain(partition: Arc<Partition>, mut entries: VecDeque<Entry>) {
     let draining = Draining(partition);
     loop {
         write(&draining.0, entries).await;
-        let Some(next) = take(&draining.0) else { return };
+        let Some(next) = take(&draining.0) else {
+            return;
+        };
         entries = next;
     }
 }
 
-/// Takes the next appends to write together. Returns `None` if the queue is empty, which ends the drain, or if the turn
-/// was passed to another task.
+/// Takes the next appends to write together. Returns `None` if the queue is empty, which ends the
+/// drain, or if the turn was passed to another task.
 fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
     let mut queue = partition.queue.lock();
     while let Some(waiter) = queue.turn_waiters.pop_front() {
@@ -249,7 +291,11 @@ fn take(partition: &Arc<Partition>) -> Option<VecDeque<Entry>> {
 /// Writes appends in order, with as few writes as possible.
 async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
     while !entries.is_empty() {
-        let Accepted { epoch, new, duplicates } = accept(partition, &mut entries);
+        let Accepted {
+            epoch,
+            new,
+            duplicates,
+        } = accept(partition, &mut entries);
         write_accepted(partition, epoch, new).await;
         if !duplicates.is_empty() {
             // Boxed because it is rare, to keep the future of every append small.
@@ -260,16 +306,18 @@ async fn write(partition: &Arc<Partition>, mut entries: VecDeque<Entry>) {
 
 /// Appends that can be written together.
 struct Accepted {
-    /// Leader epoch in which the appends were accepted. They keep this epoch even if the leader changes before the write:
-    /// the new leader may write other batches at the same offsets in its own epoch.
+    /// Leader epoch in which the appends were accepted. They keep this epoch even if the leader
+    /// changes before the write: the new leader may write other batches at the same offsets in its
+    /// own epoch.
     epoch: LeaderEpoch,
     new: Vec<Entry>,
     /// Appends that contain only duplicates.
     duplicates: Vec<Entry>,
 }
 
-/// Takes the next appends that can be written together. An append that depends on earlier ones and does not simply
-/// continue their sequence waits until they are in the log: rejections and duplicates are decided only against the log.
+/// Takes the next appends that can be written together. An append that depends on earlier ones and
+/// does not simply continue their sequence waits until they are in the log: rejections and
+/// duplicates are decided only against the log.
 fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
     let mut accepted = Vec::with_capacity(entries.len());
     let mut duplicates = Vec::new();
@@ -283,14 +331,19 @@ fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
             }
             Ok(current) => {
                 epoch = Some(current);
-                if follows { Ok(()) } else { check_producers(partition, &mut entry) }
+                if follows {
+                    Ok(())
+                } else {
+                    check_producers(partition, &mut entry)
+                }
             }
             Err(error) => Err(error),
         };
         match checked {
             Ok(()) if entry.batches.is_empty() => duplicates.push(entry),
             Ok(()) => {
-                // Only later entries are checked against the run, so the last entry need not be added.
+                // Only later entries are checked against the run, so the last entry need not be
+                // added.
                 if !entries.is_empty() {
                     run.note(&entry);
                 }
@@ -300,54 +353,80 @@ fn accept(partition: &Partition, entries: &mut VecDeque<Entry>) -> Accepted {
             Err(error) => drop(entry.answer.send(Err(error))),
         }
     }
-    Accepted { epoch: epoch.unwrap_or(LeaderEpoch::NONE), new: accepted, duplicates }
+    Accepted {
+        epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+        new: accepted,
+        duplicates,
+    }
 }
 
-/// Last batch of each producer among appends that are to be written together. `None` stands for a marker.
+/// Last batch of each producer among appends that are to be written together. `None` stands for a
+/// marker.
 #[derive(Default)]
 struct Run(BTreeMap<ProducerId, Option<Sequenced>>);
 
 impl Run {
-    /// Takes the next append, unless it depends on others of the run in a way that needs a check. The flag is set if it
-    /// directly continues the sequence of an append in the run, so that it is valid if that one is.
+    /// Takes the next append, unless it depends on others of the run in a way that needs a check.
+    /// The flag is set if it directly continues the sequence of an append in the run, so that it is
+    /// valid if that one is.
     fn next(&self, entries: &mut VecDeque<Entry>) -> Option<(Entry, bool)> {
         let batches = &entries.front()?.batches;
-        let is_independent =
-            self.0.is_empty() || !batches.iter().any(|batch| self.0.contains_key(&batch.producer_id()));
-        let follows = !is_independent && matches!(batches.as_slice(), [only] if self.is_followed_by(only));
-        if is_independent || follows { entries.pop_front().map(|entry| (entry, follows)) } else { None }
+        let is_independent = self.0.is_empty()
+            || !batches
+                .iter()
+                .any(|batch| self.0.contains_key(&batch.producer_id()));
+        let follows =
+            !is_independent && matches!(batches.as_slice(), [only] if self.is_followed_by(only));
+        if is_independent || follows {
+            entries.pop_front().map(|entry| (entry, follows))
+        } else {
+            None
+        }
     }
 
     fn is_followed_by(&self, batch: &Batch) -> bool {
         let last = self.0.get(&batch.producer_id()).copied().flatten();
-        last.zip(sequenced(batch)).is_some_and(|(last, next)| next.follows(&last))
+        last.zip(sequenced(batch))
+            .is_some_and(|(last, next)| next.follows(&last))
     }
 
     fn note(&mut self, entry: &Entry) {
-        let of_producers = entry.batches.iter().filter(|batch| batch.producer_id() != ProducerId::NONE);
-        self.0.extend(of_producers.map(|batch| (batch.producer_id(), sequenced(batch))));
+        let of_producers = entry
+            .batches
+            .iter()
+            .filter(|batch| batch.producer_id() != ProducerId::NONE);
+        self.0
+            .extend(of_producers.map(|batch| (batch.producer_id(), sequenced(batch))));
     }
 }
 
-/// Checks that the partition accepts appends and has enough in-sync replicas for the requested acks. Returns the leader
-/// epoch for the batches.
+/// Checks that the partition accepts appends and has enough in-sync replicas for the requested
+/// acks. Returns the leader epoch for the batches.
 fn check_replica(partition: &Partition, entry: &Entry) -> Result<LeaderEpoch, Error> {
     partition.check_open()?;
     let replica = partition.replica.lock();
-    let checked = replica.check_epoch(entry.leader_epoch).and_then(|()| replica.check_append(entry.acks));
+    let checked = replica
+        .check_epoch(entry.leader_epoch)
+        .and_then(|()| replica.check_append(entry.acks));
     checked.map_err(|error| partition.refused(error))
 }
 
 /// Checks an append against the producer state and removes batches that are already in the log.
 fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error> {
-    let (guard, version) = (entry.guard, entry.version);
+    let guard = entry.guard;
+    let version = entry.version;
     let check = |duplicates: &Producers, batch: &Batch| {
         let verdict = match (sequenced(batch), marker(batch)) {
             (Some(sequenced), _) => duplicates.check(&sequenced, guard),
-            (None, Some(marker)) => duplicates.check_marker(&marker, version).map(|()| Verdict::Accept),
+            (None, Some(marker)) => duplicates
+                .check_marker(&marker, version)
+                .map(|()| Verdict::Accept),
             (None, None) => Ok(Verdict::Accept),
         };
-        verdict.map_err(|source| Error::Producer { name: partition.name.clone(), source })
+        verdict.map_err(|source| Error::Producer {
+            name: partition.name.clone(),
+            source,
+        })
     };
     let producers = partition.producers.lock();
     if let [only] = entry.batches.as_slice() {
@@ -361,7 +440,9 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
     let mut ahead: BTreeMap<ProducerId, Producers> = BTreeMap::new();
     for batch in std::mem::take(&mut entry.batches) {
         let producer = batch.producer_id();
-        let duplicates = ahead.entry(producer).or_insert_with(|| producers.only(producer));
+        let duplicates = ahead
+            .entry(producer)
+            .or_insert_with(|| producers.only(producer));
         match check(duplicates, &batch)? {
             Verdict::Duplicate(duplicate) => entry.duplicate = entry.duplicate.or(Some(duplicate)),
             Verdict::Accept => {
@@ -373,11 +454,13 @@ fn check_producers(partition: &Partition, entry: &mut Entry) -> Result<(), Error
     Ok(())
 }
 
-/// Answers appends whose batches are already in the log. The first attempt may have been interrupted before the sync
-/// that the topic requires, so the sync is repeated.
+/// Answers appends whose batches are already in the log. The first attempt may have been
+/// interrupted before the sync that the topic requires, so the sync is repeated.
 async fn answer_duplicates(partition: &Arc<Partition>, entries: Vec<Entry>) {
     match sync_due(partition).await {
-        Ok(()) => entries.into_iter().for_each(|entry| answer_duplicate(partition, entry)),
+        Ok(()) => entries
+            .into_iter()
+            .for_each(|entry| answer_duplicate(partition, entry)),
         Err(error) => refuse(partition, entries, error),
     }
 }
@@ -385,15 +468,20 @@ async fn answer_duplicates(partition: &Arc<Partition>, entries: Vec<Entry>) {
 fn answer_duplicate(partition: &Partition, entry: Entry) {
     let bounds = partition.bounds();
     let log_append_time = partition.log.config().log_append_time;
-    let answer = entry.duplicate.map(|Duplicate { base_offset, timestamp }| Appended {
-        base_offset,
-        // The duplicate is below the current log end offset, so acks=all waits long enough.
-        next_offset: bounds.log_end,
-        append_time: log_append_time.then_some(timestamp),
-        log_start: bounds.log_start,
-        leader_epoch: bounds.leader_epoch,
-        duplicate: true,
-    });
+    let answer = entry.duplicate.map(
+        |Duplicate {
+             base_offset,
+             timestamp,
+         }| Appended {
+            base_offset,
+            // The duplicate is below the current log end offset, so acks=all waits long enough.
+            next_offset: bounds.log_end,
+            append_time: log_append_time.then_some(timestamp),
+            log_start: bounds.log_start,
+            leader_epoch: bounds.leader_epoch,
+            duplicate: true,
+        },
+    );
     // An append without batches changes nothing and returns the log end offset.
     let nothing = Appended {
         base_offset: bounds.log_end,
@@ -407,10 +495,12 @@ fn answer_duplicate(partition: &Partition, entry: Entry) {
     let _ = entry.answer.send(Ok(answer.unwrap_or(nothing)));
 }
 
-/// Writes appends together. If the log rejects the input, each append is written alone, so that only the invalid one
-/// fails.
+/// Writes appends together. If the log rejects the input, each append is written alone, so that
+/// only the invalid one fails.
 async fn write_accepted(partition: &Arc<Partition>, epoch: LeaderEpoch, entries: Vec<Entry>) {
-    let Err((error, entries)) = try_write(partition, epoch, entries).await else { return };
+    let Err((error, entries)) = try_write(partition, epoch, entries).await else {
+        return;
+    };
     if error.kind() != ErrorKind::Invalid || entries.len() == 1 {
         return refuse(partition, entries, error);
     }
@@ -420,8 +510,8 @@ async fn write_accepted(partition: &Arc<Partition>, epoch: LeaderEpoch, entries:
 async fn write_each(partition: &Arc<Partition>, entries: Vec<Entry>) {
     for mut entry in entries {
         // The earlier check assumed that the previous appends would be in the log by now.
-        let checked =
-            check_replica(partition, &entry).and_then(|epoch| check_producers(partition, &mut entry).map(|()| epoch));
+        let checked = check_replica(partition, &entry)
+            .and_then(|epoch| check_producers(partition, &mut entry).map(|()| epoch));
         match checked {
             Ok(_) if entry.batches.is_empty() => answer_duplicates(partition, vec![entry]).await,
             Ok(epoch) => {
@@ -456,13 +546,23 @@ async fn try_write(
     // A single append needs no second list of its batches.
     let batches = match entries.as_mut_slice() {
         [only] => std::mem::take(&mut only.batches),
-        several => several.iter().flat_map(|entry| entry.batches.iter().cloned()).collect(),
+        several => several
+            .iter()
+            .flat_map(|entry| entry.batches.iter().cloned())
+            .collect(),
     };
     let placed = match partition.log.append(&batches, epoch).await {
         Ok(placed) => placed,
         Err(error) => return Err((error, entries)),
     };
-    match (Written { batches: &batches, placed, are_replicated: false }).apply(partition).await {
+    match (Written {
+        batches: &batches,
+        placed,
+        are_replicated: false,
+    })
+    .apply(partition)
+    .await
+    {
         Ok(()) => {
             answer_all(partition, entries, &batches, &placed, epoch);
             Ok(())
@@ -485,21 +585,36 @@ fn answer_all(
     let mut bytes = 0;
     for entry in entries {
         // For a single append, `try_write` has taken the batches out of the entry.
-        let count = if entry.batches.is_empty() { rest.len() } else { entry.batches.len() };
+        let count = if entry.batches.is_empty() {
+            rest.len()
+        } else {
+            entry.batches.len()
+        };
         let (own, others) = rest.split_at(count);
         rest = others;
-        let base_offset = entry.duplicate.map_or(next, |duplicate| duplicate.base_offset);
+        let base_offset = entry
+            .duplicate
+            .map_or(next, |duplicate| duplicate.base_offset);
         for batch in own {
             records += i64::from(batch.record_count());
             bytes += batch.size();
             next = next + i64::from(batch.last_offset_delta()) + 1;
         }
         let append_time: Option<TimestampMs> = placed.append_time;
-        let appended =
-            Appended { base_offset, next_offset: next, append_time, log_start, leader_epoch, duplicate: false };
+        let appended = Appended {
+            base_offset,
+            next_offset: next,
+            append_time,
+            log_start,
+            leader_epoch,
+            duplicate: false,
+        };
         // The caller may be gone.
         let _ = entry.answer.send(Ok(appended));
     }
-    partition.meter.messages_in.add(u64::try_from(records).unwrap_or(0));
+    partition
+        .meter
+        .messages_in
+        .add(u64::try_from(records).unwrap_or(0));
     partition.meter.bytes_in.add(bytes as u64);
 }

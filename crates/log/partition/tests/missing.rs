@@ -33,9 +33,15 @@ async fn a_missing_folder_is_noticed_and_its_offsets_are_not_reused() {
         for round in 0..2 {
             let node = Node::start(&disk, image(&[])).await;
             let problem = node.partitions.problem(T0).unwrap();
-            assert!(problem.contains("records 0 to 6 are missing") && problem.contains("log repair"), "{problem}");
+            assert!(
+                problem.contains("records 0 to 6 are missing") && problem.contains("log repair"),
+                "{problem}"
+            );
             let read = node.t0().read(ReadRequest::new(Offset(0), 1 << 20)).await;
-            assert!(matches!(read, Err(Error::Replica { .. })), "out of range: {read:?}");
+            assert!(
+                matches!(read, Err(Error::Replica { .. })),
+                "out of range: {read:?}"
+            );
             assert_eq!(append(&node).await, 7 + round);
             node.kill().await;
         }
@@ -57,7 +63,10 @@ async fn a_topic_that_was_created_again_starts_at_zero() {
     let node = Node::start(&disk, image).await;
     let partition = millstream_types::TopicPartition::new(again, T0.partition);
     assert_eq!(
-        (node.partitions.problem(partition), node.partitions.get(partition).unwrap().bounds().log_end),
+        (
+            node.partitions.problem(partition),
+            node.partitions.get(partition).unwrap().bounds().log_end
+        ),
         (None, Offset(0))
     );
     node.kill().await;
@@ -76,8 +85,14 @@ async fn offsets_that_a_power_failure_removed_are_skipped() {
     node.kill().await;
     disk.crash(|_| 0);
     let node = Node::after_power_cut(&disk, image(&[])).await;
-    assert_eq!((append(&node).await, node.partitions.problem(T0)), (2, None));
-    assert_eq!(values(&node.t0(), 0).await, [(0, "a".to_owned()), (2, "a".to_owned())]);
+    assert_eq!(
+        (append(&node).await, node.partitions.problem(T0)),
+        (2, None)
+    );
+    assert_eq!(
+        values(&node.t0(), 0).await,
+        [(0, "a".to_owned()), (2, "a".to_owned())]
+    );
     node.kill().await;
 }
 
@@ -95,7 +110,9 @@ async fn damaged_checkpoint_files_do_not_stop_the_node() {
         "t-0/millstream.checkpoint",
         "t-0/leader-epoch-checkpoint",
     ] {
-        disk.write_atomic(&Path::new("data").join(name), "\u{0}garbage".into()).await.unwrap();
+        disk.write_atomic(&Path::new("data").join(name), "\u{0}garbage".into())
+            .await
+            .unwrap();
     }
     let node = Node::start(&disk, image(&[])).await;
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a"]));

@@ -5,15 +5,15 @@ use millstream_metadata::{
     BrokerRecord, Image, PartitionChange, PartitionRecord, Record, TopicConfigRecord, TopicRecord,
 };
 use millstream_partition::{
-    AppendOptions, Appended, ColdReader, Config, Deps, Error, Folders, Layout, Origin, PartitionHandle, Partitions,
-    ReadRequest,
+    AppendOptions, Appended, ColdReader, Config, Deps, Error, Folders, Layout, Origin,
+    PartitionHandle, Partitions, ReadRequest,
 };
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_telemetry::Metrics;
 use millstream_types::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs,
-    TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch,
+    ProducerId, TimestampMs, TopicId, TopicPartition,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -50,7 +50,10 @@ pub fn image(overrides: &[(&str, &str)]) -> Image {
 }
 
 pub fn add_topic(image: &mut Image, id: TopicId, name: &str, overrides: &[(&str, &str)]) {
-    let topic = Record::Topic(TopicRecord { id, name: name.to_owned() });
+    let topic = Record::Topic(TopicRecord {
+        id,
+        name: name.to_owned(),
+    });
     let configs = overrides.iter().map(|(name, value)| set(id, name, value));
     let partition = Record::Partition(PartitionRecord {
         topic: id,
@@ -61,12 +64,19 @@ pub fn add_topic(image: &mut Image, id: TopicId, name: &str, overrides: &[(&str,
         replicas: vec![ME],
         isr: vec![ME],
     });
-    let records: Vec<Record> = std::iter::once(topic).chain(configs).chain([partition]).collect();
+    let records: Vec<Record> = std::iter::once(topic)
+        .chain(configs)
+        .chain([partition])
+        .collect();
     image.replay_all(&records).unwrap();
 }
 
 pub fn set(topic: TopicId, name: &str, value: &str) -> Record {
-    Record::TopicConfig(TopicConfigRecord { topic, name: name.to_owned(), value: Some(value.to_owned()) })
+    Record::TopicConfig(TopicConfigRecord {
+        topic,
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    })
 }
 
 pub fn led_in(epoch: i32) -> Record {
@@ -83,16 +93,33 @@ pub fn led_in(epoch: i32) -> Record {
 
 impl Node {
     pub async fn start(disk: &Arc<SimDisk>, image: Image) -> Self {
-        Self::over(Runtime::simulated(7, disk.clone()), Path::new("data"), image, None).await
+        Self::over(
+            Runtime::simulated(7, disk.clone()),
+            Path::new("data"),
+            image,
+            None,
+        )
+        .await
     }
 
-    pub async fn over(runtime: Runtime, dir: &Path, image: Image, cold: Option<Arc<dyn ColdReader>>) -> Self {
+    pub async fn over(
+        runtime: Runtime,
+        dir: &Path,
+        image: Image,
+        cold: Option<Arc<dyn ColdReader>>,
+    ) -> Self {
         Self::booted("boot", runtime, (dir, image), cold).await
     }
 
     /// Starts a node after a reboot of its machine.
     pub async fn after_power_cut(disk: &Arc<SimDisk>, image: Image) -> Self {
-        Self::booted("the next boot", Runtime::simulated(7, disk.clone()), (Path::new("data"), image), None).await
+        Self::booted(
+            "the next boot",
+            Runtime::simulated(7, disk.clone()),
+            (Path::new("data"), image),
+            None,
+        )
+        .await
     }
 
     async fn booted(
@@ -101,7 +128,9 @@ impl Node {
         (dir, image): (&Path, Image),
         cold: Option<Arc<dyn ColdReader>>,
     ) -> Self {
-        Self::laid_out((boot, runtime), &Layout::one(dir), image, cold).await.unwrap()
+        Self::laid_out((boot, runtime), &Layout::one(dir), image, cold)
+            .await
+            .unwrap()
     }
 
     /// Starts a node with several data folders.
@@ -114,9 +143,20 @@ impl Node {
         let (image, watched) = watch::channel(Arc::new(image));
         let folders = Folders::open(&runtime, layout, Some(boot)).await?;
         let metrics = Metrics::new();
-        let deps = Deps { runtime: runtime.clone(), metrics: metrics.clone(), image: watched, cold, cluster: None };
+        let deps = Deps {
+            runtime: runtime.clone(),
+            metrics: metrics.clone(),
+            image: watched,
+            cold,
+            cluster: None,
+        };
         let partitions = Partitions::start(Config::new(ME), folders, deps).await?;
-        Ok(Self { runtime, metrics, partitions, image })
+        Ok(Self {
+            runtime,
+            metrics,
+            partitions,
+            image,
+        })
     }
 
     pub fn t0(&self) -> PartitionHandle {
@@ -127,13 +167,22 @@ impl Node {
     pub async fn decide(&self, records: &[Record]) {
         let mut changes = self.partitions.changes();
         changes.borrow_and_update();
-        self.image.send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
-        tokio::time::timeout(Duration::from_secs(60), changes.changed()).await.expect("followed in time").unwrap();
+        self.image
+            .send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
+        tokio::time::timeout(Duration::from_secs(60), changes.changed())
+            .await
+            .expect("followed in time")
+            .unwrap();
     }
 
     /// Kills the process: its tasks end, and nothing is closed.
     pub async fn kill(self) {
-        assert!(self.runtime.tasks.stop_and_wait(Duration::from_secs(60)).await);
+        assert!(
+            self.runtime
+                .tasks
+                .stop_and_wait(Duration::from_secs(60))
+                .await
+        );
     }
 
     pub async fn stop(self) {
@@ -142,7 +191,9 @@ impl Node {
     }
 
     pub async fn append(&self, batch: Batch) -> Result<Appended, Error> {
-        self.t0().append(vec![batch], AppendOptions::new(Origin::Client)).await
+        self.t0()
+            .append(vec![batch], AppendOptions::new(Origin::Client))
+            .await
     }
 }
 
@@ -157,7 +208,11 @@ pub fn at(time: i64, values: &[&str]) -> Batch {
 
 /// Creates a batch of an idempotent producer.
 pub fn sequenced(producer: i64, epoch: i16, sequence: i32, values: &[&str]) -> Batch {
-    let builder = BatchBuilder::new(Codec::None).producer(ProducerId(producer), ProducerEpoch(epoch), sequence);
+    let builder = BatchBuilder::new(Codec::None).producer(
+        ProducerId(producer),
+        ProducerEpoch(epoch),
+        sequence,
+    );
     build(builder, values, TimestampMs(1_000))
 }
 
@@ -173,8 +228,13 @@ pub async fn read_all(handle: &PartitionHandle, from: i64) -> Vec<Batch> {
     let mut from = Offset(from);
     let mut all = Vec::new();
     loop {
-        let (batches, _) = handle.read_batches(ReadRequest::new(from, 1 << 20)).await.unwrap();
-        let Some(last) = batches.last() else { return all };
+        let (batches, _) = handle
+            .read_batches(ReadRequest::new(from, 1 << 20))
+            .await
+            .unwrap();
+        let Some(last) = batches.last() else {
+            return all;
+        };
         from = last.next_offset();
         all.extend(batches);
     }
@@ -188,7 +248,10 @@ pub async fn values(handle: &PartitionHandle, from: i64) -> Vec<(i64, String)> {
         let columns = batch.records(&limits).unwrap();
         for index in 0..columns.len() {
             let value = columns.values.get(index).unwrap_or_default();
-            found.push((batch.base_offset().0 + index as i64, String::from_utf8_lossy(value).into_owned()));
+            found.push((
+                batch.base_offset().0 + index as i64,
+                String::from_utf8_lossy(value).into_owned(),
+            ));
         }
     }
     found.retain(|(offset, _)| *offset >= from);
@@ -196,11 +259,16 @@ pub async fn values(handle: &PartitionHandle, from: i64) -> Vec<(i64, String)> {
 }
 
 pub fn pairs(values: &[&str]) -> Vec<(i64, String)> {
-    (0..).zip(values.iter().map(|value| (*value).to_owned())).collect()
+    (0..)
+        .zip(values.iter().map(|value| (*value).to_owned()))
+        .collect()
 }
 
 pub fn file(disk: &SimDisk, path: &str) -> Option<u64> {
-    disk.files().into_iter().find(|(name, _)| name == Path::new(path)).map(|(_, len)| len)
+    disk.files()
+        .into_iter()
+        .find(|(name, _)| name == Path::new(path))
+        .map(|(_, len)| len)
 }
 
 pub async fn content(runtime: &Runtime, path: &str) -> Bytes {

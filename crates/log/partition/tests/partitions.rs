@@ -6,13 +6,15 @@ mod restarts;
 
 use crate::node;
 use crate::node::{
-    Node, T0, TOPIC, add_topic, at, batch, file, image, led_in, pairs, read_all, sequenced, set, values,
+    Node, T0, TOPIC, add_topic, at, batch, file, image, led_in, pairs, read_all, sequenced, set,
+    values,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::Record;
 use millstream_partition::{
-    AbortedTxn, AppendOptions, ColdError, ColdReader, Error, Isolation, OffsetAt, Origin, ReadRequest, TimeQuery,
+    AbortedTxn, AppendOptions, ColdError, ColdReader, Error, Isolation, OffsetAt, Origin,
+    ReadRequest, TimeQuery,
 };
 use millstream_record::Batch;
 use millstream_replica::Error as Refused;
@@ -31,11 +33,20 @@ async fn appended_records_are_read_with_their_offsets() {
     let node = Node::start(&disk(), image(&[])).await;
     let first = node.append(batch(&["a", "b"])).await.unwrap();
     let second = node.append(batch(&["c"])).await.unwrap();
-    assert_eq!((first.base_offset, first.next_offset), (Offset(0), Offset(2)));
-    assert_eq!((second.base_offset, second.append_time, second.duplicate), (Offset(2), None, false));
+    assert_eq!(
+        (first.base_offset, first.next_offset),
+        (Offset(0), Offset(2))
+    );
+    assert_eq!(
+        (second.base_offset, second.append_time, second.duplicate),
+        (Offset(2), None, false)
+    );
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b", "c"]));
     let bounds = node.t0().bounds();
-    assert_eq!((bounds.log_start, bounds.high_watermark, bounds.log_end), (Offset(0), Offset(3), Offset(3)));
+    assert_eq!(
+        (bounds.log_start, bounds.high_watermark, bounds.log_end),
+        (Offset(0), Offset(3), Offset(3))
+    );
     assert!(bounds.is_leader);
 }
 
@@ -43,11 +54,28 @@ async fn appended_records_are_read_with_their_offsets() {
 async fn reads_end_at_the_high_watermark_and_check_their_range() {
     let node = Node::start(&disk(), image(&[])).await;
     node.append(batch(&["a"])).await.unwrap();
-    let end = node.t0().read(ReadRequest::new(Offset(1), 100)).await.unwrap();
+    let end = node
+        .t0()
+        .read(ReadRequest::new(Offset(1), 100))
+        .await
+        .unwrap();
     assert_eq!((end.len, end.records.len()), (0, 0));
     for outside in [-1, 2] {
-        let error = node.t0().read(ReadRequest::new(Offset(outside), 100)).await.unwrap_err();
-        assert!(matches!(error, Error::Replica { source: Refused::OffsetOutOfRange { .. }, .. }), "{error}");
+        let error = node
+            .t0()
+            .read(ReadRequest::new(Offset(outside), 100))
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(
+                error,
+                Error::Replica {
+                    source: Refused::OffsetOutOfRange { .. },
+                    ..
+                }
+            ),
+            "{error}"
+        );
     }
 }
 
@@ -61,7 +89,15 @@ async fn max_bytes_limits_a_read_except_its_first_batch() {
     let read = |max_bytes, at_least_one| {
         let handle = node.t0();
         async move {
-            handle.read(ReadRequest { max_bytes, at_least_one, ..ReadRequest::new(Offset(0), 0) }).await.unwrap().len
+            handle
+                .read(ReadRequest {
+                    max_bytes,
+                    at_least_one,
+                    ..ReadRequest::new(Offset(0), 0)
+                })
+                .await
+                .unwrap()
+                .len
         }
     };
     assert_eq!(read(2 * size, false).await, 2 * size);
@@ -75,7 +111,10 @@ async fn a_retried_batch_is_deduplicated() {
     let first = node.append(sequenced(9, 0, 0, &["a", "b"])).await.unwrap();
     node.append(sequenced(9, 0, 2, &["c"])).await.unwrap();
     let again = node.append(sequenced(9, 0, 0, &["a", "b"])).await.unwrap();
-    assert_eq!((again.base_offset, again.duplicate), (first.base_offset, true));
+    assert_eq!(
+        (again.base_offset, again.duplicate),
+        (first.base_offset, true)
+    );
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b", "c"]));
 }
 
@@ -85,7 +124,13 @@ async fn a_gap_in_a_producers_sequence_is_refused() {
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
     let error = node.append(sequenced(9, 0, 2, &["c"])).await.unwrap_err();
     assert!(
-        matches!(error, Error::Producer { source: millstream_txn::Error::OutOfOrderSequence { .. }, .. }),
+        matches!(
+            error,
+            Error::Producer {
+                source: millstream_txn::Error::OutOfOrderSequence { .. },
+                ..
+            }
+        ),
         "{error}"
     );
     node.append(sequenced(9, 1, 0, &["b"])).await.unwrap();
@@ -99,11 +144,22 @@ async fn several_batches_of_one_producer_in_one_append_follow_each_other() {
     let node = Node::start(&disk(), image(&[])).await;
     let options = AppendOptions::new(Origin::Internal);
     let both = vec![sequenced(9, 0, 0, &["a"]), sequenced(9, 0, 1, &["b"])];
-    assert_eq!(node.t0().append(both.clone(), options).await.unwrap().next_offset, Offset(2));
+    assert_eq!(
+        node.t0()
+            .append(both.clone(), options)
+            .await
+            .unwrap()
+            .next_offset,
+        Offset(2)
+    );
     assert!(node.t0().append(both, options).await.unwrap().duplicate);
     let gap = vec![sequenced(9, 0, 2, &["c"]), sequenced(9, 0, 4, &["e"])];
     assert!(node.t0().append(gap, options).await.is_err());
-    assert_eq!(values(&node.t0(), 0).await, pairs(&["a", "b"]), "an append must be atomic");
+    assert_eq!(
+        values(&node.t0(), 0).await,
+        pairs(&["a", "b"]),
+        "an append must be atomic"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,7 +172,11 @@ async fn a_full_disk_fails_only_the_append() {
     assert!(matches!(error, Error::Storage { .. }), "{error}");
     assert_eq!(values(&node.t0(), 0).await, pairs(&["a"]));
     let refusal = || node.partitions.folders()[0].refusal.clone();
-    assert!(refusal().is_some_and(|cause| cause.contains("free some space")), "{:?}", refusal());
+    assert!(
+        refusal().is_some_and(|cause| cause.contains("free some space")),
+        "{:?}",
+        refusal()
+    );
     node.partitions.reopen_failed_now().await;
     assert!(refusal().is_some(), "it is still full");
     disk.set_fault(None);
@@ -133,10 +193,16 @@ async fn a_disk_without_room_for_a_large_batch_refuses_writes_until_it_has_room(
     node.append(sequenced(9, 0, 0, &["a"])).await.unwrap();
     disk.set_fault(Some(Fault::NearlyFull(300 << 10)));
     let large = "x".repeat(400 << 10);
-    node.append(sequenced(9, 0, 1, &[&large])).await.unwrap_err();
+    node.append(sequenced(9, 0, 1, &[&large]))
+        .await
+        .unwrap_err();
     let refusal = || node.partitions.folders()[0].refusal.clone();
     node.partitions.reopen_failed_now().await;
-    assert!(refusal().is_some_and(|cause| cause.contains("307200 bytes are free")), "{:?}", refusal());
+    assert!(
+        refusal().is_some_and(|cause| cause.contains("307200 bytes are free")),
+        "{:?}",
+        refusal()
+    );
     node.append(sequenced(9, 0, 1, &["b"])).await.unwrap();
     disk.set_fault(Some(Fault::NearlyFull(1 << 20)));
     node.partitions.reopen_failed_now().await;
@@ -170,8 +236,14 @@ async fn internal_readers_get_all_but_damaged_batches() {
         assert_eq!(bases, [Offset(0), Offset(2)]);
         let file = format!("data/t-0/{:020}.log", damaged / 2 * 2);
         let size = batch(&["a"]).size();
-        assert!(disk.flip(std::path::Path::new(&file), usize::try_from(damaged % 2).unwrap() * size + 65, 1));
-        let (mut at, mut read, mut refused) = (Offset(0), Vec::new(), Vec::new());
+        assert!(disk.flip(
+            std::path::Path::new(&file),
+            usize::try_from(damaged % 2).unwrap() * size + 65,
+            1
+        ));
+        let mut at = Offset(0);
+        let mut read = Vec::new();
+        let mut refused = Vec::new();
         while at < Offset(4) {
             match node.t0().read_committed(at, 1_000).await {
                 Ok((batches, _)) => {
@@ -186,7 +258,13 @@ async fn internal_readers_get_all_but_damaged_batches() {
                 }
             }
         }
-        assert_eq!((read, refused), ((0..4).filter(|offset| *offset != damaged).collect(), vec![damaged]));
+        assert_eq!(
+            (read, refused),
+            (
+                (0..4).filter(|offset| *offset != damaged).collect(),
+                vec![damaged]
+            )
+        );
         let told = node.t0().meter().damaged_batches.value();
         assert_eq!(told, 1);
     }
@@ -196,7 +274,8 @@ async fn internal_readers_get_all_but_damaged_batches() {
 async fn an_oversized_batch_fails_alone() {
     let node = Node::start(&disk(), image(&[("segment.bytes", "200")])).await;
     let large = "x".repeat(500);
-    let (handle, options) = (node.t0(), AppendOptions::new(Origin::Internal));
+    let handle = node.t0();
+    let options = AppendOptions::new(Origin::Internal);
     let (one, two, three) = tokio::join!(
         handle.append(vec![batch(&["a"])], options),
         handle.append(vec![batch(&[&large])], options),
@@ -214,7 +293,9 @@ async fn waiting_readers_wake_on_new_records() {
     let (waited, appended) = tokio::join!(handle.readable(Offset(0)), node.append(batch(&["a"])));
     waited.unwrap();
     appended.unwrap();
-    tokio::time::timeout(Duration::from_secs(1), handle.readable(Offset(1))).await.expect_err("nothing is there yet");
+    tokio::time::timeout(Duration::from_secs(1), handle.readable(Offset(1)))
+        .await
+        .expect_err("nothing is there yet");
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,13 +305,28 @@ async fn deleting_a_topic_fails_waiters_and_removes_its_folder() {
     let handle = node.t0();
     node.append(batch(&["a"])).await.unwrap();
     let waiting = handle.readable(Offset(1));
-    let (waited, ()) = tokio::join!(waiting, node.decide(&[Record::RemoveTopic { topic: TOPIC }]));
+    let (waited, ()) = tokio::join!(
+        waiting,
+        node.decide(&[Record::RemoveTopic { topic: TOPIC }])
+    );
     assert!(matches!(waited, Err(Error::Closed { .. })));
-    let error = handle.append(vec![batch(&["b"])], AppendOptions::new(Origin::Client)).await.unwrap_err();
+    let error = handle
+        .append(vec![batch(&["b"])], AppendOptions::new(Origin::Client))
+        .await
+        .unwrap_err();
     assert!(matches!(error, Error::Closed { .. }), "{error}");
-    assert!(matches!(node.partitions.get(T0), Err(Error::NotHere { .. })));
+    assert!(matches!(
+        node.partitions.get(T0),
+        Err(Error::NotHere { .. })
+    ));
     node.stop().await;
-    assert_eq!(disk.files().iter().filter(|(path, _)| path.starts_with("data/t-0")).count(), 0);
+    assert_eq!(
+        disk.files()
+            .iter()
+            .filter(|(path, _)| path.starts_with("data/t-0"))
+            .count(),
+        0
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,11 +340,19 @@ async fn a_topic_recreated_during_downtime_starts_empty() {
     again.replay(&Record::RemoveTopic { topic: TOPIC }).unwrap();
     add_topic(&mut again, other, "t", &[]);
     let node = Node::start(&disk, again).await;
-    let handle = node.partitions.get(TopicPartition::new(other, T0.partition)).unwrap();
+    let handle = node
+        .partitions
+        .get(TopicPartition::new(other, T0.partition))
+        .unwrap();
     assert_eq!(handle.bounds().log_end, Offset(0));
-    let is_kept = |path: &std::path::Path| path.to_string_lossy().ends_with("-stray/00000000000000000000.log");
+    let is_kept = |path: &std::path::Path| {
+        path.to_string_lossy()
+            .ends_with("-stray/00000000000000000000.log")
+    };
     assert!(
-        disk.files().iter().any(|(path, len)| is_kept(path) && *len > 0),
+        disk.files()
+            .iter()
+            .any(|(path, len)| is_kept(path) && *len > 0),
         "the old folder is set aside, not deleted"
     );
 }
@@ -260,10 +364,14 @@ async fn a_new_topic_is_opened_with_its_options() {
     let mut next = image(&[]);
     add_topic(&mut next, id, "u", &[]);
     let partition = TopicPartition::new(id, T0.partition);
-    assert!(matches!(node.partitions.get(partition), Err(Error::NotHere { .. })));
+    assert!(matches!(
+        node.partitions.get(partition),
+        Err(Error::NotHere { .. })
+    ));
     let limit = Duration::from_secs(5);
-    let (ready, _) =
-        tokio::join!(node.partitions.ready(partition, limit), async { node.image.send_replace(Arc::new(next)) });
+    let (ready, _) = tokio::join!(node.partitions.ready(partition, limit), async {
+        node.image.send_replace(Arc::new(next))
+    });
     let handle = ready.unwrap();
     assert_eq!(handle.validation_rules().batch_bytes_max, 1_048_588);
     node.decide(&[set(id, "max.message.bytes", "500")]).await;
@@ -277,16 +385,41 @@ async fn epochs_are_checked_and_begin_where_the_log_ends() {
     node.decide(&[led_in(3)]).await;
     node.append(batch(&["c"])).await.unwrap();
     let handle = node.t0();
-    let epochs: Vec<i32> = read_all(&handle, 0).await.iter().map(|batch| batch.partition_leader_epoch().0).collect();
+    let epochs: Vec<i32> = read_all(&handle, 0)
+        .await
+        .iter()
+        .map(|batch| batch.partition_leader_epoch().0)
+        .collect();
     assert_eq!(epochs, [0, 3]);
-    let end = |epoch| handle.epoch_end(LeaderEpoch(3), LeaderEpoch(epoch)).map(|end| (end.epoch.0, end.end_offset.0));
+    let end = |epoch| {
+        handle
+            .epoch_end(LeaderEpoch(3), LeaderEpoch(epoch))
+            .map(|end| (end.epoch.0, end.end_offset.0))
+    };
     assert_eq!(end(0).unwrap(), (0, 2));
     assert_eq!(end(2).unwrap(), (0, 2));
     assert_eq!(end(3).unwrap(), (3, 3));
     assert_eq!(end(4).unwrap(), (-1, -1));
-    let ask = |epoch| handle.read(ReadRequest { leader_epoch: LeaderEpoch(epoch), ..ReadRequest::new(Offset(0), 100) });
-    assert!(matches!(ask(0).await, Err(Error::Replica { source: Refused::FencedEpoch { .. }, .. })));
-    assert!(matches!(ask(4).await, Err(Error::Replica { source: Refused::UnknownEpoch { .. }, .. })));
+    let ask = |epoch| {
+        handle.read(ReadRequest {
+            leader_epoch: LeaderEpoch(epoch),
+            ..ReadRequest::new(Offset(0), 100)
+        })
+    };
+    assert!(matches!(
+        ask(0).await,
+        Err(Error::Replica {
+            source: Refused::FencedEpoch { .. },
+            ..
+        })
+    ));
+    assert!(matches!(
+        ask(4).await,
+        Err(Error::Replica {
+            source: Refused::UnknownEpoch { .. },
+            ..
+        })
+    ));
     assert!(ask(3).await.is_ok());
 }
 
@@ -297,15 +430,32 @@ async fn deleted_records_are_gone_for_readers() {
     for value in ["a", "b", "c"] {
         node.append(batch(&[value])).await.unwrap();
     }
-    assert_eq!(node.t0().delete_records(Offset(2)).await.unwrap(), Offset(2));
+    assert_eq!(
+        node.t0().delete_records(Offset(2)).await.unwrap(),
+        Offset(2)
+    );
     assert_eq!(node.t0().bounds().log_start, Offset(2));
-    assert!(node.t0().read(ReadRequest::new(Offset(1), 100)).await.is_err());
-    assert!(node.t0().delete_records(Offset(4)).await.is_err(), "beyond the high watermark");
-    assert_eq!(node.t0().delete_records(Offset::NONE).await.unwrap(), Offset(3));
+    assert!(
+        node.t0()
+            .read(ReadRequest::new(Offset(1), 100))
+            .await
+            .is_err()
+    );
+    assert!(
+        node.t0().delete_records(Offset(4)).await.is_err(),
+        "beyond the high watermark"
+    );
+    assert_eq!(
+        node.t0().delete_records(Offset::NONE).await.unwrap(),
+        Offset(3)
+    );
     node.stop().await;
     let node = Node::start(&disk, image(&[])).await;
     assert_eq!(node.t0().bounds().log_start, Offset(3));
-    assert_eq!(node.append(batch(&["d"])).await.unwrap().base_offset, Offset(3));
+    assert_eq!(
+        node.append(batch(&["d"])).await.unwrap().base_offset,
+        Offset(3)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -320,7 +470,10 @@ async fn retention_deletes_expired_segments() {
     let later = node.runtime.clock.now().0;
     node.append(at(later, &["y"])).await.unwrap();
     node.partitions.retain_now().await;
-    assert_eq!(values(&node.t0(), node.t0().bounds().log_start.0).await, [(6, "y".to_owned())]);
+    assert_eq!(
+        values(&node.t0(), node.t0().bounds().log_start.0).await,
+        [(6, "y".to_owned())]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,7 +486,11 @@ async fn offsets_are_found_by_time() {
     let find = |query| {
         let handle = handle.clone();
         async move {
-            handle.offset_for_time(query, LeaderEpoch::NONE).await.unwrap().map(|at| (at.offset.0, at.timestamp.0))
+            handle
+                .offset_for_time(query, LeaderEpoch::NONE)
+                .await
+                .unwrap()
+                .map(|at| (at.offset.0, at.timestamp.0))
         }
     };
     assert_eq!(find(TimeQuery::At(TimestampMs(101))).await, Some((1, 300)));
@@ -341,13 +498,20 @@ async fn offsets_are_found_by_time() {
     assert_eq!(find(TimeQuery::MaxTimestamp).await, Some((1, 300)));
     assert_eq!(find(TimeQuery::Earliest).await, Some((0, -1)));
     assert_eq!(find(TimeQuery::EarliestLocal).await, Some((0, -1)));
-    assert_eq!(find(TimeQuery::Latest(Isolation::ReadCommitted)).await, Some((3, -1)));
+    assert_eq!(
+        find(TimeQuery::Latest(Isolation::ReadCommitted)).await,
+        Some((3, -1))
+    );
     assert_eq!(find(TimeQuery::LatestTiered).await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn log_append_time_is_set_and_returned() {
-    let node = Node::start(&disk(), image(&[("message.timestamp.type", "LogAppendTime")])).await;
+    let node = Node::start(
+        &disk(),
+        image(&[("message.timestamp.type", "LogAppendTime")]),
+    )
+    .await;
     let now = node.runtime.clock.now();
     let appended = node.append(at(5, &["x"])).await.unwrap();
     assert_eq!(appended.append_time, Some(now));
@@ -369,42 +533,59 @@ async fn checkpoints_are_kafkas() {
     }
 }
 
-/// Thirty-two tasks append on real threads and a real disk, to segments so small that every few appends start a new
-/// one. Some appends are dropped. Each producer's records must be in the log once and in order, without gaps in the
-/// offsets.
+/// Thirty-two tasks append on real threads and a real disk, to segments so small that every few
+/// appends start a new one. Some appends are dropped. Each producer's records must be in the log
+/// once and in order, without gaps in the offsets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn appends_keep_their_order_despite_cancellations() {
     const PRODUCERS: i64 = 32;
     const BATCHES: i32 = 40;
     let folder = tempfile::tempdir().unwrap();
-    let node = Node::over(Runtime::real(), folder.path(), image(&[("segment.bytes", "2000")]), None).await;
+    let node = Node::over(
+        Runtime::real(),
+        folder.path(),
+        image(&[("segment.bytes", "2000")]),
+        None,
+    )
+    .await;
     let handle = node.t0();
     let producing = (0..PRODUCERS).map(|producer| {
         let handle = handle.clone();
         async move {
             for sequence in 0..BATCHES {
-                // Retry until there is a response, like a client. A dropped first attempt may or may not have been
-                // written.
+                // Retry until there is a response, like a client. A dropped first attempt may or
+                // may not have been written.
                 if (producer + i64::from(sequence)) % 5 == 0 {
-                    let dropped = handle
-                        .append(vec![sequenced(producer, 0, sequence, &["x"])], AppendOptions::new(Origin::Client));
+                    let dropped = handle.append(
+                        vec![sequenced(producer, 0, sequence, &["x"])],
+                        AppendOptions::new(Origin::Client),
+                    );
                     let mut dropped = Box::pin(dropped);
                     let _ = futures::poll!(&mut dropped);
                 }
                 handle
-                    .append(vec![sequenced(producer, 0, sequence, &["x"])], AppendOptions::new(Origin::Client))
+                    .append(
+                        vec![sequenced(producer, 0, sequence, &["x"])],
+                        AppendOptions::new(Origin::Client),
+                    )
                     .await
                     .unwrap();
             }
         }
     });
-    #[expect(clippy::disallowed_methods, reason = "the test wants its producers on threads of their own")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the test wants its producers on threads of their own"
+    )]
     let tasks: Vec<_> = producing.map(tokio::spawn).collect();
     for task in tasks {
         task.await.unwrap();
     }
     let batches = read_all(&handle, 0).await;
-    assert_eq!(batches.len(), usize::try_from(PRODUCERS).unwrap() * usize::try_from(BATCHES).unwrap());
+    assert_eq!(
+        batches.len(),
+        usize::try_from(PRODUCERS).unwrap() * usize::try_from(BATCHES).unwrap()
+    );
     let mut next = vec![0; usize::try_from(PRODUCERS).unwrap()];
     for (offset, batch) in (0..).zip(&batches) {
         assert_eq!(batch.base_offset(), Offset(offset));

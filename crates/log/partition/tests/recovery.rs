@@ -1,4 +1,5 @@
-//! Producer state after a crash: the state restored from a checkpoint must equal the state from reading the whole log.
+//! Producer state after a crash: the state restored from a checkpoint must equal the state from
+//! reading the whole log.
 
 use crate::node;
 use crate::node::{Node, image, values};
@@ -19,7 +20,10 @@ const IN_FLIGHT: usize = 5;
 const SEEDS: u64 = 40;
 
 fn seeds() -> u64 {
-    std::env::var("RECOVERY_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS)
+    std::env::var("RECOVERY_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(SEEDS)
 }
 
 /// A batch that was sent, and its offset.
@@ -41,7 +45,8 @@ struct Producer {
     sent: Vec<Sent>,
 }
 
-/// Producer state that a restart must restore: sequences, open transactions and aborted transactions.
+/// Producer state that a restart must restore: sequences, open transactions and aborted
+/// transactions.
 #[derive(Debug, PartialEq)]
 struct Facts {
     producers: Vec<SnapshotEntry>,
@@ -67,7 +72,8 @@ impl Sent {
     }
 }
 
-/// Actions of producers on a partition. Producers 0 and 1 are idempotent; 2 and 3 are transactional.
+/// Actions of producers on a partition. Producers 0 and 1 are idempotent; 2 and 3 are
+/// transactional.
 struct Simulation {
     random: SeededRandom,
     producers: BTreeMap<i64, Producer>,
@@ -75,7 +81,10 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        Self { random: SeededRandom::new(seed), producers: BTreeMap::new() }
+        Self {
+            random: SeededRandom::new(seed),
+            producers: BTreeMap::new(),
+        }
     }
 
     fn below(&self, bound: u64) -> i32 {
@@ -96,27 +105,60 @@ impl Simulation {
         let id = i64::from(self.below(PRODUCERS));
         let records = 1 + self.below(3);
         let producer = self.producers.entry(id).or_default();
-        let mut sent = Sent { producer: id, epoch: producer.epoch, sequence: producer.next, records, offset: 0 };
+        let mut sent = Sent {
+            producer: id,
+            epoch: producer.epoch,
+            sequence: producer.next,
+            records,
+            offset: 0,
+        };
         let is_transactional = id >= 2;
-        let guard = is_transactional.then(|| handle.verify(&unverified(&sent)).unwrap()).flatten();
-        let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
-        sent.offset = handle.append(vec![sent.batch(is_transactional)], options).await.unwrap().base_offset.0;
+        let guard = is_transactional
+            .then(|| handle.verify(&unverified(&sent)).unwrap())
+            .flatten();
+        let options = AppendOptions {
+            guard,
+            ..AppendOptions::new(Origin::Client)
+        };
+        sent.offset = handle
+            .append(vec![sent.batch(is_transactional)], options)
+            .await
+            .unwrap()
+            .base_offset
+            .0;
         producer.next += records;
         producer.in_transaction = is_transactional;
         producer.sent.push(sent);
     }
 
     async fn end(&mut self, handle: &PartitionHandle) {
-        let outcome = if self.below(2) == 0 { Outcome::Abort } else { Outcome::Commit };
-        let Some((id, producer)) = self.producers.iter_mut().find(|(_, producer)| producer.in_transaction) else {
+        let outcome = if self.below(2) == 0 {
+            Outcome::Abort
+        } else {
+            Outcome::Commit
+        };
+        let Some((id, producer)) = self
+            .producers
+            .iter_mut()
+            .find(|(_, producer)| producer.in_transaction)
+        else {
             return;
         };
         producer.epoch += 1;
         (producer.next, producer.in_transaction) = (0, false);
         producer.sent.clear();
-        let (producer, epoch) = (ProducerId(*id), ProducerEpoch(producer.epoch));
-        let marker = Marker { producer, epoch, coordinator_epoch: 0, outcome };
-        handle.end_transaction(&marker, Version::EpochBump).await.unwrap();
+        let epoch = ProducerEpoch(producer.epoch);
+        let producer = ProducerId(*id);
+        let marker = Marker {
+            producer,
+            epoch,
+            coordinator_epoch: 0,
+            outcome,
+        };
+        handle
+            .end_transaction(&marker, Version::EpochBump)
+            .await
+            .unwrap();
     }
 
     /// Each producer retries its last batches, which must be recognized.
@@ -124,7 +166,9 @@ impl Simulation {
         for producer in self.producers.values() {
             for sent in producer.sent.iter().rev().take(IN_FLIGHT) {
                 let batch = sent.batch(sent.producer >= 2);
-                let again = handle.append(vec![batch], AppendOptions::new(Origin::Client)).await;
+                let again = handle
+                    .append(vec![batch], AppendOptions::new(Origin::Client))
+                    .await;
                 let again = again.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
                 assert!(again.duplicate, "seed {seed}: a record is there twice");
                 assert_eq!(again.base_offset.0, sent.offset, "seed {seed}");
@@ -134,20 +178,39 @@ impl Simulation {
 }
 
 fn unverified(sent: &Sent) -> VerificationRequest {
-    let (producer, epoch) = (ProducerId(sent.producer), ProducerEpoch(sent.epoch));
-    VerificationRequest { producer, epoch, first_sequence: sent.sequence, bumps: true }
+    let producer = ProducerId(sent.producer);
+    let epoch = ProducerEpoch(sent.epoch);
+    VerificationRequest {
+        producer,
+        epoch,
+        first_sequence: sent.sequence,
+        bumps: true,
+    }
 }
 
 async fn facts(node: &Node) -> Facts {
     let handle = node.t0();
     let bounds = handle.bounds();
-    let request = ReadRequest { isolation: Isolation::ReadCommitted, ..ReadRequest::new(Offset(0), 10 << 20) };
-    let aborted = handle.log().aborted(Offset(0), bounds.log_end).await.unwrap();
-    assert_eq!(handle.read(request).await.unwrap().bounds.last_stable, bounds.last_stable);
+    let request = ReadRequest {
+        isolation: Isolation::ReadCommitted,
+        ..ReadRequest::new(Offset(0), 10 << 20)
+    };
+    let aborted = handle
+        .log()
+        .aborted(Offset(0), bounds.log_end)
+        .await
+        .unwrap();
+    assert_eq!(
+        handle.read(request).await.unwrap().bounds.last_stable,
+        bounds.last_stable
+    );
     Facts {
         producers: handle.active_producers(),
         ends: (bounds.log_start, bounds.last_stable, bounds.log_end),
-        aborted: aborted.iter().map(|txn| (txn.first_offset.0, txn.last_offset.0)).collect(),
+        aborted: aborted
+            .iter()
+            .map(|txn| (txn.first_offset.0, txn.last_offset.0))
+            .collect(),
         values: values(&handle, 0).await.len(),
     }
 }
@@ -164,14 +227,23 @@ async fn without_snapshots(disk: &SimDisk) -> Arc<SimDisk> {
 }
 
 fn snapshots(disk: &SimDisk) -> Vec<PathBuf> {
-    let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "snapshot");
-    disk.files().into_iter().map(|(path, _)| path).filter(is_snapshot).collect()
+    let is_snapshot = |path: &PathBuf| {
+        path.extension()
+            .is_some_and(|extension| extension == "snapshot")
+    };
+    disk.files()
+        .into_iter()
+        .map(|(path, _)| path)
+        .filter(is_snapshot)
+        .collect()
 }
 
 /// Bytes of the log that were read since [`SimDisk::record_reads`].
 fn log_bytes_read(disk: &SimDisk) -> u64 {
     let reads = disk.take_reads();
-    let of_log = reads.iter().filter(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
+    let of_log = reads
+        .iter()
+        .filter(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
     of_log.map(|(_, range)| range.end - range.start).sum()
 }
 
@@ -224,7 +296,10 @@ async fn a_missing_or_corrupt_producer_checkpoint_is_ignored() {
             match damage {
                 0 => disk.remove_file(Path::new(KEPT)).await.unwrap(),
                 1 => {
-                    let file = disk.open(Path::new(KEPT), millstream_runtime::OpenMode::Append).await.unwrap();
+                    let file = disk
+                        .open(Path::new(KEPT), millstream_runtime::OpenMode::Append)
+                        .await
+                        .unwrap();
                     file.truncate(len as u64 - 7).await.unwrap();
                 }
                 2 => assert!(disk.flip(Path::new(KEPT), len / 2, 1)),
@@ -232,9 +307,13 @@ async fn a_missing_or_corrupt_producer_checkpoint_is_ignored() {
             }
             let whole = Node::start(&without_snapshots(&disk).await, image(&[])).await;
             let node = Node::start(&disk, image(&[])).await;
-            // The start of each segment has a Kafka snapshot with the last batch of each producer. The log after it
-            // provides the rest.
-            assert_eq!(facts(&node).await, facts(&whole).await, "damage {damage}, rolls {rolls}");
+            // The start of each segment has a Kafka snapshot with the last batch of each producer.
+            // The log after it provides the rest.
+            assert_eq!(
+                facts(&node).await,
+                facts(&whole).await,
+                "damage {damage}, rolls {rolls}"
+            );
             if !rolls {
                 world.check_duplicates(&node.t0(), 7).await;
             }
@@ -266,7 +345,11 @@ async fn recovery_reads_only_from_the_checkpoint_on() {
     disk.record_reads();
     let node = Node::start(&disk, image(&[])).await;
     let read = log_bytes_read(&disk);
-    assert!(read < 3 * (size - after) + 20_000, "{read} bytes of {size}, of which {} came after", size - after);
+    assert!(
+        read < 3 * (size - after) + 20_000,
+        "{read} bytes of {size}, of which {} came after",
+        size - after
+    );
     world.check_duplicates(&node.t0(), 1).await;
     node.kill().await;
 }
@@ -281,7 +364,8 @@ async fn producer_state_omits_records_lost_in_a_power_cut() {
             world.step(&node).await;
         }
         let random = SeededRandom::new(seed);
-        let cut = Arc::new(disk.after_power_cut(|most| random.below(most.saturating_add(1)).min(most)));
+        let cut =
+            Arc::new(disk.after_power_cut(|most| random.below(most.saturating_add(1)).min(most)));
         node.kill().await;
         let whole = Node::after_power_cut(&without_snapshots(&cut).await, image(&[])).await;
         let node = Node::after_power_cut(&cut, image(&[])).await;

@@ -1,4 +1,5 @@
-//! Transactions in a partition: verification, visibility for readers of committed records, and recovery after a crash.
+//! Transactions in a partition: verification, visibility for readers of committed records, and
+//! recovery after a crash.
 
 use crate::node::{Node, batch, image};
 use millstream_partition::{AppendOptions, Error, Isolation, Origin, ReadRequest, TimeQuery};
@@ -10,36 +11,63 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn part(producer: i64, epoch: i16, sequence: i32, value: &str) -> Batch {
-    let mut builder =
-        BatchBuilder::new(Codec::None).producer(ProducerId(producer), ProducerEpoch(epoch), sequence).transactional();
+    let mut builder = BatchBuilder::new(Codec::None)
+        .producer(ProducerId(producer), ProducerEpoch(epoch), sequence)
+        .transactional();
     builder.push(TimestampMs(1_000), None, Some(value.as_bytes()), []);
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
 
 fn unverified(producer: i64, epoch: i16, first_sequence: i32) -> VerificationRequest {
-    let (producer, epoch) = (ProducerId(producer), ProducerEpoch(epoch));
-    VerificationRequest { producer, epoch, first_sequence, bumps: true }
+    let producer = ProducerId(producer);
+    let epoch = ProducerEpoch(epoch);
+    VerificationRequest {
+        producer,
+        epoch,
+        first_sequence,
+        bumps: true,
+    }
 }
 
 fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
-    let (producer, epoch) = (ProducerId(producer), ProducerEpoch(epoch));
-    Marker { producer, epoch, coordinator_epoch: 0, outcome }
+    let producer = ProducerId(producer);
+    let epoch = ProducerEpoch(epoch);
+    Marker {
+        producer,
+        epoch,
+        coordinator_epoch: 0,
+        outcome,
+    }
 }
 
 impl Node {
     async fn append_with(&self, batch: Batch, guard: Option<Guard>) -> Result<i64, Error> {
-        let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
+        let options = AppendOptions {
+            guard,
+            ..AppendOptions::new(Origin::Client)
+        };
         Ok(self.t0().append(vec![batch], options).await?.base_offset.0)
     }
 
     /// Writes a record of a transaction that the coordinator has verified.
     async fn write_transactional(&self, producer: i64, epoch: i16, sequence: i32) -> i64 {
-        let guard = self.t0().verify(&unverified(producer, epoch, sequence)).unwrap_or_default();
-        self.append_with(part(producer, epoch, sequence, &format!("{producer}/{epoch}")), guard).await.unwrap()
+        let guard = self
+            .t0()
+            .verify(&unverified(producer, epoch, sequence))
+            .unwrap_or_default();
+        self.append_with(
+            part(producer, epoch, sequence, &format!("{producer}/{epoch}")),
+            guard,
+        )
+        .await
+        .unwrap()
     }
 
     async fn end(&self, producer: i64, epoch: i16, outcome: Outcome) -> i64 {
-        let ended = self.t0().end_transaction(&marker(producer, epoch, outcome), Version::EpochBump).await;
+        let ended = self
+            .t0()
+            .end_transaction(&marker(producer, epoch, outcome), Version::EpochBump)
+            .await;
         ended.unwrap().base_offset.0
     }
 
@@ -49,14 +77,20 @@ impl Node {
 
     /// Values that a reader of committed records gets, one batch at a time.
     async fn committed(&self) -> Vec<String> {
-        let (handle, mut from, mut found) = (self.t0(), Offset(0), Vec::new());
+        let handle = self.t0();
+        let mut from = Offset(0);
+        let mut found = Vec::new();
         loop {
             let (batches, _) = handle.read_committed(from, 1).await.unwrap();
-            let Some(last) = batches.last() else { return found };
+            let Some(last) = batches.last() else {
+                return found;
+            };
             from = last.next_offset();
             for batch in batches.iter().filter(|batch| !batch.is_control()) {
                 batch.check_crc().unwrap();
-                let columns = batch.records(&millstream_record::Limits::default()).unwrap();
+                let columns = batch
+                    .records(&millstream_record::Limits::default())
+                    .unwrap();
                 let values = (0..columns.len()).map(|at| columns.values.get(at).unwrap().to_vec());
                 found.extend(values.map(|value| String::from_utf8(value).unwrap()));
             }
@@ -66,22 +100,41 @@ impl Node {
     async fn aborted(&self, from: i64) -> Vec<(i64, i64)> {
         let request = ReadRequest::new(Offset(from), 1 << 20);
         let read = self.t0().read(request).await.unwrap();
-        read.aborted.iter().map(|txn| (txn.producer.0, txn.first_offset.0)).collect()
+        read.aborted
+            .iter()
+            .map(|txn| (txn.producer.0, txn.first_offset.0))
+            .collect()
     }
 }
 
 #[tokio::test]
 async fn only_a_verified_producer_begins_a_transaction() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
-    let refused = node.append_with(part(1, 0, 0, "x"), None).await.unwrap_err();
-    assert!(matches!(refused, Error::Producer { source: TxnError::NotInTransaction { .. }, .. }), "{refused}");
+    let refused = node
+        .append_with(part(1, 0, 0, "x"), None)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            refused,
+            Error::Producer {
+                source: TxnError::NotInTransaction { .. },
+                ..
+            }
+        ),
+        "{refused}"
+    );
     let guard = node.t0().verify(&unverified(1, 0, 0)).unwrap();
     node.end(1, 1, Outcome::Abort).await;
     let late = node.append_with(part(1, 0, 0, "x"), guard).await;
     assert!(late.is_err(), "the transaction ended before the batch came");
     let guard = node.t0().verify(&unverified(1, 1, 0)).unwrap();
     node.append_with(part(1, 1, 0, "x"), guard).await.unwrap();
-    assert_eq!(node.t0().verify(&unverified(1, 1, 1)), Ok(None), "it is open");
+    assert_eq!(
+        node.t0().verify(&unverified(1, 1, 1)),
+        Ok(None),
+        "it is open"
+    );
     node.append_with(part(1, 1, 1, "y"), None).await.unwrap();
 }
 
@@ -103,10 +156,28 @@ async fn read_committed_stops_at_open_and_skips_aborted_transactions() {
     assert_eq!(node.committed().await, ["plain", "2/0", "1/1"]);
     assert_eq!(node.aborted(0).await, [(1, 1)]);
     assert_eq!(node.aborted(4).await, []);
-    let uncommitted = ReadRequest { isolation: Isolation::ReadUncommitted, ..ReadRequest::new(Offset(0), 1 << 20) };
-    assert!(node.t0().read(uncommitted).await.unwrap().aborted.is_empty());
+    let uncommitted = ReadRequest {
+        isolation: Isolation::ReadUncommitted,
+        ..ReadRequest::new(Offset(0), 1 << 20)
+    };
+    assert!(
+        node.t0()
+            .read(uncommitted)
+            .await
+            .unwrap()
+            .aborted
+            .is_empty()
+    );
     let latest = TimeQuery::Latest(Isolation::ReadCommitted);
-    assert_eq!(node.t0().offset_for_time(latest, LeaderEpoch::NONE).await.unwrap().unwrap().offset, Offset(7));
+    assert_eq!(
+        node.t0()
+            .offset_for_time(latest, LeaderEpoch::NONE)
+            .await
+            .unwrap()
+            .unwrap()
+            .offset,
+        Offset(7)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,7 +215,11 @@ async fn open_and_aborted_transactions_survive_kill_and_restart() {
             }
         }
         let open = i64::from(round) * 6 + 4;
-        assert_eq!(node.stable(), open, "the transaction that is open is still open");
+        assert_eq!(
+            node.stable(),
+            open,
+            "the transaction that is open is still open"
+        );
         let late = node.append_with(part(1, round, 1, "late"), None).await;
         assert!(late.is_err(), "and those that ended are still over");
         assert_eq!(node.committed().await, expected);
@@ -162,12 +237,18 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
         let node = Node::start(&disk, image(&[])).await;
         let mut drawn = seed;
         let mut draw = |bound: u64| {
-            drawn = drawn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            drawn = drawn
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (drawn >> 33) % bound.max(1)
         };
         for round in 0..12i16 {
             node.write_transactional(1, round, 0).await;
-            let outcome = if draw(2) == 0 { Outcome::Abort } else { Outcome::Commit };
+            let outcome = if draw(2) == 0 {
+                Outcome::Abort
+            } else {
+                Outcome::Commit
+            };
             node.end(1, round + 1, outcome).await;
             match draw(4) {
                 0 => node.t0().roll().await.unwrap(),
@@ -180,7 +261,11 @@ async fn aborted_transactions_match_the_log_after_a_power_cut() {
         node.kill().await;
         let node = Node::after_power_cut(&cut, image(&[])).await;
         let after = node.committed().await;
-        assert_eq!(after, before[..after.len()], "seed {seed}: nothing aborted is seen, nothing committed is skipped");
+        assert_eq!(
+            after,
+            before[..after.len()],
+            "seed {seed}: nothing aborted is seen, nothing committed is skipped"
+        );
     }
 }
 
@@ -200,19 +285,27 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
             node.stop().await;
         }
         let mut files = disk.files().into_iter().map(|(path, _)| path);
-        let index = files.find(|path| path.extension().is_some_and(|kind| kind == "txnindex")).unwrap();
+        let index = files
+            .find(|path| path.extension().is_some_and(|kind| kind == "txnindex"))
+            .unwrap();
         let path = index.as_path();
         let content = disk.read(path).await.unwrap();
         let checkpoint = path.with_file_name("millstream.checkpoint");
         match damage {
             4 => disk.remove_file(&checkpoint).await.unwrap(),
-            5 => disk.write_atomic(&checkpoint, "garbage".into()).await.unwrap(),
+            5 => disk
+                .write_atomic(&checkpoint, "garbage".into())
+                .await
+                .unwrap(),
             _ => {}
         }
         match damage {
             0 | 4 | 5 => disk.remove_file(path).await.unwrap(),
             1 => disk.write_atomic(path, content.slice(..0)).await.unwrap(),
-            2 => disk.write_atomic(path, content.slice(..content.len() / 2)).await.unwrap(),
+            2 => disk
+                .write_atomic(path, content.slice(..content.len() / 2))
+                .await
+                .unwrap(),
             // Another producer id.
             _ => assert!(disk.flip(path, 9, 2)),
         }
@@ -225,12 +318,34 @@ async fn a_deleted_or_changed_index_of_aborted_transactions_is_rebuilt() {
 async fn a_marker_of_an_old_coordinator_is_refused() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     node.write_transactional(1, 0, 0).await;
-    let newer = Marker { coordinator_epoch: 3, ..marker(1, 1, Outcome::Commit) };
-    node.t0().end_transaction(&newer, Version::EpochBump).await.unwrap();
-    let zombie = node.t0().end_transaction(&marker(1, 2, Outcome::Abort), Version::EpochBump).await.unwrap_err();
-    assert!(matches!(zombie, Error::Producer { source: TxnError::CoordinatorFenced { .. }, .. }), "{zombie}");
+    let newer = Marker {
+        coordinator_epoch: 3,
+        ..marker(1, 1, Outcome::Commit)
+    };
+    node.t0()
+        .end_transaction(&newer, Version::EpochBump)
+        .await
+        .unwrap();
+    let zombie = node
+        .t0()
+        .end_transaction(&marker(1, 2, Outcome::Abort), Version::EpochBump)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            zombie,
+            Error::Producer {
+                source: TxnError::CoordinatorFenced { .. },
+                ..
+            }
+        ),
+        "{zombie}"
+    );
     let producer = &node.t0().active_producers()[0];
-    assert_eq!((producer.epoch, producer.coordinator_epoch), (ProducerEpoch(1), 3));
+    assert_eq!(
+        (producer.epoch, producer.coordinator_epoch),
+        (ProducerEpoch(1), 3)
+    );
     assert_eq!(producer.current_txn_first_offset, Offset::NONE);
 }
 
@@ -238,16 +353,27 @@ async fn a_marker_of_an_old_coordinator_is_refused() {
 async fn an_expired_producer_may_use_any_sequence() {
     let node = Node::start(&Arc::new(SimDisk::new()), image(&[])).await;
     let send = |sequence| {
-        let mut builder = BatchBuilder::new(Codec::None).producer(ProducerId(1), ProducerEpoch(0), sequence);
+        let mut builder =
+            BatchBuilder::new(Codec::None).producer(ProducerId(1), ProducerEpoch(0), sequence);
         builder.push(node.runtime.clock.now(), None, Some(b"x"), []);
         node.append_with(builder.build(Offset(0), LeaderEpoch(0)).unwrap(), None)
     };
     send(0).await.unwrap();
     // Expiration runs every ten minutes.
-    node.partitions.set_producer_expiry(Duration::from_secs(700));
+    node.partitions
+        .set_producer_expiry(Duration::from_secs(700));
     tokio::time::sleep(Duration::from_secs(601)).await;
     let skipped = send(5).await.unwrap_err();
-    assert!(matches!(skipped, Error::Producer { source: TxnError::OutOfOrderSequence { .. }, .. }), "{skipped}");
+    assert!(
+        matches!(
+            skipped,
+            Error::Producer {
+                source: TxnError::OutOfOrderSequence { .. },
+                ..
+            }
+        ),
+        "{skipped}"
+    );
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(send(5).await.unwrap(), 1);
 }

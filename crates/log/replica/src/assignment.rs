@@ -17,8 +17,8 @@ pub struct Assignment {
     pub isr: Vec<BrokerId>,
     /// Effective `min.insync.replicas`. It can change without a new partition epoch.
     pub min_isr: usize,
-    /// Set while there are eligible leader replicas (KIP-966): they are out of sync, but have all committed
-    /// records. The high watermark must not move then.
+    /// Set while there are eligible leader replicas (KIP-966): they are out of sync, but have all
+    /// committed records. The high watermark must not move then.
     pub has_eligible: bool,
     /// Replicas that take no writes because of their disks. They can't join the in-sync replicas.
     pub offline: Vec<BrokerId>,
@@ -28,8 +28,8 @@ pub struct Assignment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     None,
-    /// The replica became leader. `epoch` starts at `start`, which must be in the leader-epoch checkpoint before the
-    /// first append.
+    /// The replica became leader. `epoch` starts at `start`, which must be in the leader-epoch
+    /// checkpoint before the first append.
     Leads {
         epoch: LeaderEpoch,
         /// Log end offset at the moment of the change.

@@ -12,7 +12,8 @@ pub struct Fetched {
     pub broker_epoch: BrokerEpoch,
     pub log_start: Offset,
     pub log_end: Offset,
-    /// Set if the broker may join the in-sync replicas: it is registered under this epoch and not fenced.
+    /// Set if the broker may join the in-sync replicas: it is registered under this epoch and not
+    /// fenced.
     pub is_eligible: bool,
 }
 
@@ -26,7 +27,8 @@ pub struct Follower {
     pub log_end: Offset,
     /// Latest time at which the follower is known to have been caught up with the leader.
     caught_up_at: Option<Duration>,
-    /// The leader's log end offset and the time of that reading. Once the follower reaches the offset, it counts as caught up at that time.
+    /// The leader's log end offset and the time of that reading. Once the follower reaches the
+    /// offset, it counts as caught up at that time.
     target: Option<(Offset, Duration)>,
     /// Set if the last check found that the follower lags by more than `replica.lag.time.max.ms`.
     pub(crate) is_late: bool,
@@ -46,17 +48,24 @@ impl Follower {
         may_join: false,
     };
 
-    /// Time since the follower was last caught up: zero if it is caught up now, `None` if it never was.
+    /// Time since the follower was last caught up: zero if it is caught up now, `None` if it never
+    /// was.
     #[must_use]
     pub fn lag(&self, leader_end: Offset, now: Duration) -> Option<Duration> {
-        if self.log_end >= leader_end { Some(Duration::ZERO) } else { Some(now.saturating_sub(self.caught_up_at?)) }
+        if self.log_end >= leader_end {
+            Some(Duration::ZERO)
+        } else {
+            Some(now.saturating_sub(self.caught_up_at?))
+        }
     }
 
     fn note_progress(&mut self, leader_end: Offset, now: Duration) {
         let has_all = self.log_end >= leader_end;
         match self.target {
             _ if has_all => self.caught_up_at = Some(now),
-            Some((offset, at)) if self.log_end >= offset => self.caught_up_at = self.caught_up_at.max(Some(at)),
+            Some((offset, at)) if self.log_end >= offset => {
+                self.caught_up_at = self.caught_up_at.max(Some(at))
+            }
             Some(_) => return,
             None => {}
         }
@@ -81,15 +90,19 @@ impl Followers {
         }
     }
 
-    /// Notes a fetch. Returns whether it counts: the broker is a follower, and no newer process of it has fetched.
+    /// Notes a fetch. Returns whether it counts: the broker is a follower, and no newer process of
+    /// it has fetched.
     pub(crate) fn fetched(
         &mut self,
         fetched: &Fetched,
         lag_max: Duration,
         (leader_end, now): (Offset, Duration),
     ) -> bool {
-        let Some(follower) = self.0.get_mut(&fetched.broker) else { return false };
-        if fetched.broker_epoch != BrokerEpoch::NONE && fetched.broker_epoch < follower.broker_epoch {
+        let Some(follower) = self.0.get_mut(&fetched.broker) else {
+            return false;
+        };
+        if fetched.broker_epoch != BrokerEpoch::NONE && fetched.broker_epoch < follower.broker_epoch
+        {
             return false;
         }
         follower.broker_epoch = fetched.broker_epoch;
@@ -101,7 +114,8 @@ impl Followers {
         true
     }
 
-    /// Finds out which followers are late. An in-sync follower gets the full `replica.lag.time.max.ms` for its first fetch from this leader.
+    /// Finds out which followers are late. An in-sync follower gets the full
+    /// `replica.lag.time.max.ms` for its first fetch from this leader.
     pub(crate) fn check(
         &mut self,
         lag_max: Duration,
@@ -116,7 +130,8 @@ impl Followers {
             follower.note_progress(leader_end, now);
             follower.is_late = !follower.is_within(lag_max, leader_end, now);
             let has_fetched = follower.log_end != Offset::NONE;
-            follower.may_join = has_fetched && !follower.is_late && is_eligible(*broker, follower.broker_epoch);
+            follower.may_join =
+                has_fetched && !follower.is_late && is_eligible(*broker, follower.broker_epoch);
         }
     }
 }

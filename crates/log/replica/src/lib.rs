@@ -1,4 +1,5 @@
-//! One partition's replica on one broker as pure state: role, leader epoch, log end, high watermark, in-sync replicas.
+//! One partition's replica on one broker as pure state: role, leader epoch, log end, high
+//! watermark, in-sync replicas.
 //!
 //! ```text
 //!   log start         high watermark            log end

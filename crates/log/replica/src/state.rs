@@ -43,10 +43,15 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Creates a replica on broker `local` whose log holds `log_start..log_end`, with the checkpointed
-    /// `high_watermark`. It has no role until [`Replica::assign`].
+    /// Creates a replica on broker `local` whose log holds `log_start..log_end`, with the
+    /// checkpointed `high_watermark`. It has no role until [`Replica::assign`].
     #[must_use]
-    pub fn new(local: BrokerId, log_start: Offset, log_end: Offset, high_watermark: Offset) -> Self {
+    pub fn new(
+        local: BrokerId,
+        log_start: Offset,
+        log_end: Offset,
+        high_watermark: Offset,
+    ) -> Self {
         let assignment = Assignment {
             leader: BrokerId::NONE,
             leader_epoch: LeaderEpoch::NONE,
@@ -75,7 +80,8 @@ impl Replica {
     /// # Errors
     /// [`Error::StaleAssignment`] if a newer one was already applied.
     pub fn assign(&mut self, assignment: &Assignment) -> Result<Change, Error> {
-        let (given, current) = (assignment.leader_epoch, self.assignment.leader_epoch);
+        let given = assignment.leader_epoch;
+        let current = self.assignment.leader_epoch;
         let is_older = assignment.partition_epoch < self.assignment.partition_epoch;
         if given < current || (given == current && is_older) {
             return Err(Error::StaleAssignment { given, current });
@@ -97,31 +103,42 @@ impl Replica {
         }
         self.followers = Followers::default();
         if !self.is_leader() {
-            return Ok(Change::Follows { leader: assignment.leader, epoch: given });
+            return Ok(Change::Follows {
+                leader: assignment.leader,
+                epoch: given,
+            });
         }
         self.epoch_start = self.log_end;
         // A follower holds back the high watermark until its first fetch.
         self.followers.set(&assignment.replicas, self.local);
         self.advance();
-        Ok(Change::Leads { epoch: given, start: self.log_end })
+        Ok(Change::Leads {
+            epoch: given,
+            start: self.log_end,
+        })
     }
 
-    /// Advances the high watermark to the lowest log end of the in-sync replicas. It never goes back, and it does not
-    /// move while fewer than the minimum are in sync (KIP-966). Returns whether it moved.
+    /// Advances the high watermark to the lowest log end of the in-sync replicas. It never goes
+    /// back, and it does not move while fewer than the minimum are in sync (KIP-966). Returns
+    /// whether it moved.
     ///
-    /// Replicas of a requested change count as in sync until the quorum has decided, because it may have committed the
-    /// change already (KIP-497). Followers that keep up count too. Otherwise the high watermark would always be ahead of a
-    /// follower, which could never join.
+    /// Replicas of a requested change count as in sync until the quorum has decided, because it may
+    /// have committed the change already (KIP-497). Followers that keep up count too. Otherwise the
+    /// high watermark would always be ahead of a follower, which could never join.
     fn advance(&mut self) -> bool {
         // The controller decides with its own value of the minimum, so both conditions count.
-        let is_held = self.assignment.has_eligible || self.assignment.isr.len() < self.assignment.min_isr;
+        let is_held =
+            self.assignment.has_eligible || self.assignment.isr.len() < self.assignment.min_isr;
         if !self.is_leader() || is_held {
             return false;
         }
         let followers = self.followers.0.iter();
-        let counted =
-            followers.filter(|(broker, follower)| self.may_join(**broker, follower) || self.may_be_in_sync(**broker));
-        let lowest = counted.map(|(_, follower)| follower.log_end).fold(self.log_end, Offset::min);
+        let counted = followers.filter(|(broker, follower)| {
+            self.may_join(**broker, follower) || self.may_be_in_sync(**broker)
+        });
+        let lowest = counted
+            .map(|(_, follower)| follower.log_end)
+            .fold(self.log_end, Offset::min);
         let moved = lowest > self.high_watermark;
         self.high_watermark = self.high_watermark.max(lowest);
         moved
@@ -131,20 +148,25 @@ impl Replica {
         follower.may_join && !self.assignment.offline.contains(&broker)
     }
 
-    /// Returns whether the replica is in sync, or would be after the requested change (Kafka's maximal ISR).
+    /// Returns whether the replica is in sync, or would be after the requested change (Kafka's
+    /// maximal ISR).
     fn may_be_in_sync(&self, broker: BrokerId) -> bool {
-        let requested = self.requested_isr.as_ref().is_some_and(|isr| isr.contains(&broker));
+        let requested = self
+            .requested_isr
+            .as_ref()
+            .is_some_and(|isr| isr.contains(&broker));
         requested || self.assignment.isr.contains(&broker)
     }
 
-    /// Checks, before a write, that this broker leads and that enough replicas are in sync for `acks`. Returns the
-    /// leader epoch for the batch.
+    /// Checks, before a write, that this broker leads and that enough replicas are in sync for
+    /// `acks`. Returns the leader epoch for the batch.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::NotEnoughReplicas`].
     pub fn check_append(&self, acks: Acks) -> Result<LeaderEpoch, Error> {
         self.check_leader()?;
-        let (in_sync, required) = (self.assignment.isr.len(), self.assignment.min_isr);
+        let in_sync = self.assignment.isr.len();
+        let required = self.assignment.min_isr;
         if acks == Acks::All && in_sync < required {
             return Err(Error::NotEnoughReplicas { in_sync, required });
         }
@@ -173,8 +195,16 @@ impl Replica {
         if self.is_leader() {
             return Ok(());
         }
-        let Assignment { leader, leader_epoch: epoch, .. } = self.assignment;
-        Err(Error::NotLeader { local: self.local, leader, epoch })
+        let Assignment {
+            leader,
+            leader_epoch: epoch,
+            ..
+        } = self.assignment;
+        Err(Error::NotLeader {
+            local: self.local,
+            leader,
+            epoch,
+        })
     }
 
     /// Checks that a consumer can fetch from `offset`.
@@ -182,9 +212,10 @@ impl Replica {
     /// # Errors
     /// [`Error::OffsetOutOfRange`].
     pub fn check_readable(&self, offset: Offset) -> Result<(), Error> {
-        // Offsets between the high watermark and the log end are valid, but consumers cannot read them yet: Kafka
-        // returns an empty response.
-        let (start, end) = (self.log_start, self.log_end);
+        // Offsets between the high watermark and the log end are valid, but consumers cannot read
+        // them yet: Kafka returns an empty response.
+        let start = self.log_start;
+        let end = self.log_end;
         if offset < start || offset > end {
             return Err(Error::OffsetOutOfRange { offset, start, end });
         }
@@ -197,23 +228,27 @@ impl Replica {
         self.advance()
     }
 
-    /// Updates the log end after a local truncation. If a replica lost its oldest records and fetches them again, the new end is below its
-    /// former log start.
+    /// Updates the log end after a local truncation. If a replica lost its oldest records and
+    /// fetches them again, the new end is below its former log start.
     pub fn truncated(&mut self, log_end: Offset) {
         self.log_start = self.log_start.min(log_end);
         self.log_end = log_end;
         self.high_watermark = self.high_watermark.min(log_end);
     }
 
-    /// Checks that the high watermark is known. A new leader knows only a lower bound until its followers have fetched, so
-    /// that its offsets would go back for clients (KIP-207).
+    /// Checks that the high watermark is known. A new leader knows only a lower bound until its
+    /// followers have fetched, so that its offsets would go back for clients (KIP-207).
     ///
     /// # Errors
     /// [`Error::OffsetNotAvailable`].
     pub fn check_high_watermark(&self) -> Result<(), Error> {
         if self.is_leader() && self.high_watermark < self.epoch_start {
-            let (high_watermark, needed) = (self.high_watermark, self.epoch_start);
-            return Err(Error::OffsetNotAvailable { high_watermark, needed });
+            let high_watermark = self.high_watermark;
+            let needed = self.epoch_start;
+            return Err(Error::OffsetNotAvailable {
+                high_watermark,
+                needed,
+            });
         }
         Ok(())
     }
@@ -242,7 +277,11 @@ impl Replica {
             return Ok(Committed::Waiting);
         }
         // As in Kafka, a replica that is about to join counts.
-        let in_sync = self.assignment.isr.len().max(self.requested_isr.as_ref().map_or(0, Vec::len));
+        let in_sync = self
+            .assignment
+            .isr
+            .len()
+            .max(self.requested_isr.as_ref().map_or(0, Vec::len));
         let required = self.assignment.min_isr;
         if in_sync < required {
             return Err(Error::NotEnoughReplicasAfterAppend { in_sync, required });

@@ -1,5 +1,5 @@
-//! `millstream.checkpoint`: log start offset and recovery point of a partition. Kafka stores both in files for the
-//! whole data directory.
+//! `millstream.checkpoint`: log start offset and recovery point of a partition. Kafka stores both
+//! in files for the whole data directory.
 //!
 //! ```text
 //! 0                            version of this format: stored, never renumber
@@ -37,9 +37,11 @@ const CRC: &str = "crc32c";
 pub struct Checkpoint {
     pub log_start: Offset,
     pub recovery_point: Offset,
-    /// Base offsets of the segments below the recovery point. Empty for compacted logs, whose segments are merged.
+    /// Base offsets of the segments below the recovery point. Empty for compacted logs, whose
+    /// segments are merged.
     pub segments: Vec<Offset>,
-    /// Bytes of the closed and synced segments by base offset, except those that are being replaced.
+    /// Bytes of the closed and synced segments by base offset, except those that are being
+    /// replaced.
     pub sizes: BTreeMap<Offset, u64>,
     /// Offsets whose records are missing, in order: see [`crate::Log::missing`].
     pub missing: Vec<Range<Offset>>,
@@ -57,8 +59,8 @@ enum CheckpointError {
 }
 
 impl Checkpoint {
-    /// Reads the checkpoint of a partition folder. New folders and folders written by Kafka have none. Returns `None`
-    /// if the file is damaged.
+    /// Reads the checkpoint of a partition folder. New folders and folders written by Kafka have
+    /// none. Returns `None` if the file is damaged.
     pub async fn read(disk: &dyn Disk, folder: &Path) -> Result<Option<Self>, Error> {
         let path = folder.join(NAME);
         let content = disk.read(&path).await.map_err(Error::io("read", &path))?;
@@ -74,7 +76,9 @@ impl Checkpoint {
 
     pub async fn write(&self, disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
         let path = Self::path(folder);
-        disk.write_atomic(&path, Bytes::from(self.text())).await.map_err(Error::io("write", &path))
+        disk.write_atomic(&path, Bytes::from(self.text()))
+            .await
+            .map_err(Error::io("write", &path))
     }
 
     pub fn path(folder: &Path) -> PathBuf {
@@ -83,14 +87,21 @@ impl Checkpoint {
 
     /// Encodes the checkpoint.
     pub fn text(&self) -> String {
-        let mut text = format!("{VERSION}\n{LOG_START} {}\n{RECOVERY_POINT} {}\n", self.log_start, self.recovery_point);
+        let mut text = format!(
+            "{VERSION}\n{LOG_START} {}\n{RECOVERY_POINT} {}\n",
+            self.log_start, self.recovery_point
+        );
         if !self.segments.is_empty() {
             let bases: Vec<String> = self.segments.iter().map(Offset::to_string).collect();
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{SEGMENTS} {}", bases.join(" "));
         }
         if !self.sizes.is_empty() {
-            let sizes: Vec<String> = self.sizes.iter().map(|(base, size)| format!("{base} {size}")).collect();
+            let sizes: Vec<String> = self
+                .sizes
+                .iter()
+                .map(|(base, size)| format!("{base} {size}"))
+                .collect();
             let _ = writeln!(text, "{SIZES} {}", sizes.join(" "));
         }
         for range in &self.missing {
@@ -105,7 +116,8 @@ impl Checkpoint {
     }
 
     fn parse(content: &[u8]) -> Result<Self, CheckpointError> {
-        let text = std::str::from_utf8(content).map_err(|error| CheckpointError::Damaged(error.to_string()))?;
+        let text = std::str::from_utf8(content)
+            .map_err(|error| CheckpointError::Damaged(error.to_string()))?;
         let mut lines = text.lines();
         match lines.next() {
             Some(VERSION) => {}
@@ -115,34 +127,50 @@ impl Checkpoint {
                 )));
             }
             version => {
-                return Err(CheckpointError::Damaged(format!("its first line is {version:?}; expected a version")));
+                return Err(CheckpointError::Damaged(format!(
+                    "its first line is {version:?}; expected a version"
+                )));
             }
         }
         // A changed digit of the log start offset would delete records.
         if let Some((covered, crc)) = text.rsplit_once(CRC)
             && crc.trim().parse::<u32>().ok() != Some(crc32c(&[covered.as_bytes()]))
         {
-            return Err(CheckpointError::Damaged("its CRC does not fit its lines".to_owned()));
+            return Err(CheckpointError::Damaged(
+                "its CRC does not fit its lines".to_owned(),
+            ));
         }
         let mut field = |name: &str| {
-            let value = lines.next().and_then(|line| line.strip_prefix(name)).and_then(offset);
+            let value = lines
+                .next()
+                .and_then(|line| line.strip_prefix(name))
+                .and_then(offset);
             value.ok_or_else(|| CheckpointError::Damaged(format!("it has no {name} of at least 0")))
         };
-        let mut checkpoint =
-            Self { log_start: field(LOG_START)?, recovery_point: field(RECOVERY_POINT)?, ..Self::default() };
+        let mut checkpoint = Self {
+            log_start: field(LOG_START)?,
+            recovery_point: field(RECOVERY_POINT)?,
+            ..Self::default()
+        };
         // Newer versions may add lines.
         for (name, rest) in lines.filter_map(|line| line.split_once(' ')) {
             let offsets: Vec<Offset> = rest.split(' ').filter_map(offset).collect();
             match (name, offsets.as_slice()) {
                 (SEGMENTS, _) => checkpoint.segments = offsets,
                 (SIZES, numbers) => {
-                    checkpoint.sizes =
-                        numbers.chunks_exact(2).map(|pair| (pair[0], pair[1].0.unsigned_abs())).collect();
+                    checkpoint.sizes = numbers
+                        .chunks_exact(2)
+                        .map(|pair| (pair[0], pair[1].0.unsigned_abs()))
+                        .collect();
                 }
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
                 (ABORTED, &[base, entries, sum]) => {
-                    let digest = usize::try_from(entries.0).ok().zip(u32::try_from(sum.0).ok());
-                    checkpoint.aborted.extend(digest.map(|(entries, sum)| (base, Digest { entries, sum })));
+                    let digest = usize::try_from(entries.0)
+                        .ok()
+                        .zip(u32::try_from(sum.0).ok());
+                    checkpoint
+                        .aborted
+                        .extend(digest.map(|(entries, sum)| (base, Digest { entries, sum })));
                 }
                 _ => {}
             }
@@ -152,7 +180,11 @@ impl Checkpoint {
 }
 
 fn offset(text: &str) -> Option<Offset> {
-    text.trim().parse().ok().filter(|offset| *offset >= 0).map(Offset)
+    text.trim()
+        .parse()
+        .ok()
+        .filter(|offset| *offset >= 0)
+        .map(Offset)
 }
 
 #[cfg(test)]
@@ -164,39 +196,75 @@ mod tests {
     async fn the_encoding_round_trips() {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("t-0")).await.unwrap();
-        let (segments, missing) = (vec![Offset(0), Offset(8)], vec![Offset(2)..Offset(4), Offset(5)..Offset(6)]);
+        let segments = vec![Offset(0), Offset(8)];
+        let missing = vec![Offset(2)..Offset(4), Offset(5)..Offset(6)];
         let sizes = [(Offset(0), 700)].into();
-        let aborted = [(Offset(8), Digest { entries: 2, sum: u32::MAX })].into();
+        let aborted = [(
+            Offset(8),
+            Digest {
+                entries: 2,
+                sum: u32::MAX,
+            },
+        )]
+        .into();
         for written in [
-            Checkpoint { log_start: Offset(7), recovery_point: Offset(9), segments, sizes, missing, aborted },
-            Checkpoint { log_start: Offset(7), ..Checkpoint::default() },
+            Checkpoint {
+                log_start: Offset(7),
+                recovery_point: Offset(9),
+                segments,
+                sizes,
+                missing,
+                aborted,
+            },
+            Checkpoint {
+                log_start: Offset(7),
+                ..Checkpoint::default()
+            },
         ] {
             written.write(&disk, Path::new("t-0")).await.unwrap();
-            assert_eq!(Checkpoint::read(&disk, Path::new("t-0")).await.unwrap(), Some(written));
+            assert_eq!(
+                Checkpoint::read(&disk, Path::new("t-0")).await.unwrap(),
+                Some(written)
+            );
         }
     }
 
     #[test]
     fn no_flipped_bit_changes_an_offset() {
-        let written = Checkpoint { log_start: Offset(10), recovery_point: Offset(90), ..Checkpoint::default() };
+        let written = Checkpoint {
+            log_start: Offset(10),
+            recovery_point: Offset(90),
+            ..Checkpoint::default()
+        };
         for bit in 0..written.text().len() * 8 {
             let mut flipped = written.text().into_bytes();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(Checkpoint::parse(&flipped).ok().is_none_or(|read| read == written), "bit {bit}");
+            assert!(
+                Checkpoint::parse(&flipped)
+                    .ok()
+                    .is_none_or(|read| read == written),
+                "bit {bit}"
+            );
         }
     }
 
     #[test]
     fn a_newer_version_is_refused_with_a_message() {
         let problem = Checkpoint::parse(b"1\nlog-start-offset 0\n").unwrap_err();
-        assert!(matches!(&problem, CheckpointError::Newer(text) if text.contains("expected 0")), "{problem:?}");
+        assert!(
+            matches!(&problem, CheckpointError::Newer(text) if text.contains("expected 0")),
+            "{problem:?}"
+        );
     }
 
     #[test]
     fn damage_is_distinguished_from_a_newer_version() {
         let negative = &b"0\nlog-start-offset -1\nrecovery-point-offset 0\n"[..];
         for damaged in [&b""[..], b"\xff\0", b"garbage", b"0\n", &[0; 60], negative] {
-            assert!(matches!(Checkpoint::parse(damaged), Err(CheckpointError::Damaged(_))), "{damaged:?}");
+            assert!(
+                matches!(Checkpoint::parse(damaged), Err(CheckpointError::Damaged(_))),
+                "{damaged:?}"
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Compaction keeps the latest record of each key, and tombstones for a while. Pure functions decide which records
-//! stay; the shell reads segments, writes the compacted ones beside them, and the log swaps them in
-//! ([`crate::Log::clean`]).
+//! Compaction keeps the latest record of each key, and tombstones for a while. Pure functions
+//! decide which records stay; the shell reads segments, writes the compacted ones beside them, and
+//! the log swaps them in ([`crate::Log::clean`]).
 //!
 //! ```text
 //!   clean part, keys once         dirty part             never compacted: above the last stable offset, active segment

@@ -1,5 +1,5 @@
-//! Start offset of each leader epoch, in Kafka's `leader-epoch-checkpoint` format. Replicas use it to find the offset
-//! at which their logs diverge.
+//! Start offset of each leader epoch, in Kafka's `leader-epoch-checkpoint` format. Replicas use it
+//! to find the offset at which their logs diverge.
 //!
 //! ```text
 //! 0              version
@@ -45,36 +45,56 @@ impl Epochs {
     /// Returns the epoch of the record at `offset`.
     #[must_use]
     pub fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.0.iter().rev().find(|(_, start)| **start <= offset).map(|(epoch, _)| *epoch)
+        self.0
+            .iter()
+            .rev()
+            .find(|(_, start)| **start <= offset)
+            .map(|(epoch, _)| *epoch)
     }
 
-    /// Returns the end offset of `epoch` by Kafka's rules, or `None` if the epoch is newer than all in the log.
-    /// `log_end` is the log end offset.
+    /// Returns the end offset of `epoch` by Kafka's rules, or `None` if the epoch is newer than all
+    /// in the log. `log_end` is the log end offset.
     #[must_use]
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if self.latest() == Some(epoch) {
-            return Some(EpochEnd { epoch, end_offset: log_end });
+            return Some(EpochEnd {
+                epoch,
+                end_offset: log_end,
+            });
         }
-        let (_, next_start) = self.0.range((std::ops::Bound::Excluded(epoch), std::ops::Bound::Unbounded)).next()?;
-        let floor = self.0.range(..=epoch).next_back().map_or(epoch, |(floor, _)| *floor);
-        Some(EpochEnd { epoch: floor, end_offset: *next_start })
+        let (_, next_start) = self
+            .0
+            .range((std::ops::Bound::Excluded(epoch), std::ops::Bound::Unbounded))
+            .next()?;
+        let floor = self
+            .0
+            .range(..=epoch)
+            .next_back()
+            .map_or(epoch, |(floor, _)| *floor);
+        Some(EpochEnd {
+            epoch: floor,
+            end_offset: *next_start,
+        })
     }
 
-    /// Starts `epoch` at `start`. Removes contradicting entries (a later start or a higher epoch). Returns whether
-    /// anything changed.
+    /// Starts `epoch` at `start`. Removes contradicting entries (a later start or a higher epoch).
+    /// Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch < LeaderEpoch::FIRST
-            || self.0.get(&epoch).is_some_and(|known| *known <= start) && self.latest() == Some(epoch)
+            || self.0.get(&epoch).is_some_and(|known| *known <= start)
+                && self.latest() == Some(epoch)
         {
             return false;
         }
-        self.0.retain(|known, known_start| *known < epoch && *known_start < start);
+        self.0
+            .retain(|known, known_start| *known < epoch && *known_start < start);
         self.0.insert(epoch, start);
         true
     }
 
-    /// Adds an epoch that recovery has found in a batch at `start`. The file may contain the same epoch with a later
-    /// start: a power failure can remove records, and the epoch then starts at a lower offset.
+    /// Adds an epoch that recovery has found in a batch at `start`. The file may contain the same
+    /// epoch with a later start: a power failure can remove records, and the epoch then starts at a
+    /// lower offset.
     pub(crate) fn found(&mut self, epoch: LeaderEpoch, start: Offset) {
         let is_new = match self.0.get(&epoch) {
             Some(known) => start < *known,
@@ -92,10 +112,12 @@ impl Epochs {
         self.0.len() != before
     }
 
-    /// Removes epochs that end at or before `start`. The epoch that contains `start` now starts there. Returns whether
-    /// anything changed.
+    /// Removes epochs that end at or before `start`. The epoch that contains `start` now starts
+    /// there. Returns whether anything changed.
     pub fn truncate_start(&mut self, start: Offset) -> bool {
-        let Some((&epoch, &known)) = self.0.iter().rev().find(|(_, known)| **known <= start) else { return false };
+        let Some((&epoch, &known)) = self.0.iter().rev().find(|(_, known)| **known <= start) else {
+            return false;
+        };
         let before = self.0.len();
         self.0.retain(|_, other| *other > start);
         self.0.insert(epoch, start);
@@ -117,7 +139,9 @@ impl Epochs {
 
     pub(crate) async fn write(&self, disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
         let path = Self::path(folder);
-        disk.write_atomic(&path, Bytes::from(self.text())).await.map_err(Error::io("write", &path))
+        disk.write_atomic(&path, Bytes::from(self.text()))
+            .await
+            .map_err(Error::io("write", &path))
     }
 
     pub(crate) fn path(folder: &Path) -> PathBuf {
@@ -146,17 +170,23 @@ impl Epochs {
             Some("0") => {}
             version => return Err(format!("its version is {version:?}; expected 0")),
         }
-        let count: usize =
-            lines.next().and_then(|line| line.trim().parse().ok()).ok_or("its second line is not a count")?;
+        let count: usize = lines
+            .next()
+            .and_then(|line| line.trim().parse().ok())
+            .ok_or("its second line is not a count")?;
         let mut epochs = BTreeMap::new();
         for line in lines.by_ref().take(count) {
-            let entry =
-                line.split_once(' ').and_then(|(epoch, start)| Some((epoch.parse().ok()?, start.trim().parse().ok()?)));
-            let (epoch, start) = entry.ok_or_else(|| format!("{line:?} is not an epoch and an offset"))?;
+            let entry = line
+                .split_once(' ')
+                .and_then(|(epoch, start)| Some((epoch.parse().ok()?, start.trim().parse().ok()?)));
+            let (epoch, start) =
+                entry.ok_or_else(|| format!("{line:?} is not an epoch and an offset"))?;
             epochs.insert(LeaderEpoch(epoch), Offset(start));
         }
         if epochs.len() != count || lines.next().is_some() {
-            return Err(format!("it does not have the {count} different epochs that its header announces"));
+            return Err(format!(
+                "it does not have the {count} different epochs that its header announces"
+            ));
         }
         Ok(Self(epochs))
     }
@@ -176,13 +206,21 @@ mod tests {
     }
 
     fn epochs(entries: &[(i32, i64)]) -> Epochs {
-        Epochs(entries.iter().map(|&(epoch, start)| (LeaderEpoch(epoch), Offset(start))).collect())
+        Epochs(
+            entries
+                .iter()
+                .map(|&(epoch, start)| (LeaderEpoch(epoch), Offset(start)))
+                .collect(),
+        )
     }
 
     #[test]
     fn the_end_of_an_epoch_is_the_start_of_the_next() {
         let log = epochs(&[(1, 0), (3, 10), (4, 25)]);
-        let end = |epoch| log.end_of(LeaderEpoch(epoch), Offset(40)).map(|end| (end.epoch.0, end.end_offset.0));
+        let end = |epoch| {
+            log.end_of(LeaderEpoch(epoch), Offset(40))
+                .map(|end| (end.epoch.0, end.end_offset.0))
+        };
         assert_eq!(end(0), Some((0, 0)));
         assert_eq!(end(1), Some((1, 10)));
         assert_eq!(end(2), Some((1, 10)));
@@ -218,8 +256,18 @@ mod tests {
     #[test]
     fn text_is_kafkas() {
         assert_eq!(epochs(&[(0, 0), (3, 1200)]).text(), "0\n2\n0 0\n3 1200\n");
-        assert_eq!(Epochs::parse(b"0\n2\n0 0\n3 1200\n"), Ok(epochs(&[(0, 0), (3, 1200)])));
-        for wrong in ["", "1\n0\n", "0\nx\n", "0\n2\n0 0\n", "0\n1\n0\n", "0\n1\n0 0\n1 1\n"] {
+        assert_eq!(
+            Epochs::parse(b"0\n2\n0 0\n3 1200\n"),
+            Ok(epochs(&[(0, 0), (3, 1200)]))
+        );
+        for wrong in [
+            "",
+            "1\n0\n",
+            "0\nx\n",
+            "0\n2\n0 0\n",
+            "0\n1\n0\n",
+            "0\n1\n0 0\n1 1\n",
+        ] {
             assert!(Epochs::parse(wrong.as_bytes()).is_err(), "{wrong:?}");
         }
     }

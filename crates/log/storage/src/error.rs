@@ -38,14 +38,18 @@ pub enum Error {
         end: Offset,
     },
     /// The offset is only available in remote storage.
-    #[error("offset {offset} is not on this disk, which has {local_start} and later; read it from the object store")]
+    #[error(
+        "offset {offset} is not on this disk, which has {local_start} and later; read it from the object store"
+    )]
     NotLocal {
         offset: Offset,
         /// First offset on the local disk.
         local_start: Offset,
     },
     /// The batch is larger than a segment.
-    #[error("a batch of {bytes} bytes does not fit in a segment of {segment_bytes} bytes (segment.bytes)")]
+    #[error(
+        "a batch of {bytes} bytes does not fit in a segment of {segment_bytes} bytes (segment.bytes)"
+    )]
     BatchTooLarge {
         /// Size of the batch.
         bytes: usize,
@@ -61,11 +65,20 @@ pub enum Error {
         found: Offset,
     },
     /// The batches belong to an older leader epoch than the newest one in the log.
-    #[error("a batch of leader epoch {given} can't follow one of epoch {newest}: refresh the metadata")]
-    StaleEpoch { given: LeaderEpoch, newest: LeaderEpoch },
+    #[error(
+        "a batch of leader epoch {given} can't follow one of epoch {newest}: refresh the metadata"
+    )]
+    StaleEpoch {
+        given: LeaderEpoch,
+        newest: LeaderEpoch,
+    },
     /// The folder belongs to another topic.
     #[error("{} belongs to topic id {found}; expected {expected}; move the folder away or restore the right data", path.display())]
-    WrongTopic { path: PathBuf, found: TopicId, expected: TopicId },
+    WrongTopic {
+        path: PathBuf,
+        found: TopicId,
+        expected: TopicId,
+    },
     /// An fsync or a rollback failed, so the content of the disk is unknown.
     #[error("{} rejects writes since its disk failed ({cause}); free some space on the disk or repair it: the log is then reopened automatically", path.display())]
     Failed {
@@ -92,8 +105,12 @@ impl Error {
                 io::ErrorKind::NotFound => ErrorKind::NotFound,
                 _ => ErrorKind::Unavailable,
             },
-            Self::Corrupt { .. } | Self::Format { .. } | Self::WrongTopic { .. } => ErrorKind::Corrupt,
-            Self::OutOfRange { .. } | Self::BatchTooLarge { .. } | Self::OutOfOrder { .. } => ErrorKind::Invalid,
+            Self::Corrupt { .. } | Self::Format { .. } | Self::WrongTopic { .. } => {
+                ErrorKind::Corrupt
+            }
+            Self::OutOfRange { .. } | Self::BatchTooLarge { .. } | Self::OutOfOrder { .. } => {
+                ErrorKind::Invalid
+            }
             Self::NotLocal { .. } | Self::Deleted { .. } => ErrorKind::NotFound,
             Self::Failed { .. } => ErrorKind::Unavailable,
             Self::StaleEpoch { .. } => ErrorKind::NotLeader,
@@ -101,16 +118,31 @@ impl Error {
     }
 
     /// Converts an I/O error into an error that names the file.
-    pub(crate) fn io<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + 'a {
-        move |source| Self::Io { action, path: path.to_owned(), source }
+    pub(crate) fn io<'a>(
+        action: &'static str,
+        path: &'a Path,
+    ) -> impl FnOnce(io::Error) -> Self + 'a {
+        move |source| Self::Io {
+            action,
+            path: path.to_owned(),
+            source,
+        }
     }
 
     pub(crate) fn corrupt(path: &Path, position: u64, problem: impl Into<String>) -> Self {
-        Self::Corrupt { path: path.to_owned(), position, offsets: None, problem: problem.into() }
+        Self::Corrupt {
+            path: path.to_owned(),
+            position,
+            offsets: None,
+            problem: problem.into(),
+        }
     }
 
     pub(crate) fn format(path: &Path, problem: impl Into<String>) -> Self {
-        Self::Format { path: path.to_owned(), problem: problem.into() }
+        Self::Format {
+            path: path.to_owned(),
+            problem: problem.into(),
+        }
     }
 }
 
@@ -125,12 +157,17 @@ fn describe_offsets(offsets: Option<&Range<Offset>>) -> String {
 /// Returns the command that lists the damage of the partition that contains the file.
 fn repair(path: &Path) -> String {
     let folder = path.parent().unwrap_or(path);
-    format!("`millstream log check {}` lists the damaged batches and explains the repair", folder.display())
+    format!(
+        "`millstream log check {}` lists the damaged batches and explains the repair",
+        folder.display()
+    )
 }
 
 fn remedy(source: &io::Error) -> &'static str {
     match source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "; free some space on the disk, and try again",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "; free some space on the disk, and try again"
+        }
         _ => "",
     }
 }

@@ -1,13 +1,13 @@
-//! Sparse indexes of a segment: entries of fixed size in ascending order. The indexes of the active segment are in
-//! memory and written when the segment is closed (after a crash they are rebuilt from the log). The indexes of closed
-//! segments are searched in their files.
+//! Sparse indexes of a segment: entries of fixed size in ascending order. The indexes of the active
+//! segment are in memory and written when the segment is closed (after a crash they are rebuilt
+//! from the log). The indexes of closed segments are searched in their files.
 //!
 //! ```text
 //! .index       relative last offset u32 | position of its batch u32
 //! .timeindex   largest timestamp so far i64 | relative last offset of its batch u32
 //! ```
-//! Kafka preallocates the index files of an active segment and trims them on close. These files are only as long as
-//! their entries.
+//! Kafka preallocates the index files of an active segment and trims them on close. These files are
+//! only as long as their entries.
 
 use crate::error::Error;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -57,7 +57,10 @@ impl Entry for OffsetEntry {
     }
 
     fn read(bytes: &[u8]) -> Self {
-        Self { relative: u32::from_be_bytes(array(bytes)), position: u32::from_be_bytes(array(&bytes[4..])) }
+        Self {
+            relative: u32::from_be_bytes(array(bytes)),
+            position: u32::from_be_bytes(array(&bytes[4..])),
+        }
     }
 }
 
@@ -70,7 +73,10 @@ impl Entry for TimeEntry {
     }
 
     fn read(bytes: &[u8]) -> Self {
-        Self { timestamp: i64::from_be_bytes(array(bytes)), relative: u32::from_be_bytes(array(&bytes[8..])) }
+        Self {
+            timestamp: i64::from_be_bytes(array(bytes)),
+            relative: u32::from_be_bytes(array(&bytes[8..])),
+        }
     }
 }
 
@@ -111,7 +117,8 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// Returns the file size of a closed index. The file stays open from now on, even if another file takes its name.
+    /// Returns the file size of a closed index. The file stays open from now on, even if another
+    /// file takes its name.
     pub async fn stored_bytes(&self) -> Result<u64, Error> {
         Ok(self.file().await?.len())
     }
@@ -125,8 +132,8 @@ impl<E: Entry> Index<E> {
         self.file.get_or_try_init(|| self.open()).await
     }
 
-    /// Opens the file for a single use. Active indexes are in memory, and thousands of partitions would need two more
-    /// open files each.
+    /// Opens the file for a single use. Active indexes are in memory, and thousands of partitions
+    /// would need two more open files each.
     async fn open_temporarily(&self) -> Result<Arc<dyn DiskFile>, Error> {
         match self.file.get() {
             Some(file) => Ok(file.clone()),
@@ -135,13 +142,22 @@ impl<E: Entry> Index<E> {
     }
 
     async fn open(&self) -> Result<Arc<dyn DiskFile>, Error> {
-        self.disk.open(&self.path, OpenMode::Append).await.map_err(Error::io("open", &self.path))
+        self.disk
+            .open(&self.path, OpenMode::Append)
+            .await
+            .map_err(Error::io("open", &self.path))
     }
 
     /// Creates the empty file, as Kafka does for a new segment.
     pub async fn create(&self) -> Result<(), Error> {
         let file = self.open_temporarily().await?;
-        if file.is_empty() { Ok(()) } else { file.truncate(0).await.map_err(Error::io("empty", &self.path)) }
+        if file.is_empty() {
+            Ok(())
+        } else {
+            file.truncate(0)
+                .await
+                .map_err(Error::io("empty", &self.path))
+        }
     }
 
     /// Adds an entry to an active index.
@@ -169,14 +185,21 @@ impl<E: Entry> Index<E> {
         self.last_where(|_| true).await
     }
 
-    /// Returns the last entry for which `holds` returns true. `holds` must be true for a prefix of the entries and
-    /// false for the rest.
-    pub async fn last_where(&self, holds: impl Fn(&E) -> bool + Send + Sync) -> Result<Option<E>, Error> {
+    /// Returns the last entry for which `holds` returns true. `holds` must be true for a prefix of
+    /// the entries and false for the rest.
+    pub async fn last_where(
+        &self,
+        holds: impl Fn(&E) -> bool + Send + Sync,
+    ) -> Result<Option<E>, Error> {
         if let Some(entries) = self.memory.lock().as_ref() {
-            return Ok(entries.partition_point(&holds).checked_sub(1).map(|last| entries[last]));
+            return Ok(entries
+                .partition_point(&holds)
+                .checked_sub(1)
+                .map(|last| entries[last]));
         }
         let file = self.file().await?;
-        let (mut low, mut high) = (0, usize::try_from(file.len()).unwrap_or(usize::MAX) / E::BYTES);
+        let mut low = 0;
+        let mut high = usize::try_from(file.len()).unwrap_or(usize::MAX) / E::BYTES;
         while high - low > BLOCK_ENTRIES {
             let middle = low + (high - low) / 2;
             match self.read(file, middle, 1).await?.first() {
@@ -185,12 +208,22 @@ impl<E: Entry> Index<E> {
             }
         }
         let block = self.read(file, low, high - low).await?;
-        Ok(block.partition_point(&holds).checked_sub(1).map(|last| block[last]))
+        Ok(block
+            .partition_point(&holds)
+            .checked_sub(1)
+            .map(|last| block[last]))
     }
 
-    async fn read(&self, file: &Arc<dyn DiskFile>, first: usize, count: usize) -> Result<Vec<E>, Error> {
-        let bytes =
-            file.read_at((first * E::BYTES) as u64, count * E::BYTES).await.map_err(Error::io("read", &self.path))?;
+    async fn read(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        first: usize,
+        count: usize,
+    ) -> Result<Vec<E>, Error> {
+        let bytes = file
+            .read_at((first * E::BYTES) as u64, count * E::BYTES)
+            .await
+            .map_err(Error::io("read", &self.path))?;
         Ok(bytes.chunks_exact(E::BYTES).map(E::read).collect())
     }
 
@@ -201,7 +234,8 @@ impl<E: Entry> Index<E> {
         let entries = self.read(&file, 0, len / E::BYTES).await?;
         let mut memory = self.memory.lock();
         // A file that ends with a partial entry must be rewritten before it can be extended.
-        self.is_stale.store(!len.is_multiple_of(E::BYTES), Ordering::Release);
+        self.is_stale
+            .store(!len.is_multiple_of(E::BYTES), Ordering::Release);
         *memory = Some(entries.clone());
         Ok(entries)
     }
@@ -236,19 +270,27 @@ impl<E: Entry> Index<E> {
     async fn store_all(&self) -> Result<(), Error> {
         // Reset the flag before reading the entries in memory, so that later changes set it again.
         self.is_stale.store(false, Ordering::Release);
-        self.rewrite().await.inspect_err(|_| self.is_stale.store(true, Ordering::Release))
+        self.rewrite()
+            .await
+            .inspect_err(|_| self.is_stale.store(true, Ordering::Release))
     }
 
     async fn rewrite(&self) -> Result<(), Error> {
-        let Some(out) = self.entries_from(0) else { return Ok(()) };
+        let Some(out) = self.entries_from(0) else {
+            return Ok(());
+        };
         let file = self.open_temporarily().await?;
-        file.truncate(0).await.map_err(Error::io("empty", &self.path))?;
-        file.append(&[out]).await.map_err(Error::io("write", &self.path))?;
+        file.truncate(0)
+            .await
+            .map_err(Error::io("empty", &self.path))?;
+        file.append(&[out])
+            .await
+            .map_err(Error::io("write", &self.path))?;
         Ok(())
     }
 
-    /// Replaces all entries, in memory for an active index, and otherwise in the file. If the disk accepts no writes, the
-    /// entries of a closed index stay in memory.
+    /// Replaces all entries, in memory for an active index, and otherwise in the file. If the disk
+    /// accepts no writes, the entries of a closed index stay in memory.
     pub async fn rebuild(&self, entries: Vec<E>) -> Result<(), Error> {
         let is_active = self.memory.lock().is_some();
         self.replace(entries);
@@ -257,7 +299,9 @@ impl<E: Entry> Index<E> {
         }
         match self.store().await {
             Ok(()) => self.close(),
-            Err(error) => tracing::warn!(%error, "a rebuilt index was not stored; the next start rebuilds it again"),
+            Err(error) => {
+                tracing::warn!(%error, "a rebuilt index was not stored; the next start rebuilds it again")
+            }
         }
         Ok(())
     }
@@ -272,7 +316,9 @@ impl<E: Entry> Index<E> {
         let stored = usize::try_from(file.len()).unwrap_or(usize::MAX) / E::BYTES;
         match self.entries_from(stored) {
             Some(out) if !out.is_empty() => {
-                file.append(&[out]).await.map_err(Error::io("append to", &self.path))?;
+                file.append(&[out])
+                    .await
+                    .map_err(Error::io("append to", &self.path))?;
                 Ok(())
             }
             Some(_) | None => Ok(()),
@@ -283,17 +329,26 @@ impl<E: Entry> Index<E> {
     fn entries_from(&self, first: usize) -> Option<Bytes> {
         let memory = self.memory.lock();
         let mut out = BytesMut::new();
-        memory.as_ref()?.iter().skip(first).for_each(|entry| entry.write(&mut out));
+        memory
+            .as_ref()?
+            .iter()
+            .skip(first)
+            .for_each(|entry| entry.write(&mut out));
         Some(out.freeze())
     }
 
-    /// Releases the entries in memory. From now on the file is searched, so it must have been stored before.
+    /// Releases the entries in memory. From now on the file is searched, so it must have been
+    /// stored before.
     pub fn close(&self) {
         *self.memory.lock() = None;
     }
 
     pub async fn sync(&self) -> Result<(), Error> {
-        self.open_temporarily().await?.sync().await.map_err(Error::io("sync", &self.path))
+        self.open_temporarily()
+            .await?
+            .sync()
+            .await
+            .map_err(Error::io("sync", &self.path))
     }
 
     /// Returns the encoded entries, for copies of a segment.
@@ -302,7 +357,9 @@ impl<E: Entry> Index<E> {
             return Ok(entries);
         }
         let file = self.open_temporarily().await?;
-        file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX)).await.map_err(Error::io("read", &self.path))
+        file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX))
+            .await
+            .map_err(Error::io("read", &self.path))
     }
 }
 
@@ -317,14 +374,26 @@ mod tests {
         let index = Index::closed(disk.clone(), PathBuf::from("i"));
         index.replace(Vec::new());
         for number in 0..2000u32 {
-            index.push(OffsetEntry { relative: number * 3, position: number * 100 });
+            index.push(OffsetEntry {
+                relative: number * 3,
+                position: number * 100,
+            });
         }
         index.store().await.unwrap();
         let closed = Index::<OffsetEntry>::closed(disk, PathBuf::from("i"));
         for goal in 0..6010u32 {
-            let expected = index.last_where(|entry| entry.relative <= goal).await.unwrap();
+            let expected = index
+                .last_where(|entry| entry.relative <= goal)
+                .await
+                .unwrap();
             assert_eq!(expected.unwrap().relative, (goal - goal % 3).min(5997));
-            assert_eq!(closed.last_where(|entry| entry.relative <= goal).await.unwrap(), expected);
+            assert_eq!(
+                closed
+                    .last_where(|entry| entry.relative <= goal)
+                    .await
+                    .unwrap(),
+                expected
+            );
         }
         assert_eq!(closed.last_where(|_| false).await.unwrap(), None);
         assert_eq!(closed.bytes().await.unwrap().len(), 16_000);

@@ -16,8 +16,8 @@
 //!                                      partitions, and ignores this one)
 //! ```
 //!
-//! A [`Log`] manages one such folder. It knows nothing about replicas or leaders, and of transactions only which ones
-//! were aborted.
+//! A [`Log`] manages one such folder. It knows nothing about replicas or leaders, and of
+//! transactions only which ones were aborted.
 
 mod checkpoint;
 mod clean;
@@ -38,14 +38,18 @@ pub use clean::{Cleaned, CleaningBudget, Dirty, LastRecord};
 pub use epochs::{EpochEnd, Epochs};
 pub use error::Error;
 pub use log::{
-    Appended, ClosedSegment, CopyProgress, EncodedProducerState, LocalSegment, Log, LogCopy, LogId, Recovery,
-    RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved, is_complete_copy, probe_folder,
-    promote_copy, remove_deleted,
+    Appended, ClosedSegment, CopyProgress, EncodedProducerState, LocalSegment, Log, LogCopy, LogId,
+    Recovery, RecoveryReport, Scrubbed, Slice, copy_folder, discard_copy, empty_moved,
+    is_complete_copy, probe_folder, promote_copy, remove_deleted,
 };
-pub use names::{folder_name, parse_deleted_folder_name, parse_folder_name, parse_future_folder_name};
+pub use names::{
+    folder_name, parse_deleted_folder_name, parse_folder_name, parse_future_folder_name,
+};
 pub use pace::Pace;
 pub use partition_metadata::topic_of;
-pub use producer_snapshot::{ProducerSnapshotEntry, decode_producer_snapshot, encode_producer_snapshot};
+pub use producer_snapshot::{
+    ProducerSnapshotEntry, decode_producer_snapshot, encode_producer_snapshot,
+};
 pub use repair::{ClosedPartition, Repaired};
 pub use segment::Damage;
 pub use txn_index::{AbortedTxn, decode as decode_txn_index};

@@ -24,11 +24,14 @@ mod truncate;
 
 pub use append::Appended;
 pub use copy::{
-    CopyProgress, EncodedProducerState, LogCopy, copy_folder, discard_copy, empty_moved, is_complete_copy, promote_copy,
+    CopyProgress, EncodedProducerState, LogCopy, copy_folder, discard_copy, empty_moved,
+    is_complete_copy, promote_copy,
 };
 pub use delete::remove_deleted;
 pub(crate) use listing::Listing;
-pub(crate) use missing::{ExpectedFiles, PROBLEM as MISSING, add as add_missing, find as find_missing};
+pub(crate) use missing::{
+    ExpectedFiles, PROBLEM as MISSING, add as add_missing, find as find_missing,
+};
 pub use offline::probe_folder;
 pub use open::{Recovery, RecoveryReport};
 pub use read::Slice;
@@ -66,14 +69,16 @@ impl LogId {
     /// Returns the partition's folder.
     #[must_use]
     pub fn folder(&self) -> PathBuf {
-        self.dir.join(names::folder_name(&self.topic, self.partition.partition))
+        self.dir
+            .join(names::folder_name(&self.topic, self.partition.partition))
     }
 }
 
 /// Log of a partition. Clones refer to the same log.
 ///
-/// Appends, truncations, retention and closing exclude each other. Reads and flushes run concurrently with them. A
-/// future returned by this type can be dropped: the log is then in the state after some batch of the call.
+/// Appends, truncations, retention and closing exclude each other. Reads and flushes run
+/// concurrently with them. A future returned by this type can be dropped: the log is then in the
+/// state after some batch of the call.
 #[derive(Clone)]
 pub struct Log(Arc<Shared>);
 
@@ -89,11 +94,11 @@ struct Shared {
     flusher: tokio::sync::Mutex<()>,
     /// Serializes writes of the checkpoint files.
     checkpointer: tokio::sync::Mutex<()>,
-    /// Serializes the removal and replacement of segments. Taken after `writer` if both are needed. Appends do not wait
-    /// for it.
+    /// Serializes the removal and replacement of segments. Taken after `writer` if both are needed.
+    /// Appends do not wait for it.
     removal_lock: tokio::sync::Mutex<()>,
-    /// Write-locked while a compacted segment and its aborted transactions are swapped in. Readers that need a
-    /// consistent view of both take the read lock.
+    /// Write-locked while a compacted segment and its aborted transactions are swapped in. Readers
+    /// that need a consistent view of both take the read lock.
     swapping: tokio::sync::RwLock<()>,
     /// Never held during I/O. Taken after `state` if both are needed.
     txn_indexes: Mutex<aborted::TxnIndexes>,
@@ -114,24 +119,27 @@ struct State {
     stored: Checkpoint,
     /// Offsets whose records are missing, in order: see [`Log::missing`].
     missing: Vec<Range<Offset>>,
-    /// Base offsets of the segments that a compaction is replacing. The checkpoint omits their sizes.
+    /// Base offsets of the segments that a compaction is replacing. The checkpoint omits their
+    /// sizes.
     replaced: Range<Offset>,
     /// Offset of the stored producer state, or zero if no usable state is stored.
     producer_state_offset: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
     epochs: Epochs,
-    /// Set if the epochs file lacks entries of `epochs`. Recovery finds them in the unsynced batches, so the file must
-    /// be complete only before the recovery point moves.
+    /// Set if the epochs file lacks entries of `epochs`. Recovery finds them in the unsynced
+    /// batches, so the file must be complete only before the recovery point moves.
     epochs_unstored: bool,
-    /// Number of truncations. A flush that started before a truncation must not advance the recovery point.
+    /// Number of truncations. A flush that started before a truncation must not advance the
+    /// recovery point.
     truncations: u64,
     last_flush: Duration,
-    /// Number of file creations in the folder, and its value at the last sync of the folder. A file that a roll creates
-    /// during a sync is not covered by that sync.
+    /// Number of file creations in the folder, and its value at the last sync of the folder. A file
+    /// that a roll creates during a sync is not covered by that sync.
     folder_changes: u64,
     folder_synced: u64,
-    /// Set if `partition.metadata` may be unsynced. It must be synced before any checkpoint is written.
+    /// Set if `partition.metadata` may be unsynced. It must be synced before any checkpoint is
+    /// written.
     is_metadata_unsynced: bool,
     failed: Option<String>,
     /// Set by a regular close, which also sets `failed`.
@@ -156,7 +164,8 @@ pub struct ClosedSegment {
     pub index: PathBuf,
     /// Path of the `.timeindex` file.
     pub time_index: PathBuf,
-    /// Path of the `.txnindex` file. It exists only if a marker in the segment aborted a transaction.
+    /// Path of the `.txnindex` file. It exists only if a marker in the segment aborted a
+    /// transaction.
     pub txn_index: PathBuf,
     /// Path of the producer snapshot at `next`, which may not exist.
     pub producer_snapshot: PathBuf,
@@ -218,21 +227,38 @@ impl Log {
     /// Returns the total size of the local `.log` files.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.0.state.lock().segments.values().map(|segment| segment.size()).sum()
+        self.0
+            .state
+            .lock()
+            .segments
+            .values()
+            .map(|segment| segment.size())
+            .sum()
     }
 
-    /// Returns the approximate size of the local records from `offset` on. Only whole segments are exact.
+    /// Returns the approximate size of the local records from `offset` on. Only whole segments are
+    /// exact.
     #[must_use]
     pub fn size_from(&self, offset: Offset) -> u64 {
         let state = self.0.state.lock();
         let size = |segment: &Arc<Segment>| {
             let extent = segment.extent();
-            let (all, left) = (extent.next - segment.base, extent.next - offset.max(segment.base));
+            let all = extent.next - segment.base;
+            let left = extent.next - offset.max(segment.base);
             let share = |part: i64| u128::try_from(part).unwrap_or(0);
-            u64::try_from(u128::from(extent.size) * share(left) / share(all).max(1)).unwrap_or(extent.size)
+            u64::try_from(u128::from(extent.size) * share(left) / share(all).max(1))
+                .unwrap_or(extent.size)
         };
-        let first = state.segments.range(..=offset).next_back().map_or(offset, |(base, _)| *base);
-        state.segments.range(first..).map(|(_, segment)| size(segment)).sum()
+        let first = state
+            .segments
+            .range(..=offset)
+            .next_back()
+            .map_or(offset, |(base, _)| *base);
+        state
+            .segments
+            .range(first..)
+            .map(|(_, segment)| size(segment))
+            .sum()
     }
 
     /// Returns the number of local segments.
@@ -244,7 +270,13 @@ impl Log {
     /// Returns the base offsets of the segments that start at or after `from`.
     #[must_use]
     pub fn segment_bases(&self, from: Offset) -> Vec<Offset> {
-        self.0.state.lock().segments.range(from..).map(|(base, _)| *base).collect()
+        self.0
+            .state
+            .lock()
+            .segments
+            .range(from..)
+            .map(|(base, _)| *base)
+            .collect()
     }
 
     /// Returns the leader epochs of the log.
@@ -259,16 +291,16 @@ impl Log {
         self.0.state.lock().epochs.latest()
     }
 
-    /// Returns the end offset of `epoch` by the rules of OffsetForLeaderEpoch, or `None` if the epoch is newer than all
-    /// in the log.
+    /// Returns the end offset of `epoch` by the rules of OffsetForLeaderEpoch, or `None` if the
+    /// epoch is newer than all in the log.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         let state = self.0.state.lock();
         state.epochs.end_of(epoch, state.log_end())
     }
 
-    /// Starts `epoch` at the log end offset. A new leader calls this before it appends. The next flush stores the
-    /// epoch.
+    /// Starts `epoch` at the log end offset. A new leader calls this before it appends. The next
+    /// flush stores the epoch.
     ///
     /// # Errors
     /// Fails if the log accepts no writes.
@@ -311,7 +343,9 @@ impl State {
     }
 
     fn log_end(&self) -> Offset {
-        self.active().map_or(self.log_start, |segment| segment.extent().next.max(self.log_start))
+        self.active().map_or(self.log_start, |segment| {
+            segment.extent().next.max(self.log_start)
+        })
     }
 
     /// Returns whether the folder has unsynced directory entries, which a power failure can remove.
@@ -326,7 +360,9 @@ impl State {
     }
 
     fn local_start(&self) -> Offset {
-        self.segments.first_key_value().map_or(self.log_start, |(base, _)| (*base).max(self.log_start))
+        self.segments
+            .first_key_value()
+            .map_or(self.log_start, |(base, _)| (*base).max(self.log_start))
     }
 }
 
@@ -336,11 +372,23 @@ impl Shared {
     }
 
     fn active(&self) -> Result<Arc<Segment>, Error> {
-        self.state.lock().active().cloned().ok_or_else(|| Error::Deleted { path: self.folder.clone() })
+        self.state
+            .lock()
+            .active()
+            .cloned()
+            .ok_or_else(|| Error::Deleted {
+                path: self.folder.clone(),
+            })
     }
 
     fn usable(&self) -> Result<(), Error> {
-        if self.state.lock().deleted { Err(Error::Deleted { path: self.folder.clone() }) } else { Ok(()) }
+        if self.state.lock().deleted {
+            Err(Error::Deleted {
+                path: self.folder.clone(),
+            })
+        } else {
+            Ok(())
+        }
     }
 
     /// Replaces the error of a file operation if the log has been deleted in the meantime.
@@ -351,7 +399,10 @@ impl Shared {
     fn writable(&self) -> Result<(), Error> {
         self.usable()?;
         match &self.state.lock().failed {
-            Some(cause) => Err(Error::Failed { path: self.folder.clone(), cause: cause.clone() }),
+            Some(cause) => Err(Error::Failed {
+                path: self.folder.clone(),
+                cause: cause.clone(),
+            }),
             None => Ok(()),
         }
     }
@@ -413,8 +464,13 @@ impl Shared {
         if self.state.lock().stored != wanted {
             self.sync_partition_metadata().await?;
             if self.state.lock().folder_is_unsynced() {
-                // If a power failure removed the name of a new folder, the log start offset would be lost with it.
-                self.runtime.disk.sync_dir(&self.id.dir).await.map_err(Error::io("sync", &self.id.dir))?;
+                // If a power failure removed the name of a new folder, the log start offset would
+                // be lost with it.
+                self.runtime
+                    .disk
+                    .sync_dir(&self.id.dir)
+                    .await
+                    .map_err(Error::io("sync", &self.id.dir))?;
             }
             self.sync_aborted().await?;
             // After a crash, the indexes must cover the records below the recovery point.
@@ -428,7 +484,11 @@ impl Shared {
     /// Creates the checkpoint for a recovery point.
     fn checkpoint_at(&self, state: &State, recovery_point: Offset) -> Checkpoint {
         let is_compacted = self.config.lock().compact;
-        let segments = state.segments.range(..recovery_point).map(|(base, _)| *base).filter(|_| !is_compacted);
+        let segments = state
+            .segments
+            .range(..recovery_point)
+            .map(|(base, _)| *base)
+            .filter(|_| !is_compacted);
         Checkpoint {
             log_start: state.log_start,
             recovery_point,

@@ -14,7 +14,13 @@ pub enum Suffix {
 }
 
 impl Suffix {
-    const ALL: [Self; 5] = [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Snapshot];
+    const ALL: [Self; 5] = [
+        Self::Log,
+        Self::Index,
+        Self::TimeIndex,
+        Self::TxnIndex,
+        Self::Snapshot,
+    ];
 
     const fn text(self) -> &'static str {
         match self {
@@ -51,13 +57,18 @@ pub fn parse(name: &str) -> Option<(Offset, Suffix)> {
     if digits.len() != OFFSET_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    let suffix = Suffix::ALL.into_iter().find(|known| known.text() == suffix)?;
+    let suffix = Suffix::ALL
+        .into_iter()
+        .find(|known| known.text() == suffix)?;
     Some((Offset(digits.parse().ok()?), suffix))
 }
 
-/// Returns whether the file is left over from an interrupted deletion or compaction, by Millstream or Kafka.
+/// Returns whether the file is left over from an interrupted deletion or compaction, by Millstream
+/// or Kafka.
 pub fn is_leftover(name: &str) -> bool {
-    [".tmp", ".deleted", CLEANED, SWAP].iter().any(|ending| name.ends_with(ending))
+    [".tmp", ".deleted", CLEANED, SWAP]
+        .iter()
+        .any(|ending| name.ends_with(ending))
 }
 
 /// Returns the name of a partition's folder in a data directory.
@@ -66,7 +77,8 @@ pub fn folder_name(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
-/// Parses the topic and partition in a folder name. Returns `None` for other folders, such as deleted ones.
+/// Parses the topic and partition in a folder name. Returns `None` for other folders, such as
+/// deleted ones.
 #[must_use]
 pub fn parse_folder_name(name: &str) -> Option<(&str, PartitionIndex)> {
     let (topic, partition) = name.rsplit_once('-')?;
@@ -79,8 +91,8 @@ const DELETED: &str = "-delete";
 const FUTURE: &str = "-future";
 const NAME_BYTES_MAX: usize = 255;
 
-/// Returns the name of a folder during its deletion: `<topic>-<partition>.<32 hex digits>-delete`. Long topic names are
-/// cut.
+/// Returns the name of a folder during its deletion: `<topic>-<partition>.<32 hex digits>-delete`.
+/// Long topic names are cut.
 pub fn deleted_folder_name(topic: &str, partition: PartitionIndex, unique: u128) -> String {
     let ending = format!("-{partition}.{unique:032x}{DELETED}");
     // Topic names are ASCII, so a cut at any byte is valid.
@@ -92,8 +104,9 @@ pub fn is_deleted_folder(name: &str) -> bool {
     parse_deleted_folder_name(name).is_some()
 }
 
-/// Returns the name of the folder that a partition is copied to: `<topic>-<partition>.<32 hex digits>-future`. The name
-/// is too long for a file system if the topic name has the maximum length.
+/// Returns the name of the folder that a partition is copied to:
+/// `<topic>-<partition>.<32 hex digits>-future`. The name is too long for a file system if the
+/// topic name has the maximum length.
 pub fn future_folder_name(topic: &str, partition: PartitionIndex, unique: u128) -> String {
     format!("{topic}-{partition}.{unique:032x}{FUTURE}")
 }
@@ -104,7 +117,8 @@ pub fn parse_deleted_folder_name(name: &str) -> Option<(&str, PartitionIndex, u1
     parse_unique(name.strip_suffix(DELETED)?)
 }
 
-/// Parses the topic, the partition and the hex digits in the name of a folder that a partition is copied to.
+/// Parses the topic, the partition and the hex digits in the name of a folder that a partition is
+/// copied to.
 #[must_use]
 pub fn parse_future_folder_name(name: &str) -> Option<(&str, PartitionIndex, u128)> {
     parse_unique(name.strip_suffix(FUTURE)?)
@@ -114,7 +128,11 @@ fn parse_unique(name: &str) -> Option<(&str, PartitionIndex, u128)> {
     let (partition, unique) = name.rsplit_once('.')?;
     let (topic, partition) = parse_folder_name(partition)?;
     let is_hex = unique.len() == 32 && unique.bytes().all(|digit| digit.is_ascii_hexdigit());
-    Some((topic, partition, u128::from_str_radix(unique, 16).ok().filter(|_| is_hex)?))
+    Some((
+        topic,
+        partition,
+        u128::from_str_radix(unique, 16).ok().filter(|_| is_hex)?,
+    ))
 }
 
 #[cfg(test)]
@@ -125,7 +143,10 @@ mod tests {
     fn names_are_kafkas() {
         let log = file(Path::new("t-0"), Offset(42), Suffix::Log);
         assert_eq!(log, Path::new("t-0/00000000000000000042.log"));
-        assert_eq!(parse("00000000000000000042.timeindex"), Some((Offset(42), Suffix::TimeIndex)));
+        assert_eq!(
+            parse("00000000000000000042.timeindex"),
+            Some((Offset(42), Suffix::TimeIndex))
+        );
         assert_eq!(parse("42.log"), None);
         assert_eq!(parse("00000000000000000042.log.deleted"), None);
         assert_eq!(parse_folder_name("a-b-7"), Some(("a-b", PartitionIndex(7))));
@@ -148,9 +169,16 @@ mod tests {
     fn a_future_folder_is_recognized_by_its_name() {
         let name = future_folder_name("orders", PartitionIndex(3), 0xabc);
         assert_eq!(name, "orders-3.00000000000000000000000000000abc-future");
-        assert_eq!(parse_future_folder_name(&name), Some(("orders", PartitionIndex(3), 0xabc)));
+        assert_eq!(
+            parse_future_folder_name(&name),
+            Some(("orders", PartitionIndex(3), 0xabc))
+        );
         assert_eq!(parse_deleted_folder_name(&name), None);
-        for other in ["orders-future", "orders-3.abc-future", "orders.00000000000000000000000000000abc-future"] {
+        for other in [
+            "orders-future",
+            "orders-3.abc-future",
+            "orders.00000000000000000000000000000abc-future",
+        ] {
             assert_eq!(parse_future_folder_name(other), None, "{other}");
         }
     }

@@ -38,12 +38,14 @@ impl Pace {
         self.shutdown.is_requested()
     }
 
-    /// Counts bytes that were read or written, and waits until they are within the rate or the node is stopping.
+    /// Counts bytes that were read or written, and waits until they are within the rate or the node
+    /// is stopping.
     pub(crate) async fn throttle(&self, bytes: usize) {
         let now = self.runtime.clock.elapsed();
         let preallocation = {
             let mut next_free_at = self.next_free_at.lock();
-            *next_free_at = (*next_free_at).max(now.saturating_sub(BURST_CREDIT)) + self.cost(bytes);
+            *next_free_at =
+                (*next_free_at).max(now.saturating_sub(BURST_CREDIT)) + self.cost(bytes);
             next_free_at.saturating_sub(now)
         };
         if preallocation.is_zero() {
@@ -79,7 +81,10 @@ mod tests {
             pace.throttle(1000).await;
         }
         let took = runtime.clock.elapsed() - begun;
-        assert!((Duration::from_millis(9600)..=Duration::from_secs(10)).contains(&took), "{took:?}");
+        assert!(
+            (Duration::from_millis(9600)..=Duration::from_secs(10)).contains(&took),
+            "{took:?}"
+        );
         let unlimited = Pace::new(&runtime, runtime.tasks.shutdown(), f64::MAX);
         unlimited.throttle(usize::MAX).await;
         assert_eq!(runtime.clock.elapsed() - begun, took);

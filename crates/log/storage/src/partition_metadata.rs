@@ -18,16 +18,21 @@ pub const NAME: &str = "partition.metadata";
 pub enum MetadataState {
     /// The file does not exist.
     New,
-    /// The file exists, but a power failure may have removed its content. In that case no other file of the folder was
-    /// synced.
+    /// The file exists, but a power failure may have removed its content. In that case no other
+    /// file of the folder was synced.
     MaybeTorn,
     /// The file exists and is complete.
     Complete,
 }
 
-/// Checks that `folder` belongs to `topic`, or writes the topic id if the folder has none. Call [`sync`] to sync the
-/// file.
-pub async fn check_or_write(disk: &dyn Disk, folder: &Path, topic: TopicId, state: MetadataState) -> Result<(), Error> {
+/// Checks that `folder` belongs to `topic`, or writes the topic id if the folder has none. Call
+/// [`sync`] to sync the file.
+pub async fn check_or_write(
+    disk: &dyn Disk,
+    folder: &Path,
+    topic: TopicId,
+    state: MetadataState,
+) -> Result<(), Error> {
     let path = folder.join(NAME);
     if state == MetadataState::New {
         return write(disk, &path, topic).await;
@@ -39,7 +44,11 @@ pub async fn check_or_write(disk: &dyn Disk, folder: &Path, topic: TopicId, stat
     }
     match parse(&content) {
         Ok(found) if found == topic => Ok(()),
-        Ok(found) => Err(Error::WrongTopic { path: folder.to_owned(), found, expected: topic }),
+        Ok(found) => Err(Error::WrongTopic {
+            path: folder.to_owned(),
+            found,
+            expected: topic,
+        }),
         Err(problem) if state == MetadataState::MaybeTorn => {
             tracing::warn!(file = %path.display(), problem, "the file is empty after a power failure; it is written again");
             write(disk, &path, topic).await
@@ -54,15 +63,24 @@ pub async fn check_or_write(disk: &dyn Disk, folder: &Path, topic: TopicId, stat
 /// I/O errors and [`Error::Format`].
 pub async fn topic_of(disk: &dyn Disk, folder: &Path) -> Result<Option<TopicId>, Error> {
     let path = folder.join(NAME);
-    if !disk.exists(&path).await.map_err(Error::io("look for", &path))? {
+    if !disk
+        .exists(&path)
+        .await
+        .map_err(Error::io("look for", &path))?
+    {
         return Ok(None);
     }
     let content = disk.read(&path).await.map_err(Error::io("read", &path))?;
-    parse(&content).map(Some).map_err(|problem| Error::format(&path, problem))
+    parse(&content)
+        .map(Some)
+        .map_err(|problem| Error::format(&path, problem))
 }
 
 async fn write(disk: &dyn Disk, path: &Path, topic: TopicId) -> Result<(), Error> {
-    let file = disk.open(path, OpenMode::Append).await.map_err(Error::io("open", path))?;
+    let file = disk
+        .open(path, OpenMode::Append)
+        .await
+        .map_err(Error::io("open", path))?;
     let content = Bytes::from(format!("version: 0\ntopic_id: {topic}"));
     let written = async {
         if !file.is_empty() {
@@ -76,7 +94,10 @@ async fn write(disk: &dyn Disk, path: &Path, topic: TopicId) -> Result<(), Error
 
 pub async fn sync(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
     let path = folder.join(NAME);
-    let file = disk.open(&path, OpenMode::Read).await.map_err(Error::io("open", &path))?;
+    let file = disk
+        .open(&path, OpenMode::Read)
+        .await
+        .map_err(Error::io("open", &path))?;
     file.sync().await.map_err(Error::io("sync", &path))
 }
 
@@ -89,7 +110,9 @@ fn parse(content: &[u8]) -> Result<TopicId, String> {
             .ok_or_else(|| format!("it has no {name}"))
     };
     match field("version")? {
-        "0" => field("topic_id")?.parse().map_err(|error| format!("{error}")),
+        "0" => field("topic_id")?
+            .parse()
+            .map_err(|error| format!("{error}")),
         version => Err(format!("its version is {version}; expected 0")),
     }
 }

@@ -1,4 +1,5 @@
-//! Kafka's producer snapshot, `<offset>.snapshot`: state of each idempotent producer at that offset.
+//! Kafka's producer snapshot, `<offset>.snapshot`: state of each idempotent producer at that
+//! offset.
 //!
 //! ```text
 //! version i16 = 1 | CRC-32C u32 of all after it | count i32 |
@@ -61,7 +62,10 @@ pub fn encode_producer_snapshot(entries: &[ProducerSnapshotEntry]) -> Bytes {
 ///
 /// # Errors
 /// [`Error::Format`] for an unknown version, a wrong CRC or malformed content.
-pub fn decode_producer_snapshot(content: &Bytes, path: &Path) -> Result<Vec<ProducerSnapshotEntry>, Error> {
+pub fn decode_producer_snapshot(
+    content: &Bytes,
+    path: &Path,
+) -> Result<Vec<ProducerSnapshotEntry>, Error> {
     let format = |problem: &str| Error::format(path, problem);
     if content.len() < ENTRIES_AT + 4 {
         return Err(format("it is shorter than a snapshot's header"));
@@ -115,7 +119,10 @@ mod tests {
         for count in [0, 1, 5] {
             let entries: Vec<_> = (0..count).map(one).collect();
             let bytes = encode_producer_snapshot(&entries);
-            assert_eq!(decode_producer_snapshot(&bytes, Path::new("s")).unwrap(), entries);
+            assert_eq!(
+                decode_producer_snapshot(&bytes, Path::new("s")).unwrap(),
+                entries
+            );
         }
     }
 
@@ -125,7 +132,10 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode_producer_snapshot(&flipped.into(), Path::new("s")).is_err(), "bit {bit}");
+            assert!(
+                decode_producer_snapshot(&flipped.into(), Path::new("s")).is_err(),
+                "bit {bit}"
+            );
         }
     }
 
@@ -133,7 +143,10 @@ mod tests {
     fn a_cut_snapshot_is_refused() {
         let bytes = encode_producer_snapshot(&[one(1)]);
         for len in 0..bytes.len() {
-            assert!(decode_producer_snapshot(&bytes.slice(..len), Path::new("s")).is_err(), "{len}");
+            assert!(
+                decode_producer_snapshot(&bytes.slice(..len), Path::new("s")).is_err(),
+                "{len}"
+            );
         }
     }
 }

@@ -60,8 +60,23 @@ pub struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub fn new(file: &'a Arc<dyn DiskFile>, path: &'a Path, position: u64, end: u64, floor: Offset) -> Self {
-        Self { file, path, position, end, floor, chunk_bytes: LOOKUP_CHUNK_BYTES, chunk: Bytes::new(), chunk_at: 0 }
+    pub fn new(
+        file: &'a Arc<dyn DiskFile>,
+        path: &'a Path,
+        position: u64,
+        end: u64,
+        floor: Offset,
+    ) -> Self {
+        Self {
+            file,
+            path,
+            position,
+            end,
+            floor,
+            chunk_bytes: LOOKUP_CHUNK_BYTES,
+            chunk: Bytes::new(),
+            chunk_at: 0,
+        }
     }
 
     pub fn chunks(mut self, bytes: usize) -> Self {
@@ -79,7 +94,9 @@ impl<'a> Scan<'a> {
             return Ok(None);
         }
         let header = self.bytes(self.position, BATCH_HEADER_BYTES).await?;
-        let place = self.parse(&header).map_err(|problem| Error::corrupt(self.path, self.position, problem))?;
+        let place = self
+            .parse(&header)
+            .map_err(|problem| Error::corrupt(self.path, self.position, problem))?;
         self.position = place.end();
         self.floor = place.next;
         Ok(Some(place))
@@ -96,7 +113,10 @@ impl<'a> Scan<'a> {
             ));
         }
         if place.base < self.floor {
-            return Err(format!("a batch begins at offset {}; expected {} or later", place.base, self.floor));
+            return Err(format!(
+                "a batch begins at offset {}; expected {} or later",
+                place.base, self.floor
+            ));
         }
         if batch.last_offset_delta() < 0 || place.next.0 == i64::MAX {
             return Err(format!(
@@ -115,7 +135,11 @@ impl<'a> Scan<'a> {
         }
         let available = usize::try_from(self.end - position).unwrap_or(usize::MAX);
         let wanted = self.chunk_bytes.max(len).min(available);
-        self.chunk = self.file.read_at(position, wanted).await.map_err(Error::io("read", self.path))?;
+        self.chunk = self
+            .file
+            .read_at(position, wanted)
+            .await
+            .map_err(Error::io("read", self.path))?;
         self.chunk_at = position;
         Ok(self.chunk.slice(..len.min(self.chunk.len())))
     }
@@ -129,25 +153,43 @@ impl<'a> Scan<'a> {
     /// Reads the batch at `place` and checks its CRC.
     pub async fn batch(&mut self, place: &BatchPosition) -> Result<Batch, Error> {
         let corrupt = |problem: String| Error::corrupt(self.path, place.position, problem);
-        let bytes = self.bytes(place.position, usize::try_from(place.size).unwrap_or(usize::MAX)).await?;
+        let bytes = self
+            .bytes(
+                place.position,
+                usize::try_from(place.size).unwrap_or(usize::MAX),
+            )
+            .await?;
         let batches = split(bytes).map_err(|error| corrupt(error.to_string()))?;
-        let batch = batches.into_iter().next().ok_or_else(|| corrupt("the file ends within a batch".to_owned()))?;
-        batch.check_crc().map_err(|error| corrupt(error.to_string()))?;
+        let batch = batches
+            .into_iter()
+            .next()
+            .ok_or_else(|| corrupt("the file ends within a batch".to_owned()))?;
+        batch
+            .check_crc()
+            .map_err(|error| corrupt(error.to_string()))?;
         Ok(batch)
     }
 
-    /// Checks the CRC of the batch at `place`. Memory use is bounded even if the length field is wrong.
+    /// Checks the CRC of the batch at `place`. Memory use is bounded even if the length field is
+    /// wrong.
     pub async fn check_crc(&mut self, place: &BatchPosition) -> Result<(), Error> {
         let header = self.bytes(place.position, BATCH_HEADER_BYTES).await?;
-        let stored =
-            Batch::header(&header).map_err(|error| Error::corrupt(self.path, place.position, error.to_string()))?.crc();
+        let stored = Batch::header(&header)
+            .map_err(|error| Error::corrupt(self.path, place.position, error.to_string()))?
+            .crc();
         let mut crc = Crc32c::new();
         let mut position = place.position + CRC_COVERS_FROM as u64;
         while position < place.end() {
-            let len = usize::try_from(place.end() - position).unwrap_or(usize::MAX).min(RECOVERY_CHUNK_BYTES);
+            let len = usize::try_from(place.end() - position)
+                .unwrap_or(usize::MAX)
+                .min(RECOVERY_CHUNK_BYTES);
             let piece = self.bytes(position, len).await?;
             if piece.is_empty() {
-                return Err(Error::corrupt(self.path, position, "the file ends within a batch"));
+                return Err(Error::corrupt(
+                    self.path,
+                    position,
+                    "the file ends within a batch",
+                ));
             }
             crc.update(&piece);
             position += piece.len() as u64;
@@ -156,8 +198,10 @@ impl<'a> Scan<'a> {
         if stored == computed {
             return Ok(());
         }
-        let problem =
-            format!("the batch at offset {} has CRC {computed:#010x}, its header says {stored:#010x}", place.base);
+        let problem = format!(
+            "the batch at offset {} has CRC {computed:#010x}, its header says {stored:#010x}",
+            place.base
+        );
         Err(Error::corrupt(self.path, place.position, problem))
     }
 }

@@ -42,7 +42,8 @@ pub struct Segment {
     damages: Mutex<Vec<Damage>>,
     /// Prefix of the file that has not been checked since the segment was opened.
     unchecked: Mutex<Extent>,
-    /// Parts of `unchecked` that reads have checked since: disjoint ranges of about a megabyte or more.
+    /// Parts of `unchecked` that reads have checked since: disjoint ranges of about a megabyte or
+    /// more.
     verified: Mutex<Vec<std::ops::Range<u64>>>,
 }
 
@@ -75,11 +76,21 @@ pub struct Extent {
 
 impl Segment {
     /// Creates a segment with empty files.
-    pub async fn create(runtime: &Runtime, folder: &Path, base: Offset, jitter_ms: i64) -> Result<Self, Error> {
+    pub async fn create(
+        runtime: &Runtime,
+        folder: &Path,
+        base: Offset,
+        jitter_ms: i64,
+    ) -> Result<Self, Error> {
         let segment = Self::open(runtime, folder, base, jitter_ms).await?;
-        // Existing files are left over from an interrupted roll: the log has no record at or after `base`.
+        // Existing files are left over from an interrupted roll: the log has no record at or after
+        // `base`.
         if !segment.log.is_empty() {
-            segment.log.truncate(0).await.map_err(Error::io("empty", &segment.path))?;
+            segment
+                .log
+                .truncate(0)
+                .await
+                .map_err(Error::io("empty", &segment.path))?;
         }
         segment.offsets.create().await?;
         segment.times.create().await?;
@@ -87,7 +98,10 @@ impl Segment {
         tail.size = 0;
         tail.preallocation = Preallocation::none(0);
         tail.next = base;
-        tail.largest = Some(MaxTimestamp { timestamp: -1, offset: base });
+        tail.largest = Some(MaxTimestamp {
+            timestamp: -1,
+            offset: base,
+        });
         drop(tail);
         segment.offsets.replace(Vec::new());
         segment.times.replace(Vec::new());
@@ -95,9 +109,18 @@ impl Segment {
     }
 
     /// Opens the files of a segment. The indexes are closed, and the end offset is unknown.
-    async fn open(runtime: &Runtime, folder: &Path, base: Offset, jitter_ms: i64) -> Result<Self, Error> {
+    async fn open(
+        runtime: &Runtime,
+        folder: &Path,
+        base: Offset,
+        jitter_ms: i64,
+    ) -> Result<Self, Error> {
         let path = names::file(folder, base, Suffix::Log);
-        let log = runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
+        let log = runtime
+            .disk
+            .open(&path, OpenMode::Append)
+            .await
+            .map_err(Error::io("open", &path))?;
         let tail = Tail {
             size: log.len(),
             preallocation: Preallocation::none(log.len()),
@@ -113,17 +136,31 @@ impl Segment {
             jitter_ms,
             path,
             log,
-            offsets: Index::closed(runtime.disk.clone(), names::file(folder, base, Suffix::Index)),
-            times: Index::closed(runtime.disk.clone(), names::file(folder, base, Suffix::TimeIndex)),
+            offsets: Index::closed(
+                runtime.disk.clone(),
+                names::file(folder, base, Suffix::Index),
+            ),
+            times: Index::closed(
+                runtime.disk.clone(),
+                names::file(folder, base, Suffix::TimeIndex),
+            ),
             tail: Mutex::new(tail),
             damages: Mutex::default(),
             verified: Mutex::default(),
-            unchecked: Mutex::new(Extent { size: 0, next: base }),
+            unchecked: Mutex::new(Extent {
+                size: 0,
+                next: base,
+            }),
         })
     }
 
     /// Opens a closed segment without reading it. `next` is the base offset of the next segment.
-    pub async fn open_closed(runtime: &Runtime, folder: &Path, base: Offset, next: Offset) -> Result<Self, Error> {
+    pub async fn open_closed(
+        runtime: &Runtime,
+        folder: &Path,
+        base: Offset,
+        next: Offset,
+    ) -> Result<Self, Error> {
         let segment = Self::open(runtime, folder, base, 0).await?;
         segment.tail.lock().next = next;
         Ok(segment)
@@ -131,7 +168,10 @@ impl Segment {
 
     pub fn extent(&self) -> Extent {
         let tail = self.tail.lock();
-        Extent { size: tail.size, next: tail.next }
+        Extent {
+            size: tail.size,
+            next: tail.next,
+        }
     }
 
     pub fn size(&self) -> u64 {
@@ -166,9 +206,15 @@ impl Segment {
         let mut tail = self.tail.lock();
         for place in positions {
             tail.first_timestamp.get_or_insert(place.max_timestamp.0);
-            let mut largest = tail.largest.unwrap_or(MaxTimestamp { timestamp: -1, offset: self.base });
+            let mut largest = tail.largest.unwrap_or(MaxTimestamp {
+                timestamp: -1,
+                offset: self.base,
+            });
             if place.max_timestamp.0 > largest.timestamp {
-                largest = MaxTimestamp { timestamp: place.max_timestamp.0, offset: place.last() };
+                largest = MaxTimestamp {
+                    timestamp: place.max_timestamp.0,
+                    offset: place.last(),
+                };
             }
             tail.largest = Some(largest);
             if tail.bytes_since_entry > index_interval_bytes {
@@ -195,8 +241,13 @@ impl Segment {
 
     /// Adds a time index entry if its timestamp is larger than the last one. This is Kafka's rule.
     fn add_time(&self, largest: MaxTimestamp) {
-        let entry = TimeEntry { timestamp: largest.timestamp, relative: self.relative(largest.offset) };
-        self.times.push_if(entry, |last| entry.timestamp > last.map_or(-1, |last| last.timestamp));
+        let entry = TimeEntry {
+            timestamp: largest.timestamp,
+            relative: self.relative(largest.offset),
+        };
+        self.times.push_if(entry, |last| {
+            entry.timestamp > last.map_or(-1, |last| last.timestamp)
+        });
     }
 
     /// Closes a recovered segment that is followed by another one at `next`.
@@ -212,8 +263,8 @@ impl Segment {
         self.tail.lock().recent.clear();
     }
 
-    /// Brings the files into the state of a closed segment: the `.log` file ends with its last record, and the time
-    /// index ends with the largest timestamp.
+    /// Brings the files into the state of a closed segment: the `.log` file ends with its last
+    /// record, and the time index ends with the largest timestamp.
     pub async fn complete_files(&self) -> Result<(), Error> {
         self.trim_preallocation().await?;
         let largest = self.largest().await?;
@@ -228,16 +279,20 @@ impl Segment {
         Ok([self.offsets.bytes().await?, self.times.bytes().await?])
     }
 
-    /// Appends new entries to the index files of an active segment, so that recovery after a kill can start there.
+    /// Appends new entries to the index files of an active segment, so that recovery after a kill
+    /// can start there.
     pub async fn extend_indexes(&self) -> Result<(), Error> {
         self.offsets.extend_file().await?;
         self.times.extend_file().await
     }
 
-    /// Truncates and syncs the file. Otherwise a power failure could restore bytes that recovery would treat as
-    /// records.
+    /// Truncates and syncs the file. Otherwise a power failure could restore bytes that recovery
+    /// would treat as records.
     async fn truncate_file(&self, len: u64) -> Result<(), Error> {
-        self.log.truncate(len).await.map_err(Error::io("cut", &self.path))?;
+        self.log
+            .truncate(len)
+            .await
+            .map_err(Error::io("cut", &self.path))?;
         self.tail.lock().preallocation = Preallocation::none(len);
         self.sync_log().await
     }
@@ -259,7 +314,8 @@ impl Segment {
         self.prepare_for_appends(first).await
     }
 
-    /// Prepares the segment for appends. `first` is its first batch, if any. The indexes must be in memory.
+    /// Prepares the segment for appends. `first` is its first batch, if any. The indexes must be in
+    /// memory.
     async fn prepare_for_appends(&self, first: Option<BatchPosition>) -> Result<(), Error> {
         let largest = self.largest().await?;
         let mut tail = self.tail.lock();
@@ -269,8 +325,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Removes the batch that contains `offset` and all later ones. The segment must be active. Returns the new end
-    /// offset.
+    /// Removes the batch that contains `offset` and all later ones. The segment must be active.
+    /// Returns the new end offset.
     pub async fn truncate(&self, offset: Offset) -> Result<Offset, Error> {
         let Some(place) = self.position_of(offset).await? else {
             // Compaction removed the last records, so the segment ends before the offset.
@@ -290,9 +346,13 @@ impl Segment {
             tail.next = next;
             let mut unchecked = self.unchecked.lock();
             if unchecked.size > place.position {
-                *unchecked = Extent { size: place.position, next };
+                *unchecked = Extent {
+                    size: place.position,
+                    next,
+                };
             }
-            tail.recent.retain(|recent| recent.position < place.position);
+            tail.recent
+                .retain(|recent| recent.position < place.position);
             tail.bytes_since_entry = 0;
             if place.position == 0 {
                 tail.first_timestamp = None;
@@ -305,14 +365,27 @@ impl Segment {
 
     /// Computes the largest timestamp from the time index and the batches after its last entry.
     async fn rescan_largest(&self) -> Result<MaxTimestamp, Error> {
-        let mut largest = self.times.last().await?.map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| {
-            MaxTimestamp { timestamp: entry.timestamp, offset: self.base + i64::from(entry.relative) }
-        });
-        let from = self.position_of(largest.offset).await?.map_or(0, |place| place.position);
+        let mut largest = self.times.last().await?.map_or(
+            MaxTimestamp {
+                timestamp: -1,
+                offset: self.base,
+            },
+            |entry| MaxTimestamp {
+                timestamp: entry.timestamp,
+                offset: self.base + i64::from(entry.relative),
+            },
+        );
+        let from = self
+            .position_of(largest.offset)
+            .await?
+            .map_or(0, |place| place.position);
         let mut scan = self.scan(from, self.extent().size);
         while let Some(place) = scan.next().await? {
             if place.max_timestamp.0 > largest.timestamp {
-                largest = MaxTimestamp { timestamp: place.max_timestamp.0, offset: place.last() };
+                largest = MaxTimestamp {
+                    timestamp: place.max_timestamp.0,
+                    offset: place.last(),
+                };
             }
         }
         Ok(largest)

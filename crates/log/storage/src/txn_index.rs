@@ -1,5 +1,5 @@
-//! Kafka's transaction index, `<base>.txnindex`: transactions that were aborted by a marker in the segment. Segments
-//! without such a marker have no index.
+//! Kafka's transaction index, `<base>.txnindex`: transactions that were aborted by a marker in the
+//! segment. Segments without such a marker have no index.
 //!
 //! ```text
 //! (version i16 = 0 | producerId i64 | firstOffset i64 | lastOffset i64 | lastStableOffset i64)*   in the order of lastOffset
@@ -24,7 +24,8 @@ pub struct AbortedTxn {
     pub last_stable: Offset,
 }
 
-/// Number and checksum of the entries of an index. Kafka's format has neither, so the log's checkpoint stores them.
+/// Number and checksum of the entries of an index. Kafka's format has neither, so the log's
+/// checkpoint stores them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Digest {
     pub entries: usize,
@@ -44,12 +45,16 @@ impl Digest {
 
     pub fn add(&mut self, entries: &[AbortedTxn]) {
         self.entries += entries.len();
-        self.sum = encode(entries).chunks(ENTRY_BYTES).fold(self.sum, |sum, entry| sum.wrapping_add(crc32c(&[entry])));
+        self.sum = encode(entries)
+            .chunks(ENTRY_BYTES)
+            .fold(self.sum, |sum, entry| sum.wrapping_add(crc32c(&[entry])));
     }
 
     /// Returns whether `entries` start with the entries of this digest.
     pub fn is_prefix_of(self, entries: &[AbortedTxn]) -> bool {
-        entries.get(..self.entries).is_some_and(|start| Self::of(start) == self)
+        entries
+            .get(..self.entries)
+            .is_some_and(|start| Self::of(start) == self)
     }
 }
 
@@ -66,7 +71,8 @@ pub fn encode(entries: &[AbortedTxn]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the entries of a file. The second value is false if the file ends with an incomplete or malformed entry.
+/// Decodes the entries of a file. The second value is false if the file ends with an incomplete or
+/// malformed entry.
 #[must_use]
 pub fn decode(mut content: Bytes) -> (Vec<AbortedTxn>, bool) {
     let mut entries: Vec<AbortedTxn> = Vec::with_capacity(content.len() / ENTRY_BYTES);
@@ -78,7 +84,9 @@ pub fn decode(mut content: Bytes) -> (Vec<AbortedTxn>, bool) {
             last_offset: Offset(content.get_i64()),
             last_stable: Offset(content.get_i64()),
         };
-        let is_ordered = entries.last().is_none_or(|before| before.last_offset < entry.last_offset);
+        let is_ordered = entries
+            .last()
+            .is_none_or(|before| before.last_offset < entry.last_offset);
         let is_valid = version == VERSION
             && entry.producer.0 >= 0
             && (0..entry.last_offset.0).contains(&entry.first_offset.0)
@@ -132,6 +140,10 @@ mod tests {
         let mut zeroed = bytes.to_vec();
         zeroed[ENTRY_BYTES..].fill(0);
         assert_eq!(decode(zeroed.into()), (vec![entry(10)], false));
-        assert_eq!(decode(encode(&[entry(20), entry(10)])), (vec![entry(20)], false), "out of order");
+        assert_eq!(
+            decode(encode(&[entry(20), entry(10)])),
+            (vec![entry(20)], false),
+            "out of order"
+        );
     }
 }

@@ -1,21 +1,30 @@
-//! Tests the index of aborted transactions: range lookups, truncation, and recovery after unclean stops.
+//! Tests the index of aborted transactions: range lookups, truncation, and recovery after unclean
+//! stops.
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_storage::{AbortedTxn, Log, LogId, Recovery};
 use millstream_types::{
-    LeaderEpoch, Offset, PartitionIndex, ProducerId, TimestampMs, TopicConfig, TopicId, TopicPartition,
+    LeaderEpoch, Offset, PartitionIndex, ProducerId, TimestampMs, TopicConfig, TopicId,
+    TopicPartition,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 fn id() -> LogId {
     let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId { dir: PathBuf::from("data"), topic: "t".into(), partition: TopicPartition::new(topic, PartitionIndex(0)) }
+    LogId {
+        dir: PathBuf::from("data"),
+        topic: "t".into(),
+        partition: TopicPartition::new(topic, PartitionIndex(0)),
+    }
 }
 
 fn config() -> TopicConfig {
-    TopicConfig { segment_bytes: 500, ..TopicConfig::default() }
+    TopicConfig {
+        segment_bytes: 500,
+        ..TopicConfig::default()
+    }
 }
 
 fn batch() -> Batch {
@@ -34,15 +43,24 @@ impl Node {
     async fn new(config: TopicConfig) -> Self {
         let mut node = Self::open(Arc::new(SimDisk::new()), config, Recovery::CLEAN).await;
         node.append(30).await;
-        node.log.add_aborted(&[txn(1, 2, 9, 3), txn(2, 3, 10, 11)]).await.unwrap();
+        node.log
+            .add_aborted(&[txn(1, 2, 9, 3), txn(2, 3, 10, 11)])
+            .await
+            .unwrap();
         node.log.add_aborted(&[txn(3, 12, 25, 26)]).await.unwrap();
         node
     }
 
     async fn open(disk: Arc<SimDisk>, config: TopicConfig, recovery: Recovery) -> Self {
         let runtime = Runtime::simulated(1, disk.clone());
-        runtime.disk.create_dir_durable(&id().folder()).await.unwrap();
-        let log = Log::open(runtime, id(), Arc::new(config), recovery).await.unwrap();
+        runtime
+            .disk
+            .create_dir_durable(&id().folder())
+            .await
+            .unwrap();
+        let log = Log::open(runtime, id(), Arc::new(config), recovery)
+            .await
+            .unwrap();
         Self { disk, log }
     }
 
@@ -58,7 +76,11 @@ impl Node {
     }
 
     fn indexes(&self) -> usize {
-        self.disk.files().iter().filter(|(path, _)| is_index(path)).count()
+        self.disk
+            .files()
+            .iter()
+            .filter(|(path, _)| is_index(path))
+            .count()
     }
 }
 
@@ -74,7 +96,11 @@ fn txn(producer: i64, first: i64, last: i64, stable: i64) -> AbortedTxn {
 #[tokio::test]
 async fn a_range_finds_the_aborts_that_touch_it() {
     let node = Node::new(config()).await;
-    assert_eq!(node.indexes(), 3, "beside the segments of the markers, and no others");
+    assert_eq!(
+        node.indexes(),
+        3,
+        "beside the segments of the markers, and no others"
+    );
     for (from, below, expected) in [
         (0, 2, vec![]),
         (0, 3, vec![1]),
@@ -110,17 +136,23 @@ async fn retention_removes_transaction_indexes() {
 
 #[tokio::test]
 async fn aborts_of_offloaded_segments_stay_local() {
-    let remote = TopicConfig { remote_storage_enable: true, ..config() };
+    let remote = TopicConfig {
+        remote_storage_enable: true,
+        ..config()
+    };
     let node = Node::new(remote.clone()).await;
     node.log.delete_local_before(Offset(20)).await.unwrap();
     assert!(node.log.local_start() > Offset(10));
     assert_eq!(node.found(0, 30).await, [1, 2, 3]);
-    node.log.close(Some(Bytes::from_static(b"producers"))).await.unwrap();
+    node.log
+        .close(Some(Bytes::from_static(b"producers")))
+        .await
+        .unwrap();
     let node = Node::open(node.disk, remote, Recovery::CLEAN).await;
     assert_eq!(node.found(0, 30).await, [1, 2, 3]);
     node.log.delete_before(Offset(15)).await.unwrap();
-    // The end of the second index's segment is no longer known locally. It ends at the third index's segment at the
-    // latest.
+    // The end of the second index's segment is no longer known locally. It ends at the third
+    // index's segment at the latest.
     assert_eq!((node.found(15, 30).await, node.indexes()), (vec![3], 2));
     node.log.delete_before(Offset(24)).await.unwrap();
     assert_eq!(node.indexes(), 1);
@@ -130,31 +162,56 @@ async fn aborts_of_offloaded_segments_stay_local() {
 async fn aborts_below_a_snapshot_survive_a_power_cut() {
     let mut node = Node::new(config()).await;
     node.log.flush().await.unwrap();
-    node.log.write_producer_snapshot(Offset(12), Bytes::from_static(b"producers")).await.unwrap();
+    node.log
+        .write_producer_snapshot(Offset(12), Bytes::from_static(b"producers"))
+        .await
+        .unwrap();
     // This abort was stored after the snapshot and may be lost.
     node.append(1).await;
     node.log.add_aborted(&[txn(4, 28, 30, 31)]).await.unwrap();
     for seed in 0..50u64 {
         let mut drawn = seed;
         let draw = |bound: u64| {
-            drawn = drawn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            drawn = drawn
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (drawn >> 33) % bound.max(1)
         };
         let disk = Arc::new(node.disk.after_power_cut(draw));
         let after = Node::open(disk, config(), Recovery::POWER_LOST).await;
-        let (at, _) = after.log.producer_snapshot(after.log.log_end()).await.unwrap().unwrap();
-        assert!(after.log.forget_aborted_from(at).await.unwrap(), "seed {seed}");
+        let (at, _) = after
+            .log
+            .producer_snapshot(after.log.log_end())
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(
+            after.log.forget_aborted_from(at).await.unwrap(),
+            "seed {seed}"
+        );
         let found = after.found(0, 30).await;
-        assert_eq!(found, [1, 2], "seed {seed}: those below the snapshot, and no more until the log is read again");
+        assert_eq!(
+            found,
+            [1, 2],
+            "seed {seed}: those below the snapshot, and no more until the log is read again"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_damaged_index_is_detected_and_rebuilt() {
     let node = Node::new(config()).await;
-    let (path, _) = node.disk.files().into_iter().find(|(path, _)| is_index(path)).unwrap();
+    let (path, _) = node
+        .disk
+        .files()
+        .into_iter()
+        .find(|(path, _)| is_index(path))
+        .unwrap();
     assert!(node.disk.flip(&path, 1, 0xff));
-    assert!(node.log.aborted(Offset(0), Offset(30)).await.is_err(), "it is not served");
+    assert!(
+        node.log.aborted(Offset(0), Offset(30)).await.is_err(),
+        "it is not served"
+    );
     assert!(!node.log.forget_aborted_from(Offset(26)).await.unwrap());
     assert!(node.log.forget_aborted_from(Offset(0)).await.unwrap());
     assert_eq!((node.found(0, 30).await, node.indexes()), (vec![], 0));

@@ -1,5 +1,5 @@
-//! Model test of compaction with random operations: keys, tombstones, transactions, several producers, and kills and
-//! power failures at every step.
+//! Model test of compaction with random operations: keys, tombstones, transactions, several
+//! producers, and kills and power failures at every step.
 mod model;
 mod simulation;
 mod stopping_disk;
@@ -31,7 +31,10 @@ const FLOORS: [(&str, u64); 16] = [
 ];
 
 fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+    std::env::var(name)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(default)
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +55,11 @@ async fn a_compacted_log_matches_the_model() {
     println!("{seeds} seeds: {done:?}");
     // Make sure that the harness exercises each event often enough.
     for (name, of_hundred) in FLOORS {
-        let (floor, count) = (of_hundred * seeds / 100, done.get(name).copied().unwrap_or(0));
-        assert!(count >= floor, "{name}: {count} of at least {floor}; all: {done:?}");
+        let floor = of_hundred * seeds / 100;
+        let count = done.get(name).copied().unwrap_or(0);
+        assert!(
+            count >= floor,
+            "{name}: {count} of at least {floor}; all: {done:?}"
+        );
     }
 }

@@ -1,9 +1,13 @@
-//! Compares with folders written by Apache Kafka: the same batches produce identical files, and Kafka's folders can be
-//! read.
+//! Compares with folders written by Apache Kafka: the same batches produce identical files, and
+//! Kafka's folders can be read.
 use millstream_record::{Batch, Limits, split};
 use millstream_runtime::Runtime;
-use millstream_storage::{Log, LogId, Recovery, decode_producer_snapshot, encode_producer_snapshot};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use millstream_storage::{
+    Log, LogId, Recovery, decode_producer_snapshot, encode_producer_snapshot,
+};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +16,11 @@ fn golden() -> PathBuf {
 }
 
 fn config(topic: &str) -> Arc<TopicConfig> {
-    let (index_interval_bytes, segment_ms) = if topic == "small" { (1024, 604_800_000) } else { (0, 4000) };
+    let (index_interval_bytes, segment_ms) = if topic == "small" {
+        (1024, 604_800_000)
+    } else {
+        (0, 4000)
+    };
     Arc::new(TopicConfig {
         segment_bytes: 30_000,
         segment_index_bytes: 1_000_000,
@@ -24,24 +32,37 @@ fn config(topic: &str) -> Arc<TopicConfig> {
 }
 
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let mut files: Vec<PathBuf> =
-        entries.filter(|path| path.extension().is_some_and(|extension| extension == ending)).collect();
+    let entries = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut files: Vec<PathBuf> = entries
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == ending)
+        })
+        .collect();
     files.sort();
     files
 }
 
 /// Reads the topic id that Kafka wrote.
 fn id(dir: &Path, topic: &str) -> LogId {
-    let metadata = std::fs::read_to_string(golden().join(format!("{topic}-0/partition.metadata"))).unwrap();
+    let metadata =
+        std::fs::read_to_string(golden().join(format!("{topic}-0/partition.metadata"))).unwrap();
     let topic_id: TopicId = metadata.rsplit_once(' ').unwrap().1.parse().unwrap();
-    LogId { dir: dir.to_owned(), topic: topic.to_owned(), partition: TopicPartition::new(topic_id, PartitionIndex(0)) }
+    LogId {
+        dir: dir.to_owned(),
+        topic: topic.to_owned(),
+        partition: TopicPartition::new(topic_id, PartitionIndex(0)),
+    }
 }
 
 fn batches(topic: &str) -> Vec<Batch> {
     let logs = files(&golden().join(format!("{topic}-0")), "log");
     assert!(logs.len() >= 3);
-    logs.iter().flat_map(|log| split(std::fs::read(log).unwrap().into()).unwrap()).collect()
+    logs.iter()
+        .flat_map(|log| split(std::fs::read(log).unwrap().into()).unwrap())
+        .collect()
 }
 
 fn copy_of_golden(topic: &str) -> tempfile::TempDir {
@@ -59,8 +80,12 @@ fn assert_same_files(ours: &Path, topic: &str) {
     let theirs = golden().join(format!("{topic}-0"));
     for ending in ["log", "index", "timeindex"] {
         let wanted = files(&theirs, ending);
-        let names =
-            |files: &[PathBuf]| files.iter().map(|file| file.file_name().unwrap().to_owned()).collect::<Vec<_>>();
+        let names = |files: &[PathBuf]| {
+            files
+                .iter()
+                .map(|file| file.file_name().unwrap().to_owned())
+                .collect::<Vec<_>>()
+        };
         assert_eq!(names(&files(ours, ending)), names(&wanted));
         for file in wanted {
             let name = file.file_name().unwrap();
@@ -69,7 +94,11 @@ fn assert_same_files(ours: &Path, topic: &str) {
         }
     }
     for name in ["partition.metadata", "leader-epoch-checkpoint"] {
-        assert_eq!(std::fs::read(ours.join(name)).unwrap(), std::fs::read(theirs.join(name)).unwrap(), "{name}");
+        assert_eq!(
+            std::fs::read(ours.join(name)).unwrap(),
+            std::fs::read(theirs.join(name)).unwrap(),
+            "{name}"
+        );
     }
 }
 
@@ -77,9 +106,19 @@ fn assert_same_files(ours: &Path, topic: &str) {
 async fn the_same_batches_give_the_same_files() {
     for topic in ["small", "timed"] {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(Runtime::real(), id(dir.path(), topic), config(topic), Recovery::CLEAN).await.unwrap();
+        let log = Log::open(
+            Runtime::real(),
+            id(dir.path(), topic),
+            config(topic),
+            Recovery::CLEAN,
+        )
+        .await
+        .unwrap();
         for batch in batches(topic) {
-            let appended = log.append(std::slice::from_ref(&batch), LeaderEpoch(0)).await.unwrap();
+            let appended = log
+                .append(std::slice::from_ref(&batch), LeaderEpoch(0))
+                .await
+                .unwrap();
             assert_eq!(appended.base_offset, batch.base_offset());
         }
         log.close(None).await.unwrap();
@@ -91,7 +130,14 @@ async fn the_same_batches_give_the_same_files() {
 async fn kafkas_folder_is_served_after_its_clean_stop() {
     for topic in ["small", "timed"] {
         let dir = copy_of_golden(topic);
-        let log = Log::open(Runtime::real(), id(dir.path(), topic), config(topic), Recovery::CLEAN).await.unwrap();
+        let log = Log::open(
+            Runtime::real(),
+            id(dir.path(), topic),
+            config(topic),
+            Recovery::CLEAN,
+        )
+        .await
+        .unwrap();
         assert_eq!(log.recovery_report().segments_checked, 0);
         let wanted = batches(topic);
         let end = wanted.last().unwrap().next_offset();
@@ -109,7 +155,10 @@ async fn kafkas_folder_is_served_after_its_clean_stop() {
             .collect();
         for time in (times[0].1..times[times.len() - 1].1).step_by(997) {
             let found = log.offset_for_time(TimestampMs(time)).await.unwrap();
-            assert_eq!(found.map(|(offset, at)| (offset.0, at.0)), times.iter().copied().find(|(_, at)| *at >= time));
+            assert_eq!(
+                found.map(|(offset, at)| (offset.0, at.0)),
+                times.iter().copied().find(|(_, at)| *at >= time)
+            );
         }
         log.close(None).await.unwrap();
         assert_same_files(log.folder(), topic);
@@ -121,11 +170,21 @@ async fn indexes_that_recovery_makes_are_kafkas() {
     for topic in ["small", "timed"] {
         let dir = copy_of_golden(topic);
         let folder = dir.path().join(format!("{topic}-0"));
-        for index in files(&folder, "index").iter().chain(&files(&folder, "timeindex")) {
+        for index in files(&folder, "index")
+            .iter()
+            .chain(&files(&folder, "timeindex"))
+        {
             std::fs::write(index, [0xff; 100]).unwrap();
         }
         std::fs::remove_file(folder.join("leader-epoch-checkpoint")).unwrap();
-        let log = Log::open(Runtime::real(), id(dir.path(), topic), config(topic), Recovery::KILLED).await.unwrap();
+        let log = Log::open(
+            Runtime::real(),
+            id(dir.path(), topic),
+            config(topic),
+            Recovery::KILLED,
+        )
+        .await
+        .unwrap();
         assert!(log.recovery_report().segments_checked >= 3);
         assert_eq!(log.recovery_report().bytes_cut, 0);
         log.close(None).await.unwrap();

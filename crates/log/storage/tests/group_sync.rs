@@ -1,9 +1,12 @@
-//! Tests group sync: each log is as durable as with its own sync, and the failure of one log does not affect others.
+//! Tests group sync: each log is as durable as with its own sync, and the failure of one log does
+//! not affect others.
 use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_runtime::{Disk, Fault, Runtime, SimDisk};
 use millstream_storage::{Log, LogId, Recovery};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,7 +33,11 @@ async fn open_all(disk: &Arc<SimDisk>, recovery: Recovery) -> Vec<Log> {
     let mut logs = Vec::new();
     for partition in 0..LOGS {
         let config = Arc::new(TopicConfig::default());
-        logs.push(Log::open(runtime.clone(), id(partition), config, recovery).await.unwrap());
+        logs.push(
+            Log::open(runtime.clone(), id(partition), config, recovery)
+                .await
+                .unwrap(),
+        );
     }
     logs
 }
@@ -47,14 +54,21 @@ async fn filled() -> (Arc<SimDisk>, Vec<Log>) {
 }
 
 fn ends(logs: &[Log]) -> Vec<(Offset, Option<LeaderEpoch>)> {
-    logs.iter().map(|log| (log.log_end(), log.latest_epoch())).collect()
+    logs.iter()
+        .map(|log| (log.log_end(), log.latest_epoch()))
+        .collect()
 }
 
 #[tokio::test]
 async fn group_flushed_logs_survive_a_power_cut() {
     let (disk, logs) = filled().await;
     let before = ends(&logs);
-    assert!(Log::flush_all(&logs).await.into_iter().all(|outcome| outcome.is_ok()));
+    assert!(
+        Log::flush_all(&logs)
+            .await
+            .into_iter()
+            .all(|outcome| outcome.is_ok())
+    );
     assert!(logs.iter().all(|log| log.unflushed_records() == 0));
     disk.crash(|_| 0);
     assert_eq!(ends(&open_all(&disk, Recovery::POWER_LOST).await), before);
@@ -71,12 +85,22 @@ async fn a_power_cut_loses_unflushed_records() {
 #[tokio::test]
 async fn group_checkpoints_apply_at_the_next_start() {
     let (disk, logs) = filled().await;
-    Log::flush_all(&logs).await.into_iter().for_each(|outcome| outcome.unwrap());
-    Log::checkpoint_all(&logs, vec![None; logs.len()]).await.into_iter().for_each(|outcome| outcome.unwrap());
+    Log::flush_all(&logs)
+        .await
+        .into_iter()
+        .for_each(|outcome| outcome.unwrap());
+    Log::checkpoint_all(&logs, vec![None; logs.len()])
+        .await
+        .into_iter()
+        .for_each(|outcome| outcome.unwrap());
     let points: Vec<Offset> = logs.iter().map(Log::recovery_point).collect();
     assert!(points.iter().all(|point| *point > Offset::ZERO));
     disk.crash(|_| 0);
-    let next: Vec<Offset> = open_all(&disk, Recovery::POWER_LOST).await.iter().map(Log::recovery_point).collect();
+    let next: Vec<Offset> = open_all(&disk, Recovery::POWER_LOST)
+        .await
+        .iter()
+        .map(Log::recovery_point)
+        .collect();
     assert_eq!(next, points);
 }
 
@@ -85,13 +109,23 @@ async fn logs_that_were_closed_together_open_as_clean() {
     let (disk, logs) = filled().await;
     let before = ends(&logs);
     let producers = vec![Bytes::from_static(b"state"); logs.len()];
-    Log::close_all(&logs, producers).await.into_iter().for_each(|outcome| outcome.unwrap());
-    logs[0].append(&[batch()], LeaderEpoch(4)).await.unwrap_err();
+    Log::close_all(&logs, producers)
+        .await
+        .into_iter()
+        .for_each(|outcome| outcome.unwrap());
+    logs[0]
+        .append(&[batch()], LeaderEpoch(4))
+        .await
+        .unwrap_err();
     disk.crash(|_| 0);
     let next = open_all(&disk, Recovery::CLEAN).await;
     assert_eq!(ends(&next), before);
     for log in &next {
-        assert_eq!(log.recovery_report().segments_checked, 0, "a clean start scans nothing");
+        assert_eq!(
+            log.recovery_report().segments_checked,
+            0,
+            "a clean start scans nothing"
+        );
         let (at, content) = log.producer_snapshot(log.log_end()).await.unwrap().unwrap();
         assert_eq!((at, &content[..]), (log.log_end(), &b"state"[..]));
     }
@@ -105,7 +139,11 @@ async fn a_log_that_was_deleted_does_not_fail_the_others() {
     for (number, outcome) in outcomes.iter().enumerate() {
         assert_eq!(outcome.is_err(), number == 3, "log {number}: {outcome:?}");
     }
-    assert!(logs.iter().enumerate().all(|(number, log)| number == 3 || log.unflushed_records() == 0));
+    assert!(
+        logs.iter()
+            .enumerate()
+            .all(|(number, log)| number == 3 || log.unflushed_records() == 0)
+    );
 }
 
 #[tokio::test]
@@ -114,5 +152,8 @@ async fn a_sync_that_failed_stops_all_writes() {
     disk.set_fault(Some(Fault::WriteError));
     assert!(Log::flush_all(&logs).await.iter().all(Result::is_err));
     disk.set_fault(None);
-    assert!(logs.iter().all(|log| log.unflushed_records() > 0), "nobody knows what the disk holds");
+    assert!(
+        logs.iter().all(|log| log.unflushed_records() > 0),
+        "nobody knows what the disk holds"
+    );
 }

@@ -1,8 +1,11 @@
-//! Files of a log that were deleted while the node was down: no offset is used twice, and what is missing is reported.
+//! Files of a log that were deleted while the node was down: no offset is used twice, and what is
+//! missing is reported.
 use millstream_record::{BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, Runtime, SimDisk};
 use millstream_storage::{ClosedPartition, Error, Log, LogId, Recovery};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicPartition};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicPartition,
+};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +25,10 @@ impl Node {
     /// Creates a log of several segments, ended as `how` says.
     async fn filled(recovery: Recovery) -> Self {
         let disk = Arc::new(SimDisk::new());
-        let mut node = Self { runtime: Runtime::simulated(1, disk.clone()), disk };
+        let mut node = Self {
+            runtime: Runtime::simulated(1, disk.clone()),
+            disk,
+        };
         let log = node.open(Recovery::CLEAN).await;
         for _ in 0..END {
             append(&log).await;
@@ -42,34 +48,65 @@ impl Node {
     }
 
     async fn background_ends(&mut self) {
-        assert!(self.runtime.tasks.stop_and_wait(Duration::from_secs(10)).await);
+        assert!(
+            self.runtime
+                .tasks
+                .stop_and_wait(Duration::from_secs(10))
+                .await
+        );
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 
     async fn open(&self, recovery: Recovery) -> Log {
         let topic = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
         let partition = TopicPartition::new(topic, PartitionIndex(0));
-        self.disk.create_dir_durable(Path::new("data")).await.unwrap();
-        let id = LogId { dir: "data".into(), topic: "t".into(), partition };
-        let config = TopicConfig { segment_bytes: 1_000, ..TopicConfig::default() };
-        Log::open(self.runtime.clone(), id, Arc::new(config), recovery).await.unwrap()
+        self.disk
+            .create_dir_durable(Path::new("data"))
+            .await
+            .unwrap();
+        let id = LogId {
+            dir: "data".into(),
+            topic: "t".into(),
+            partition,
+        };
+        let config = TopicConfig {
+            segment_bytes: 1_000,
+            ..TopicConfig::default()
+        };
+        Log::open(self.runtime.clone(), id, Arc::new(config), recovery)
+            .await
+            .unwrap()
     }
 
     /// Files of the folder with their base offsets.
     fn files(&self, suffix: &str) -> Vec<(i64, PathBuf)> {
-        let files = self.disk.files().into_iter().map(|(path, _)| path).filter(|path| path.starts_with(FOLDER));
+        let files = self
+            .disk
+            .files()
+            .into_iter()
+            .map(|(path, _)| path)
+            .filter(|path| path.starts_with(FOLDER));
         let base = |path: &PathBuf| path.file_stem()?.to_str()?.parse().ok();
-        let wanted = files.filter(|path| suffix.is_empty() || path.extension().is_some_and(|end| end == suffix));
-        wanted.filter_map(|path| Some((base(&path)?, path))).collect()
+        let wanted = files
+            .filter(|path| suffix.is_empty() || path.extension().is_some_and(|end| end == suffix));
+        wanted
+            .filter_map(|path| Some((base(&path)?, path)))
+            .collect()
     }
 
     fn bases(&self) -> Vec<i64> {
-        self.files("log").into_iter().map(|(base, _)| base).collect()
+        self.files("log")
+            .into_iter()
+            .map(|(base, _)| base)
+            .collect()
     }
 
     /// Deletes segments: only the `.log` files, or all files.
     async fn delete(&self, bases: &[i64], only_logs: bool) {
-        for (_, path) in self.files(if only_logs { "log" } else { "" }).iter().filter(|(base, _)| bases.contains(base))
+        for (_, path) in self
+            .files(if only_logs { "log" } else { "" })
+            .iter()
+            .filter(|(base, _)| bases.contains(base))
         {
             self.disk.remove_file(path).await.unwrap();
         }
@@ -80,12 +117,19 @@ impl Node {
 async fn append(log: &Log) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(1_000), None, Some(&[7; 100]), []);
-    log.append(&[builder.build(Offset(0), LeaderEpoch(3)).unwrap()], LeaderEpoch(3)).await.unwrap();
+    log.append(
+        &[builder.build(Offset(0), LeaderEpoch(3)).unwrap()],
+        LeaderEpoch(3),
+    )
+    .await
+    .unwrap();
 }
 
 /// Reads the whole log. Returns the offsets of its records and those of damaged ranges.
 async fn read(log: &Log) -> (Vec<i64>, Vec<Range<Offset>>) {
-    let (mut at, mut read, mut damaged) = (log.log_start(), Vec::new(), Vec::new());
+    let mut at = log.log_start();
+    let mut read = Vec::new();
+    let mut damaged = Vec::new();
     while at < log.log_end() {
         match log.read(at, log.log_end(), 300, true).await {
             Ok(slice) => {
@@ -93,7 +137,10 @@ async fn read(log: &Log) -> (Vec<i64>, Vec<Range<Offset>>) {
                 read.extend(batches.iter().map(|batch| batch.base_offset().0));
                 at = slice.next_offset;
             }
-            Err(Error::Corrupt { offsets: Some(offsets), .. }) => {
+            Err(Error::Corrupt {
+                offsets: Some(offsets),
+                ..
+            }) => {
                 at = offsets.end;
                 damaged.push(offsets);
             }
@@ -108,7 +155,14 @@ async fn a_missing_segment_is_reported_and_its_offsets_are_not_reused() {
     for recovery in RECOVERIES {
         for only_logs in [true, false] {
             let count = Node::filled(recovery).await.bases().len();
-            for gone in [0..1, 1..2, 1..3, count - 1..count, count - 2..count, 0..count] {
+            for gone in [
+                0..1,
+                1..2,
+                1..3,
+                count - 1..count,
+                count - 2..count,
+                0..count,
+            ] {
                 let mut node = Node::filled(recovery).await;
                 let mut ends = node.bases();
                 ends.push(END);
@@ -116,12 +170,20 @@ async fn a_missing_segment_is_reported_and_its_offsets_are_not_reused() {
                 node.delete(&ends[gone.clone()], only_logs).await;
                 for round in 0..2 {
                     let case = format!("{recovery:?} {only_logs} {gone:?} {round}");
-                    let log = node.open(if round == 0 { recovery } else { Recovery::KILLED }).await;
+                    let log = node
+                        .open(if round == 0 {
+                            recovery
+                        } else {
+                            Recovery::KILLED
+                        })
+                        .await;
                     assert_eq!(log.log_end(), Offset(END + round), "{case}");
                     assert_eq!(log.missing(), std::slice::from_ref(&lost), "{case}");
                     append(&log).await;
                     let (found, damaged) = read(&log).await;
-                    let expected: Vec<i64> = (0..=END + round).filter(|at| !lost.contains(&Offset(*at))).collect();
+                    let expected: Vec<i64> = (0..=END + round)
+                        .filter(|at| !lost.contains(&Offset(*at)))
+                        .collect();
                     assert_eq!(found, expected, "{case}");
                     assert_eq!(
                         damaged.is_empty(),
@@ -151,7 +213,11 @@ async fn restored_files_are_read_again() {
             node.disk.write_atomic(&path, content).await.unwrap();
         }
         let log = node.open(Recovery::KILLED).await;
-        assert_eq!((log.missing(), read(&log).await), (vec![], ((0..=END).collect(), vec![])), "segment {gone}");
+        assert_eq!(
+            (log.missing(), read(&log).await),
+            (vec![], ((0..=END).collect(), vec![])),
+            "segment {gone}"
+        );
     }
 }
 
@@ -179,23 +245,45 @@ async fn a_log_continues_after_records_that_its_folder_does_not_show() {
         let lost = Offset(END)..Offset(END + 10);
         let expected: Vec<i64> = (0..END).chain([END + 10]).collect();
         let missing = if is_deleted { vec![lost] } else { vec![] };
-        assert_eq!((log.missing(), read(&log).await), (missing.clone(), (expected.clone(), missing.clone())));
+        assert_eq!(
+            (log.missing(), read(&log).await),
+            (missing.clone(), (expected.clone(), missing.clone()))
+        );
         node.background_ends().await;
         let log = node.open(Recovery::KILLED).await;
-        assert_eq!((log.missing(), read(&log).await), (missing.clone(), (expected, missing)));
+        assert_eq!(
+            (log.missing(), read(&log).await),
+            (missing.clone(), (expected, missing))
+        );
     }
 }
 
 #[tokio::test]
 async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
-    for (recovery, kept) in RECOVERIES.into_iter().flat_map(|recovery| [(recovery, 0), (recovery, 2)]) {
+    for (recovery, kept) in RECOVERIES
+        .into_iter()
+        .flat_map(|recovery| [(recovery, 0), (recovery, 2)])
+    {
         let mut node = Node::filled(recovery).await;
-        let (bases, (_, path)) = (node.bases(), node.files("log").remove(1));
+        let bases = node.bases();
+        let (_, path) = node.files("log").remove(1);
         let content = node.disk.read(&path).await.unwrap();
-        let bytes: usize = split(content.clone()).unwrap().iter().take(kept).map(millstream_record::Batch::size).sum();
-        node.disk.write_atomic(&path, content.slice(..bytes)).await.unwrap();
-        let lost = Vec::from_iter(Some(Offset(bases[1] + i64::try_from(kept).unwrap())..Offset(bases[2])));
-        let others: Vec<i64> = (0..END).filter(|at| !lost[0].contains(&Offset(*at))).collect();
+        let bytes: usize = split(content.clone())
+            .unwrap()
+            .iter()
+            .take(kept)
+            .map(millstream_record::Batch::size)
+            .sum();
+        node.disk
+            .write_atomic(&path, content.slice(..bytes))
+            .await
+            .unwrap();
+        let lost = Vec::from_iter(Some(
+            Offset(bases[1] + i64::try_from(kept).unwrap())..Offset(bases[2]),
+        ));
+        let others: Vec<i64> = (0..END)
+            .filter(|at| !lost[0].contains(&Offset(*at)))
+            .collect();
         for _ in 0..2 {
             let log = node.open(recovery).await;
             assert_eq!(
@@ -206,17 +294,33 @@ async fn a_closed_segment_that_was_cut_between_batches_is_reported() {
             log.close(None).await.unwrap();
             node.background_ends().await;
         }
-        let partition = ClosedPartition::open(&node.runtime, Path::new(FOLDER)).await.unwrap();
-        assert_eq!(partition.repair(&partition.damages().await.unwrap()).await.unwrap().len(), 1);
+        let partition = ClosedPartition::open(&node.runtime, Path::new(FOLDER))
+            .await
+            .unwrap();
+        assert_eq!(
+            partition
+                .repair(&partition.damages().await.unwrap())
+                .await
+                .unwrap()
+                .len(),
+            1
+        );
         let log = node.open(Recovery::CLEAN).await;
-        assert_eq!((log.missing(), read(&log).await), (vec![], (others, vec![])), "{recovery:?} {kept}");
+        assert_eq!(
+            (log.missing(), read(&log).await),
+            (vec![], (others, vec![])),
+            "{recovery:?} {kept}"
+        );
     }
 }
 
 #[tokio::test]
 async fn damaged_checkpoints_are_derived_from_the_log() {
     let garbage: [&[u8]; 4] = [b"", b"\xff\x00garbage", b"0\n", &[0; 80]];
-    for (recovery, garbage) in RECOVERIES.into_iter().flat_map(|recovery| garbage.map(|garbage| (recovery, garbage))) {
+    for (recovery, garbage) in RECOVERIES
+        .into_iter()
+        .flat_map(|recovery| garbage.map(|garbage| (recovery, garbage)))
+    {
         for names in [
             &["millstream.checkpoint"][..],
             &["leader-epoch-checkpoint"],
@@ -224,7 +328,10 @@ async fn damaged_checkpoints_are_derived_from_the_log() {
         ] {
             let mut node = Node::filled(recovery).await;
             for name in names {
-                node.disk.write_atomic(&Path::new(FOLDER).join(name), garbage.to_vec().into()).await.unwrap();
+                node.disk
+                    .write_atomic(&Path::new(FOLDER).join(name), garbage.to_vec().into())
+                    .await
+                    .unwrap();
             }
             for _ in 0..2 {
                 let log = node.open(recovery).await;
@@ -256,13 +363,25 @@ async fn a_repair_accepts_missing_records() {
         let folder = Path::new(FOLDER);
         let partition = ClosedPartition::open(&node.runtime, folder).await.unwrap();
         let damages = partition.damages().await.unwrap();
-        assert_eq!(damages.iter().map(|damage| &damage.offsets).collect::<Vec<_>>(), [&lost]);
+        assert_eq!(
+            damages
+                .iter()
+                .map(|damage| &damage.offsets)
+                .collect::<Vec<_>>(),
+            [&lost]
+        );
         assert_eq!(partition.repair(&damages).await.unwrap().len(), 1);
         let partition = ClosedPartition::open(&node.runtime, folder).await.unwrap();
         assert_eq!(partition.damages().await.unwrap(), []);
         let log = node.open(Recovery::CLEAN).await;
         append(&log).await;
-        let expected = (0..=END).filter(|at| !lost.contains(&Offset(*at))).collect();
-        assert_eq!((log.missing(), read(&log).await), (vec![], (expected, vec![])), "{gone} {is_restarted}");
+        let expected = (0..=END)
+            .filter(|at| !lost.contains(&Offset(*at)))
+            .collect();
+        assert_eq!(
+            (log.missing(), read(&log).await),
+            (vec![], (expected, vec![])),
+            "{gone} {is_restarted}"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Model test of the log with random operations: appends, rolls, reads, truncation, retention, restarts, kills and
-//! power failures.
+//! Model test of the log with random operations: appends, rolls, reads, truncation, retention,
+//! restarts, kills and power failures.
 mod harness;
 
 use harness::Harness;
@@ -25,12 +25,19 @@ const FLOORS: [(&str, u64); 13] = [
 ];
 
 fn seeds() -> std::ops::Range<u64> {
-    let count = std::env::var("MODEL_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS);
-    let first = std::env::var("MODEL_FIRST").ok().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let count = std::env::var("MODEL_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(SEEDS);
+    let first = std::env::var("MODEL_FIRST")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0);
     first..first + count
 }
 
-/// Runs one seed in its own tokio runtime, because the scheduling of tasks depends on the runtime's history.
+/// Runs one seed in its own tokio runtime, because the scheduling of tasks depends on the runtime's
+/// history.
 #[tokio::main(flavor = "current_thread")]
 async fn run(seed: u64) -> Harness {
     let mut harness = Harness::new(seed).await;
@@ -53,8 +60,12 @@ fn the_log_matches_the_model() {
     println!("{} seeds: {done:?}", seeds().end - seeds().start);
     // Make sure that the harness exercises each event often enough.
     for (name, of_hundred) in FLOORS {
-        let (floor, count) = (of_hundred * (seeds().end - seeds().start) / 100, done.get(name).copied().unwrap_or(0));
-        assert!(count >= floor, "{name}: {count} of at least {floor}; all: {done:?}");
+        let floor = of_hundred * (seeds().end - seeds().start) / 100;
+        let count = done.get(name).copied().unwrap_or(0);
+        assert!(
+            count >= floor,
+            "{name}: {count} of at least {floor}; all: {done:?}"
+        );
     }
 }
 

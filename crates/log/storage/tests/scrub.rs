@@ -2,7 +2,9 @@
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_storage::{ClosedSegment, Error, Log, LogId, Pace, Recovery, Scrubbed};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -30,15 +32,32 @@ impl Harness {
         let runtime = Runtime::simulated(1, disk.clone());
         let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
         let partition = TopicPartition::new(topic, PartitionIndex(0));
-        let id = LogId { dir: PathBuf::from("data"), topic: "t".into(), partition };
-        let config = TopicConfig { segment_bytes: 1000, index_interval_bytes: 200, ..TopicConfig::default() };
-        let log = Log::open(runtime.clone(), id, Arc::new(config), Recovery::CLEAN).await.unwrap();
+        let id = LogId {
+            dir: PathBuf::from("data"),
+            topic: "t".into(),
+            partition,
+        };
+        let config = TopicConfig {
+            segment_bytes: 1000,
+            index_interval_bytes: 200,
+            ..TopicConfig::default()
+        };
+        let log = Log::open(runtime.clone(), id, Arc::new(config), Recovery::CLEAN)
+            .await
+            .unwrap();
         for number in 0..40 {
-            log.append(&[batch()], LeaderEpoch(number / 10)).await.unwrap();
+            log.append(&[batch()], LeaderEpoch(number / 10))
+                .await
+                .unwrap();
         }
         let closed = log.closed_segments().await.unwrap();
         assert!(closed.len() > 3);
-        Self { disk, runtime, log, closed }
+        Self {
+            disk,
+            runtime,
+            log,
+            closed,
+        }
     }
 
     async fn scrub(&self) -> Scrubbed {
@@ -55,7 +74,9 @@ impl Harness {
 
     /// Returns the offsets of all readable records. Skips damaged batches.
     async fn served(&self) -> Vec<i64> {
-        let (mut at, end, mut served) = (Offset(0), self.log.log_end(), Vec::new());
+        let mut at = Offset(0);
+        let end = self.log.log_end();
+        let mut served = Vec::new();
         while at < end {
             match self.log.read(at, end, 1 << 20, true).await {
                 Ok(slice) => {
@@ -75,7 +96,13 @@ impl Harness {
 async fn a_scrub_reads_all_of_an_intact_log() {
     let world = Harness::new().await;
     let bytes = world.closed.iter().map(|segment| segment.size).sum();
-    assert_eq!(world.scrub().await, Scrubbed { bytes, damages: Vec::new() });
+    assert_eq!(
+        world.scrub().await,
+        Scrubbed {
+            bytes,
+            damages: Vec::new()
+        }
+    );
     assert_eq!(world.served().await, (0..40).collect::<Vec<_>>());
 }
 
@@ -85,14 +112,28 @@ async fn a_flipped_bit_is_named_by_file_and_offset_and_only_its_batch_is_not_ser
     let at = world.flip(1, 80, 1);
     assert_eq!(world.served().await.len(), 40, "not detected yet");
     let scrubbed = world.scrub().await;
-    let [damage] = scrubbed.damages.as_slice() else { panic!("{scrubbed:?}") };
+    let [damage] = scrubbed.damages.as_slice() else {
+        panic!("{scrubbed:?}")
+    };
     assert_eq!(damage.path, world.closed[1].log);
     assert_eq!(damage.offsets, at..at + 1);
     assert!(damage.problem.contains("CRC"), "{}", damage.problem);
-    let refused = world.log.read(at, Offset(40), 1 << 20, true).await.unwrap_err().to_string();
-    let (name, position) = (damage.path.display().to_string(), damage.bytes.start.to_string());
-    assert!(refused.contains(&name) && refused.contains(&position) && refused.contains("CRC"), "{refused}");
-    assert_eq!(world.served().await, (0..40).filter(|offset| *offset != at.0).collect::<Vec<_>>());
+    let refused = world
+        .log
+        .read(at, Offset(40), 1 << 20, true)
+        .await
+        .unwrap_err()
+        .to_string();
+    let name = damage.path.display().to_string();
+    let position = damage.bytes.start.to_string();
+    assert!(
+        refused.contains(&name) && refused.contains(&position) && refused.contains("CRC"),
+        "{refused}"
+    );
+    assert_eq!(
+        world.served().await,
+        (0..40).filter(|offset| *offset != at.0).collect::<Vec<_>>()
+    );
 }
 
 #[tokio::test]
@@ -101,11 +142,26 @@ async fn fields_outside_the_crc_are_checked() {
     // Segment 2 has batches with an epoch after 0.
     let at = world.flip(2, EPOCH_AT + 3, 0x03);
     let base = world.closed[0].base + 2;
-    assert!(world.disk.flip(&world.closed[0].log, 2 * batch().size() + 6, 0x01), "its base offset is 256 higher");
+    assert!(
+        world
+            .disk
+            .flip(&world.closed[0].log, 2 * batch().size() + 6, 0x01),
+        "its base offset is 256 higher"
+    );
     let scrubbed = world.scrub().await;
-    let found: Vec<Offset> = scrubbed.damages.iter().map(|damage| damage.offsets.start).collect();
+    let found: Vec<Offset> = scrubbed
+        .damages
+        .iter()
+        .map(|damage| damage.offsets.start)
+        .collect();
     assert!(found.contains(&base), "{scrubbed:?}");
-    assert!(scrubbed.damages.iter().any(|damage| damage.problem.contains("leader epoch")), "{at}: {scrubbed:?}");
+    assert!(
+        scrubbed
+            .damages
+            .iter()
+            .any(|damage| damage.problem.contains("leader epoch")),
+        "{at}: {scrubbed:?}"
+    );
 }
 
 #[tokio::test]
@@ -113,9 +169,14 @@ async fn batches_after_one_whose_header_is_damaged_are_found_and_served() {
     let world = Harness::new().await;
     let at = world.flip(1, LENGTH_AT, 0x40);
     let scrubbed = world.scrub().await;
-    let [damage] = scrubbed.damages.as_slice() else { panic!("{scrubbed:?}") };
+    let [damage] = scrubbed.damages.as_slice() else {
+        panic!("{scrubbed:?}")
+    };
     assert_eq!(damage.offsets, at..at + 1);
-    assert_eq!(world.served().await, (0..40).filter(|offset| *offset != at.0).collect::<Vec<_>>());
+    assert_eq!(
+        world.served().await,
+        (0..40).filter(|offset| *offset != at.0).collect::<Vec<_>>()
+    );
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
-//! Local cache of cold data: chunks of segments as files, limited in bytes. Every read verifies the chunk's checksum.
+//! Local cache of cold data: chunks of segments as files, limited in bytes. Every read verifies the
+//! chunk's checksum.
 //!
 //! ```text
 //! <cache dir>/<segment, 32 hex digits>-<chunk>-<bytes>.chunk
 //! ```
-//! Files are neither synced nor written atomically. After a crash, a torn file fails its checksum and is fetched again.
+//! Files are neither synced nor written atomically. After a crash, a torn file fails its checksum
+//! and is fetched again.
 
 use crate::chunks::Chunk;
 use crate::lru::Lru;
@@ -33,7 +35,13 @@ pub struct Cache {
 
 impl Cache {
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, limit: u64) -> Self {
-        Self { disk, dir, limit, files: Mutex::new(Lru::new(limit)), ready: tokio::sync::OnceCell::new() }
+        Self {
+            disk,
+            dir,
+            limit,
+            files: Mutex::new(Lru::new(limit)),
+            ready: tokio::sync::OnceCell::new(),
+        }
     }
 
     /// Size of the cache on disk.
@@ -61,7 +69,9 @@ impl Cache {
         self.disk.create_dir_all(&self.dir).await?;
         for (name, kind) in self.disk.read_dir(&self.dir).await? {
             match parse(&name) {
-                Some((key, bytes)) if kind == EntryKind::File => self.insert_entry(key, bytes).await,
+                Some((key, bytes)) if kind == EntryKind::File => {
+                    self.insert_entry(key, bytes).await
+                }
                 _ => {}
             }
         }
@@ -109,7 +119,11 @@ impl Cache {
         if self.disk.exists(path).await? {
             self.disk.remove_file(path).await?;
         }
-        self.disk.open(path, OpenMode::CreateNew).await?.append(std::slice::from_ref(content)).await?;
+        self.disk
+            .open(path, OpenMode::CreateNew)
+            .await?
+            .append(std::slice::from_ref(content))
+            .await?;
         Ok(())
     }
 
@@ -120,7 +134,10 @@ impl Cache {
 
     /// Removes the chunks of deleted segments.
     pub async fn forget(&self, segments: &[Uuid]) {
-        let gone = self.files.lock().remove_where(|key| segments.contains(&key.segment));
+        let gone = self
+            .files
+            .lock()
+            .remove_where(|key| segments.contains(&key.segment));
         self.remove(gone).await;
     }
 
@@ -137,7 +154,11 @@ impl Cache {
     }
 
     fn path(&self, key: Key, bytes: u64) -> PathBuf {
-        self.dir.join(format!("{}-{}-{bytes}.chunk", key.segment.simple(), key.ordinal))
+        self.dir.join(format!(
+            "{}-{}-{bytes}.chunk",
+            key.segment.simple(),
+            key.ordinal
+        ))
     }
 }
 
@@ -157,11 +178,20 @@ mod tests {
 
     fn chunk(content: &[u8]) -> Chunk {
         let len = u32::try_from(content.len()).unwrap();
-        Chunk { first: Offset(0), position: 0, len, max_timestamp: TimestampMs(0), crc32c: crc32c(&[content]) }
+        Chunk {
+            first: Offset(0),
+            position: 0,
+            len,
+            max_timestamp: TimestampMs(0),
+            crc32c: crc32c(&[content]),
+        }
     }
 
     fn key(ordinal: usize) -> Key {
-        Key { segment: Uuid::from_u128(7), ordinal }
+        Key {
+            segment: Uuid::from_u128(7),
+            ordinal,
+        }
     }
 
     fn cache(dir: &std::path::Path, limit: u64) -> Cache {
@@ -191,7 +221,10 @@ mod tests {
         cache.put(key(0), &Bytes::from_static(b"abcd")).await;
         std::fs::write(cache.path(key(0), 4), b"abXd").unwrap();
         assert_eq!(cache.get(key(0), &chunk(b"abcd")).await, None);
-        assert_eq!((cache.used(), std::fs::read_dir(dir.path()).unwrap().count()), (0, 0));
+        assert_eq!(
+            (cache.used(), std::fs::read_dir(dir.path()).unwrap().count()),
+            (0, 0)
+        );
     }
 
     #[tokio::test]

@@ -1,11 +1,13 @@
-//! Chunk index of a segment: boundaries at which its log can be read in parts, each with a checksum.
+//! Chunk index of a segment: boundaries at which its log can be read in parts, each with a
+//! checksum.
 //!
 //! ```text
 //! "MSCI" | version u16 = 1 | 0 u16 | entries u32
 //! per entry: first offset i64 | position u64 | bytes u32 | largest timestamp i64 | CRC-32C u32
 //! CRC-32C of all before, u32
 //! ```
-//! All integers are big endian. Stored: never change it. Chunks consist of whole batches and leave no gap.
+//! All integers are big endian. Stored: never change it. Chunks consist of whole batches and leave
+//! no gap.
 
 use crate::error::Error;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -51,12 +53,20 @@ impl Chunk {
     /// Returns the difference between `bytes` and the expected chunk, if any.
     pub fn problem(&self, bytes: &[u8]) -> Option<String> {
         if bytes.len() != self.len as usize {
-            return Some(format!("{} bytes at position {}; expected {}", bytes.len(), self.position, self.len));
+            return Some(format!(
+                "{} bytes at position {}; expected {}",
+                bytes.len(),
+                self.position,
+                self.len
+            ));
         }
         let found = crc32c(&[bytes]);
         let expected = self.crc32c;
         (found != expected).then(|| {
-            format!("the chunk at position {} has CRC {found:#010x}; expected {expected:#010x}", self.position)
+            format!(
+                "the chunk at position {} has CRC {found:#010x}; expected {expected:#010x}",
+                self.position
+            )
         })
     }
 }
@@ -74,9 +84,12 @@ impl ChunkIndex {
         &self.0
     }
 
-    /// Index of the chunk that contains `from`. If `from` is in a gap, this is the chunk before the gap, and the next record may be in the following chunk.
+    /// Index of the chunk that contains `from`. If `from` is in a gap, this is the chunk before the
+    /// gap, and the next record may be in the following chunk.
     pub fn ordinal_of(&self, from: Offset) -> usize {
-        self.0.partition_point(|chunk| chunk.first <= from).saturating_sub(1)
+        self.0
+            .partition_point(|chunk| chunk.first <= from)
+            .saturating_sub(1)
     }
 
     /// Size in memory.
@@ -104,25 +117,37 @@ impl ChunkIndex {
 
     pub fn decode(object: &str, content: &[u8]) -> Result<Self, Error> {
         let corrupt = |problem: &str| Error::corrupt(object, problem);
-        let (body, sum) =
-            content.split_last_chunk::<TAIL_BYTES>().ok_or_else(|| corrupt("it is shorter than a checksum"))?;
-        let (head, entries) =
-            body.split_first_chunk::<HEAD_BYTES>().ok_or_else(|| corrupt("it is shorter than its head"))?;
+        let (body, sum) = content
+            .split_last_chunk::<TAIL_BYTES>()
+            .ok_or_else(|| corrupt("it is shorter than a checksum"))?;
+        let (head, entries) = body
+            .split_first_chunk::<HEAD_BYTES>()
+            .ok_or_else(|| corrupt("it is shorter than its head"))?;
         if &head[..4] != MAGIC {
             return Err(corrupt("it is not a chunk index"));
         }
         let version = u16::from_be_bytes([head[4], head[5]]);
         if version > VERSION {
-            return Err(Error::NewerFormat { object: object.to_owned(), found: version.into(), known: VERSION.into() });
+            return Err(Error::NewerFormat {
+                object: object.to_owned(),
+                found: version.into(),
+                known: VERSION.into(),
+            });
         }
         if crc32c(&[body]) != u32::from_be_bytes(*sum) {
             return Err(corrupt("its checksum does not fit"));
         }
-        let chunks: Vec<Chunk> = entries.as_chunks::<ENTRY_BYTES>().0.iter().map(entry).collect();
+        let chunks: Vec<Chunk> = entries
+            .as_chunks::<ENTRY_BYTES>()
+            .0
+            .iter()
+            .map(entry)
+            .collect();
         let count = u32::from_be_bytes([head[8], head[9], head[10], head[11]]) as usize;
         let is_whole = count > 0 && count == chunks.len() && entries.len() == count * ENTRY_BYTES;
-        let is_ordered =
-            chunks.windows(2).all(|pair| pair[0].first < pair[1].first && pair[0].end() == pair[1].position);
+        let is_ordered = chunks
+            .windows(2)
+            .all(|pair| pair[0].first < pair[1].first && pair[0].end() == pair[1].position);
         if is_whole && is_ordered {
             Ok(Self(chunks))
         } else {
@@ -192,15 +217,20 @@ mod tests {
     fn stored_bytes_are_golden() {
         let expected = "4d53434900010000000000010000000000000000000000000000000000000005000000000000000500000002";
         let bytes = index(&[5]).encode();
-        let text: String = bytes[..bytes.len() - 4].iter().map(|byte| format!("{byte:02x}")).collect();
+        let text: String = bytes[..bytes.len() - 4]
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         assert_eq!(text, expected);
     }
 
     #[test]
     fn an_offset_maps_to_the_last_chunk_at_or_before_it() {
         let index = index(&[5, 6, 7]);
-        let places: Vec<usize> =
-            [-5, 0, 9, 10, 25, 99].into_iter().map(|from| index.ordinal_of(Offset(from))).collect();
+        let places: Vec<usize> = [-5, 0, 9, 10, 25, 99]
+            .into_iter()
+            .map(|from| index.ordinal_of(Offset(from)))
+            .collect();
         assert_eq!(places, [0, 0, 0, 1, 2, 2]);
     }
 }

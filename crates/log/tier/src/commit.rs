@@ -1,5 +1,5 @@
-//! Manifests in the object store. The highest number is current, and a create-if-absent write decides between
-//! concurrent writers.
+//! Manifests in the object store. The highest number is current, and a create-if-absent write
+//! decides between concurrent writers.
 
 use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
@@ -40,9 +40,13 @@ impl Shared {
                 None => Ok(Manifest::empty(&partition.topic, partition.id)),
                 Some(number) => {
                     let object = layout::numbered(&folder, number);
-                    let manifest = Manifest::decode(object.as_ref(), &self.store.get(&object).await?)?;
+                    let manifest =
+                        Manifest::decode(object.as_ref(), &self.store.get(&object).await?)?;
                     if manifest.id() != partition.id || manifest.number != number {
-                        return Err(Error::corrupt(&object, "it is the manifest of another partition or number"));
+                        return Err(Error::corrupt(
+                            &object,
+                            "it is the manifest of another partition or number",
+                        ));
                     }
                     Ok(manifest)
                 }
@@ -57,7 +61,10 @@ impl Shared {
             }
             read => read?,
         };
-        if partition.manifest().is_some_and(|known| known.write_id != manifest.write_id) {
+        if partition
+            .manifest()
+            .is_some_and(|known| known.write_id != manifest.write_id)
+        {
             partition.matches_local_log.store(false, Ordering::Release);
         }
         Ok(partition.set_manifest(manifest))
@@ -65,11 +72,18 @@ impl Shared {
 
     /// Highest manifest number in `folder`.
     pub(crate) async fn highest(&self, folder: &Path) -> Result<Option<u64>, Error> {
-        Ok(self.store.list(folder).await?.iter().filter_map(|object| layout::number_of(&object.location)).max())
+        Ok(self
+            .store
+            .list(folder)
+            .await?
+            .iter()
+            .filter_map(|object| layout::number_of(&object.location))
+            .max())
     }
 
-    /// Writes the next manifest, which `change` derives from the current one. Returns `None` if `change` has nothing to
-    /// change. After a conflict `change` runs again, unless the other writer leads in a newer epoch.
+    /// Writes the next manifest, which `change` derives from the current one. Returns `None` if
+    /// `change` has nothing to change. After a conflict `change` runs again, unless the other
+    /// writer leads in a newer epoch.
     pub(crate) async fn commit(
         &self,
         partition: &Partition,
@@ -79,10 +93,17 @@ impl Shared {
         let mut current = self.manifest(partition).await?;
         for _ in 0..COMMIT_ATTEMPTS {
             if current.leader_epoch > epoch {
-                let (partition, theirs) = (partition.name.clone(), current.leader_epoch);
-                return Err(Error::Fenced { partition, ours: epoch, theirs });
+                let partition = partition.name.clone();
+                let theirs = current.leader_epoch;
+                return Err(Error::Fenced {
+                    partition,
+                    ours: epoch,
+                    theirs,
+                });
             }
-            let Some(next) = change(&current) else { return Ok(current) };
+            let Some(next) = change(&current) else {
+                return Ok(current);
+            };
             let next = Manifest {
                 format: FORMAT,
                 number: current.number + 1,
@@ -96,20 +117,33 @@ impl Shared {
             }
             current = self.reload(partition).await?;
         }
-        Err(Error::Contended { partition: partition.name.clone(), attempts: COMMIT_ATTEMPTS })
+        Err(Error::Contended {
+            partition: partition.name.clone(),
+            attempts: COMMIT_ATTEMPTS,
+        })
     }
 
     /// Writes one manifest. Returns `None` if its number is taken.
-    async fn write(&self, partition: &Partition, next: Manifest) -> Result<Option<Arc<Manifest>>, Error> {
+    async fn write(
+        &self,
+        partition: &Partition,
+        next: Manifest,
+    ) -> Result<Option<Arc<Manifest>>, Error> {
         let folder = self.manifests(partition);
         let object = layout::numbered(&folder, next.number);
         match self.store.create(&object, next.encode()).await {
             Ok(Created::Yes) => {}
-            // The manifest exists but may not survive a power failure, so nothing may be deleted because of it.
+            // The manifest exists but may not survive a power failure, so nothing may be deleted
+            // because of it.
             Err(error @ Error::Disk { .. }) => return Err(error),
-            // After a lost response, only a read from the store shows whether the manifest was written.
+            // After a lost response, only a read from the store shows whether the manifest was
+            // written.
             outcome => {
-                let found = self.store.get(&object).await.and_then(|bytes| Manifest::decode(object.as_ref(), &bytes));
+                let found = self
+                    .store
+                    .get(&object)
+                    .await
+                    .and_then(|bytes| Manifest::decode(object.as_ref(), &bytes));
                 match (outcome, found) {
                     (_, Ok(found)) if found.write_id == next.write_id => {}
                     (Ok(_), _) | (Err(_), Ok(_)) => return Ok(None),
@@ -119,7 +153,10 @@ impl Shared {
         }
         let number = next.number;
         let written = partition.set_manifest(next);
-        if let Some(old) = number.checked_sub(self.config.manifests_kept).filter(|old| *old > 0) {
+        if let Some(old) = number
+            .checked_sub(self.config.manifests_kept)
+            .filter(|old| *old > 0)
+        {
             let old = layout::numbered(&folder, old);
             if let Err(error) = self.store.delete(&old).await {
                 tracing::debug!(object = %old, %error, "an old manifest was not removed; the next sweep removes it");
@@ -133,6 +170,9 @@ impl Shared {
     }
 
     pub(crate) fn object_path(&self, partition: &Partition, name: &str) -> Path {
-        layout::within(&layout::partition_prefix(self.store.store.prefix(), &partition.topic, partition.id), name)
+        layout::within(
+            &layout::partition_prefix(self.store.store.prefix(), &partition.topic, partition.id),
+            name,
+        )
     }
 }

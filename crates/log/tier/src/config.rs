@@ -43,7 +43,8 @@ pub struct Config {
     pub backoff_max: Duration,
     /// Interval of the search for unreferenced objects.
     pub sweep_interval: Duration,
-    /// Minimum age of an unreferenced object before it is deleted. It must exceed the duration of any upload.
+    /// Minimum age of an unreferenced object before it is deleted. It must exceed the duration of
+    /// any upload.
     pub garbage_age: Duration,
 }
 

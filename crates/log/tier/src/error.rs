@@ -1,6 +1,8 @@
 //! Errors of cold storage.
 
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition, with_causes};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition, with_causes,
+};
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,23 +20,39 @@ pub enum Error {
         source: Box<object_store::Error>,
     },
     /// A manifest names an object that does not exist.
-    #[error("object {object} is missing in {store}, but a manifest refers to it; restore it from a copy of the bucket")]
+    #[error(
+        "object {object} is missing in {store}, but a manifest refers to it; restore it from a copy of the bucket"
+    )]
     Missing { object: String, store: String },
     /// Records that are not on the local disk are not in the store either.
     #[error(
         "{topic}-{partition}: records {first} to {last} are neither on this node's disk nor in {store}: set tier.url to the store that has them, or restore its objects; to go on without them, run `millstream tier offload {topic} --accept-loss`"
     )]
-    Lost { topic: String, partition: PartitionIndex, first: Offset, last: Offset, store: String },
+    Lost {
+        topic: String,
+        partition: PartitionIndex,
+        first: Offset,
+        last: Offset,
+        store: String,
+    },
     /// The store of a follower lacks records that its leader has dropped.
     #[error(
         "{partition}: the leader has moved offset {offset} to its object store, but {store} does not have it, so this node keeps its local copy; give all nodes one tier.url that they all reach"
     )]
-    NotShared { partition: String, offset: Offset, store: String },
+    NotShared {
+        partition: String,
+        offset: Offset,
+        store: String,
+    },
     /// An object differs from what was uploaded.
-    #[error("object {object} is corrupt: {problem}; it is not served, restore it from a copy of the bucket")]
+    #[error(
+        "object {object} is corrupt: {problem}; it is not served, restore it from a copy of the bucket"
+    )]
     Corrupt { object: String, problem: String },
     /// A newer version wrote the object.
-    #[error("object {object} has format {found}; this version knows up to {known}; upgrade this node")]
+    #[error(
+        "object {object} has format {found}; this version knows up to {known}; upgrade this node"
+    )]
     NewerFormat {
         object: String,
         /// Format version of the object.
@@ -43,7 +61,9 @@ pub enum Error {
         known: u32,
     },
     /// The uploaded object has the wrong length.
-    #[error("object {object} has {found} bytes after its upload; expected {expected}; it is uploaded again")]
+    #[error(
+        "object {object} has {found} bytes after its upload; expected {expected}; it is uploaded again"
+    )]
     Torn {
         object: String,
         /// Bytes sent.
@@ -52,10 +72,18 @@ pub enum Error {
         found: u64,
     },
     /// A newer leader has written manifests.
-    #[error("{partition}: a leader of epoch {theirs} writes its manifests; this one, of epoch {ours}, stops")]
-    Fenced { partition: String, ours: LeaderEpoch, theirs: LeaderEpoch },
+    #[error(
+        "{partition}: a leader of epoch {theirs} writes its manifests; this one, of epoch {ours}, stops"
+    )]
+    Fenced {
+        partition: String,
+        ours: LeaderEpoch,
+        theirs: LeaderEpoch,
+    },
     /// Other writers won every attempt to write the manifest.
-    #[error("{partition}: another writer stored its manifest first, {attempts} times; the node retries")]
+    #[error(
+        "{partition}: another writer stored its manifest first, {attempts} times; the node retries"
+    )]
     Contended { partition: String, attempts: usize },
     /// The local log does not match the object store.
     #[error(
@@ -77,7 +105,11 @@ pub enum Error {
     },
     /// A local disk operation failed.
     #[error("{action} {}: {source}", path.display())]
-    Disk { action: &'static str, path: PathBuf, source: std::io::Error },
+    Disk {
+        action: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
     /// The store's URL or options are invalid.
     #[error("{name}: {problem}")]
     Settings {
@@ -90,12 +122,15 @@ pub enum Error {
     #[error("partition {partition} is not registered with cold storage yet; try again in a moment")]
     Unregistered { partition: TopicPartition },
     /// The store has no topic with this name.
-    #[error("{store} has no manifest of topic {topic:?}; `millstream tier status` lists what this node has copied")]
+    #[error(
+        "{store} has no manifest of topic {topic:?}; `millstream tier status` lists what this node has copied"
+    )]
     UnknownTopic { topic: String, store: String },
 }
 
 impl Error {
-    /// Kind of the error. Every error of the store itself counts as temporary, including refused credentials.
+    /// Kind of the error. Every error of the store itself counts as temporary, including refused
+    /// credentials.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         match self {
@@ -104,10 +139,13 @@ impl Error {
             | Self::Contended { .. }
             | Self::Disk { .. }
             | Self::Unregistered { .. } => ErrorKind::Unavailable,
-            Self::Missing { .. } | Self::Lost { .. } | Self::Corrupt { .. } | Self::Diverged { .. } => {
-                ErrorKind::Corrupt
+            Self::Missing { .. }
+            | Self::Lost { .. }
+            | Self::Corrupt { .. }
+            | Self::Diverged { .. } => ErrorKind::Corrupt,
+            Self::NewerFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => {
+                ErrorKind::Invalid
             }
-            Self::NewerFormat { .. } | Self::NotShared { .. } | Self::Settings { .. } => ErrorKind::Invalid,
             Self::Fenced { .. } => ErrorKind::Fenced,
             Self::Source { kind, .. } => *kind,
             Self::UnknownTopic { .. } => ErrorKind::NotFound,
@@ -115,10 +153,17 @@ impl Error {
     }
 
     pub(crate) fn corrupt(object: impl ToString, problem: impl Into<String>) -> Self {
-        Self::Corrupt { object: object.to_string(), problem: problem.into() }
+        Self::Corrupt {
+            object: object.to_string(),
+            problem: problem.into(),
+        }
     }
 
     pub(crate) fn storage(partition: &str, error: &millstream_storage::Error) -> Self {
-        Self::Source { partition: partition.to_owned(), kind: error.kind(), message: error.to_string() }
+        Self::Source {
+            partition: partition.to_owned(),
+            kind: error.kind(),
+            message: error.to_string(),
+        }
     }
 }

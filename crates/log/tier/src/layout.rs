@@ -73,12 +73,18 @@ pub fn number_of(object: &Path) -> Option<u64> {
 
 /// Name of a segment's object, relative to the partition.
 pub fn segment_object(base: Offset, unique: Uuid, kind: Kind) -> String {
-    format!("segments/{:020}-{}.{}", base.0, unique.simple(), kind.text())
+    format!(
+        "segments/{:020}-{}.{}",
+        base.0,
+        unique.simple(),
+        kind.text()
+    )
 }
 
 /// Full name of an object that a manifest names relative to its partition.
 pub fn within(partition: &Path, name: &str) -> Path {
-    name.split('/').fold(partition.clone(), |path, part| path.join(part))
+    name.split('/')
+        .fold(partition.clone(), |path, part| path.join(part))
 }
 
 /// Topic id in a folder name below the topic's name.
@@ -95,13 +101,25 @@ mod tests {
     fn object_names_match_the_documented_layout() {
         let id = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(3));
         let manifest = numbered(&manifests(&Path::from("a/b"), "orders.v1", id), 42);
-        assert_eq!(manifest.as_ref(), "a/b/orders.v1/AAAAAAAAAAAAAAAAAAAAAQ/3/manifest/00000000000000000042.json");
+        assert_eq!(
+            manifest.as_ref(),
+            "a/b/orders.v1/AAAAAAAAAAAAAAAAAAAAAQ/3/manifest/00000000000000000042.json"
+        );
         assert_eq!(number_of(&manifest), Some(42));
         assert_eq!(number_of(&Path::from("a/42.json")), None);
         let object = segment_object(Offset(7), Uuid::from_u128(2), Kind::TimeIndex);
-        assert_eq!(object, "segments/00000000000000000007-00000000000000000000000000000002.timeindex");
+        assert_eq!(
+            object,
+            "segments/00000000000000000007-00000000000000000000000000000002.timeindex"
+        );
         let partition = partition_prefix(&Path::default(), "t", id);
-        assert_eq!(within(&partition, &object).as_ref(), format!("t/AAAAAAAAAAAAAAAAAAAAAQ/3/{object}"));
-        assert_eq!(topic_id_of(&topic_prefix(&Path::default(), "t", id.topic)), Some(id.topic));
+        assert_eq!(
+            within(&partition, &object).as_ref(),
+            format!("t/AAAAAAAAAAAAAAAAAAAAAQ/3/{object}")
+        );
+        assert_eq!(
+            topic_id_of(&topic_prefix(&Path::default(), "t", id.topic)),
+            Some(id.topic)
+        );
     }
 }

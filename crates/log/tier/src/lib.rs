@@ -1,4 +1,5 @@
-//! Cold storage. Closed segments are uploaded to an object store, numbered manifests list them, and reads go through a bounded cache.
+//! Cold storage. Closed segments are uploaded to an object store, numbered manifests list them, and
+//! reads go through a bounded cache.
 //!
 //! ```text
 //! <prefix>/<topic>/<topic id>/topic/00000000000000000001.json               name, id, partitions, configs
@@ -8,7 +9,8 @@
 //!                                                  .chunks                       boundaries and checksums for ranged reads
 //! ```
 //!
-//! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum. [`SegmentSource`] connects it to the leader.
+//! The crate depends on closed segments of `storage`, not on replicas, clients or the quorum.
+//! [`SegmentSource`] connects it to the leader.
 
 mod cache;
 mod chunks;

@@ -19,7 +19,13 @@ struct Entry<V> {
 
 impl<K: Ord + Clone, V: Clone> Lru<K, V> {
     pub const fn new(limit: u64) -> Self {
-        Self { limit, used: 0, tick: 0, entries: BTreeMap::new(), by_use: BTreeMap::new() }
+        Self {
+            limit,
+            used: 0,
+            tick: 0,
+            entries: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+        }
     }
 
     pub const fn used(&self) -> u64 {
@@ -40,16 +46,26 @@ impl<K: Ord + Clone, V: Clone> Lru<K, V> {
         Some(entry.value.clone())
     }
 
-    /// Adds an entry and returns the evicted ones, including the new one if it exceeds the limit alone.
+    /// Adds an entry and returns the evicted ones, including the new one if it exceeds the limit
+    /// alone.
     pub fn insert(&mut self, key: K, value: V, size: u64) -> Vec<(K, V)> {
         self.remove(&key);
         self.tick += 1;
         self.by_use.insert(self.tick, key.clone());
-        self.entries.insert(key, Entry { tick: self.tick, size, value });
+        self.entries.insert(
+            key,
+            Entry {
+                tick: self.tick,
+                size,
+                value,
+            },
+        );
         self.used += size;
         let mut gone = Vec::new();
         while self.used > self.limit {
-            let Some((_, key)) = self.by_use.pop_first() else { break };
+            let Some((_, key)) = self.by_use.pop_first() else {
+                break;
+            };
             if let Some(entry) = self.entries.remove(&key) {
                 self.used -= entry.size;
                 gone.push((key, entry.value));
@@ -67,8 +83,15 @@ impl<K: Ord + Clone, V: Clone> Lru<K, V> {
 
     /// Removes all entries whose key satisfies `goes`.
     pub fn remove_where(&mut self, goes: impl Fn(&K) -> bool) -> Vec<(K, V)> {
-        let keys: Vec<K> = self.entries.keys().filter(|key| goes(key)).cloned().collect();
-        keys.into_iter().filter_map(|key| self.remove(&key).map(|value| (key, value))).collect()
+        let keys: Vec<K> = self
+            .entries
+            .keys()
+            .filter(|key| goes(key))
+            .cloned()
+            .collect();
+        keys.into_iter()
+            .filter_map(|key| self.remove(&key).map(|value| (key, value)))
+            .collect()
     }
 }
 

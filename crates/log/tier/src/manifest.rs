@@ -1,5 +1,5 @@
-//! Stored manifests of partitions (segments with their objects and checksums) and of topics (name, partitions,
-//! options).
+//! Stored manifests of partitions (segments with their objects and checksums) and of topics (name,
+//! partitions, options).
 
 use crate::error::Error;
 use crate::layout::Kind;
@@ -42,8 +42,8 @@ pub struct Segment {
     pub leader_epoch: LeaderEpoch,
     /// Time of the upload.
     pub uploaded: TimestampMs,
-    /// Objects by type: `log`, `chunks`, `index`, `timeindex`, `txnindex`, `epochs`, `snapshot`. Other types are
-    /// further representations.
+    /// Objects by type: `log`, `chunks`, `index`, `timeindex`, `txnindex`, `epochs`, `snapshot`.
+    /// Other types are further representations.
     pub objects: BTreeMap<String, Object>,
 }
 
@@ -51,7 +51,9 @@ impl Segment {
     /// Size of the log object.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.objects.get(Kind::Log.text()).map_or(0, |object| object.bytes)
+        self.objects
+            .get(Kind::Log.text())
+            .map_or(0, |object| object.bytes)
     }
 
     pub(crate) fn object(&self, kind: Kind) -> Option<&Object> {
@@ -81,7 +83,8 @@ pub struct Manifest {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// Segments by base offset. They may overlap. Offsets between two segments have no records.
     pub segments: Vec<Segment>,
-    /// Offsets from the end of the last segment to this one have no records: an operator has accepted their loss.
+    /// Offsets from the end of the last segment to this one have no records: an operator has
+    /// accepted their loss.
     #[serde(default)]
     pub vacant_to: Offset,
 }
@@ -118,7 +121,9 @@ impl Manifest {
     /// First readable offset in the store, or `None` without segments.
     #[must_use]
     pub fn start(&self) -> Option<Offset> {
-        self.segments.first().map(|segment| segment.base.max(self.log_start))
+        self.segments
+            .first()
+            .map(|segment| segment.base.max(self.log_start))
     }
 
     /// Size of all log objects.
@@ -130,7 +135,11 @@ impl Manifest {
     /// Leader epoch of the record at `offset`.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.epochs.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
+        self.epochs
+            .iter()
+            .rev()
+            .find(|(_, start)| *start <= offset)
+            .map(|(epoch, _)| *epoch)
     }
 
     /// First part of `offsets` that is neither in the segments nor known to have no records.
@@ -154,15 +163,22 @@ impl Manifest {
 
     pub(crate) fn decode(object: &str, content: &[u8]) -> Result<Self, Error> {
         let manifest: Self = decode(object, content)?;
-        let is_ordered =
-            manifest.segments.windows(2).all(|pair| pair[0].base < pair[1].base && pair[0].end < pair[1].end);
+        let is_ordered = manifest
+            .segments
+            .windows(2)
+            .all(|pair| pair[0].base < pair[1].base && pair[0].end < pair[1].end);
         let is_whole = manifest.segments.iter().all(|segment| {
-            segment.base < segment.end && segment.object(Kind::Log).is_some() && segment.object(Kind::Chunks).is_some()
+            segment.base < segment.end
+                && segment.object(Kind::Log).is_some()
+                && segment.object(Kind::Chunks).is_some()
         });
         if is_ordered && is_whole {
             Ok(manifest)
         } else {
-            Err(Error::corrupt(object, "its segments are out of order, or lack their log or chunk index"))
+            Err(Error::corrupt(
+                object,
+                "its segments are out of order, or lack their log or chunk index",
+            ))
         }
     }
 }
@@ -205,7 +221,9 @@ fn encode(value: &impl Serialize) -> Bytes {
 
 /// Returns whether the content differs from its CRC. Manifests of earlier versions have none.
 fn is_changed(content: &[u8]) -> bool {
-    let split = std::str::from_utf8(content).ok().and_then(|text| text.strip_prefix(CRC_FIELD)?.split_once(','));
+    let split = std::str::from_utf8(content)
+        .ok()
+        .and_then(|text| text.strip_prefix(CRC_FIELD)?.split_once(','));
     split.is_some_and(|(crc, fields)| crc.parse::<u32>().ok() != Some(crc32c(&[fields.as_bytes()])))
 }
 
@@ -218,10 +236,14 @@ fn decode<T: serde::de::DeserializeOwned>(object: &str, content: &[u8]) -> Resul
         return Err(Error::corrupt(object, "its CRC does not fit its content"));
     }
     // Read the format first: fields of a newer format may not parse.
-    let version: Version =
-        serde_json::from_slice(content).map_err(|error| Error::corrupt(object, error.to_string()))?;
+    let version: Version = serde_json::from_slice(content)
+        .map_err(|error| Error::corrupt(object, error.to_string()))?;
     if version.format > FORMAT {
-        return Err(Error::NewerFormat { object: object.to_owned(), found: version.format, known: FORMAT });
+        return Err(Error::NewerFormat {
+            object: object.to_owned(),
+            found: version.format,
+            known: FORMAT,
+        });
     }
     serde_json::from_slice(content).map_err(|error| Error::corrupt(object, error.to_string()))
 }
@@ -231,7 +253,16 @@ mod tests {
     use super::*;
 
     fn segment(base: i64, end: i64) -> Segment {
-        let object = |kind: Kind| (kind.text().to_owned(), Object { name: kind.text().into(), bytes: 10, crc32c: 1 });
+        let object = |kind: Kind| {
+            (
+                kind.text().to_owned(),
+                Object {
+                    name: kind.text().into(),
+                    bytes: 10,
+                    crc32c: 1,
+                },
+            )
+        };
         Segment {
             id: Uuid::from_u128(9),
             base: Offset(base),
@@ -246,7 +277,11 @@ mod tests {
 
     fn manifest(segments: Vec<Segment>) -> Manifest {
         let id = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0));
-        Manifest { number: 3, segments, ..Manifest::empty("t", id) }
+        Manifest {
+            number: 3,
+            segments,
+            ..Manifest::empty("t", id)
+        }
     }
 
     #[test]
@@ -262,28 +297,46 @@ mod tests {
         for bit in 0..content.len() * 8 {
             let mut flipped = content.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(Manifest::decode("m", &flipped).ok().is_none_or(|read| read == written), "bit {bit}");
+            assert!(
+                Manifest::decode("m", &flipped)
+                    .ok()
+                    .is_none_or(|read| read == written),
+                "bit {bit}"
+            );
         }
     }
 
     #[test]
     fn a_newer_format_is_refused_before_other_checks() {
-        let error = Manifest::decode("m/42.json", br#"{"format": 2, "strange": true}"#).unwrap_err();
-        assert_eq!(error.to_string(), "object m/42.json has format 2; this version knows up to 1; upgrade this node");
+        let error =
+            Manifest::decode("m/42.json", br#"{"format": 2, "strange": true}"#).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "object m/42.json has format 2; this version knows up to 1; upgrade this node"
+        );
     }
 
     #[test]
     fn a_manifest_out_of_order_is_corrupt() {
-        let error = Manifest::decode("m", &manifest(vec![segment(10, 20), segment(0, 10)]).encode()).unwrap_err();
+        let error = Manifest::decode(
+            "m",
+            &manifest(vec![segment(10, 20), segment(0, 10)]).encode(),
+        )
+        .unwrap_err();
         assert!(matches!(error, Error::Corrupt { .. }), "{error}");
-        assert!(matches!(Manifest::decode("m", b"{").unwrap_err(), Error::Corrupt { .. }));
+        assert!(matches!(
+            Manifest::decode("m", b"{").unwrap_err(),
+            Error::Corrupt { .. }
+        ));
     }
 
     #[test]
     fn segments_are_found_with_and_without_overlap() {
         let manifest = manifest(vec![segment(5, 10), segment(8, 20)]);
-        let places: Vec<usize> =
-            [0, 5, 9, 10, 19, 20].into_iter().map(|from| manifest.ordinal_of(Offset(from))).collect();
+        let places: Vec<usize> = [0, 5, 9, 10, 19, 20]
+            .into_iter()
+            .map(|from| manifest.ordinal_of(Offset(from)))
+            .collect();
         assert_eq!(places, [0, 0, 0, 1, 1, 2]);
     }
 }

@@ -22,12 +22,13 @@ pub struct Offloaded {
 }
 
 impl Tier {
-    /// Uploads every closed and stable segment that is not in the store yet, without waiting for the retry delay of
-    /// earlier failures. Local copies stay. Topics with `remote.log.copy.disable` are skipped.
+    /// Uploads every closed and stable segment that is not in the store yet, without waiting for
+    /// the retry delay of earlier failures. Local copies stay. Topics with
+    /// `remote.log.copy.disable` are skipped.
     ///
     /// # Errors
-    /// Errors of the store and the disk; [`Error::Fenced`]; [`Error::Diverged`]; [`Error::Lost`]. Segments that were uploaded before the
-    /// error stay uploaded.
+    /// Errors of the store and the disk; [`Error::Fenced`]; [`Error::Diverged`]; [`Error::Lost`].
+    /// Segments that were uploaded before the error stay uploaded.
     pub async fn offload(&self, source: &dyn SegmentSource) -> Result<Offloaded, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
@@ -48,8 +49,15 @@ impl Tier {
         let mut done = Offloaded::default();
         while !source.config().remote_log_copy_disable {
             let closed = source.closed_segments().await?;
-            let mut planned = plan::uploads(&closed, &manifest, (source.log_start(), source.stable_end()));
-            shared.instruments.waiting(&partition.topic, planned.iter().map(|segment| segment.size).sum());
+            let mut planned = plan::uploads(
+                &closed,
+                &manifest,
+                (source.log_start(), source.stable_end()),
+            );
+            shared.instruments.waiting(
+                &partition.topic,
+                planned.iter().map(|segment| segment.size).sum(),
+            );
             planned.truncate(SEGMENTS_PER_COMMIT);
             if planned.is_empty() {
                 break;
@@ -58,14 +66,21 @@ impl Tier {
             for closed in planned {
                 copies.push(shared.upload(partition, source, closed));
             }
-            let uploaded: Vec<Segment> =
-                futures::stream::iter(copies).buffered(shared.config.uploads_max.max(1)).try_collect().await?;
+            let uploaded: Vec<Segment> = futures::stream::iter(copies)
+                .buffered(shared.config.uploads_max.max(1))
+                .try_collect()
+                .await?;
             done.segments += uploaded.len();
             done.bytes += uploaded.iter().map(Segment::bytes).sum::<u64>();
-            // The manifest of another writer is checked before anything is added: it may have other records.
+            // The manifest of another writer is checked before anything is added: it may have other
+            // records.
             let checked = manifest.write_id;
-            let change = |now: &Manifest| with_segments(now, &uploaded, source).filter(|_| now.write_id == checked);
-            shared.commit(partition, source.leader_epoch(), change).await?;
+            let change = |now: &Manifest| {
+                with_segments(now, &uploaded, source).filter(|_| now.write_id == checked)
+            };
+            shared
+                .commit(partition, source.leader_epoch(), change)
+                .await?;
             manifest = self.check_continues_store(partition, source).await?;
         }
         done.end = manifest.end();
@@ -77,12 +92,17 @@ impl Tier {
 }
 
 /// Adds segments to the manifest. Returns `None` if it has all their records already.
-fn with_segments(current: &Manifest, uploaded: &[Segment], source: &dyn SegmentSource) -> Option<Manifest> {
+fn with_segments(
+    current: &Manifest,
+    uploaded: &[Segment],
+    source: &dyn SegmentSource,
+) -> Option<Manifest> {
     let mut next = plan::started_at(current, source.log_start()).unwrap_or_else(|| current.clone());
     for segment in uploaded {
         match next.end() {
             Some(end) if segment.end <= end => continue,
-            // Replicas roll at different offsets, so a segment of a new leader can contain whole earlier ones.
+            // Replicas roll at different offsets, so a segment of a new leader can contain whole
+            // earlier ones.
             Some(_) => next.segments.retain(|earlier| earlier.base < segment.base),
             // Only empty segments precede this one.
             None => next.log_start = next.log_start.max(segment.base),
@@ -94,7 +114,8 @@ fn with_segments(current: &Manifest, uploaded: &[Segment], source: &dyn SegmentS
     epochs.truncate_end(end);
     let known = epochs.iter().next().map(|(epoch, _)| epoch);
     // The local log may have dropped epochs of segments that are no longer local.
-    next.epochs.retain(|(epoch, _)| known.is_none_or(|known| *epoch < known));
+    next.epochs
+        .retain(|(epoch, _)| known.is_none_or(|known| *epoch < known));
     next.epochs.extend(epochs.iter());
     (next != *current).then_some(next)
 }

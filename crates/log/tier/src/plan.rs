@@ -7,7 +7,8 @@ use millstream_types::{Offset, TimestampMs, TopicConfig};
 /// Value of `local.retention.*` that means "same as `retention.*`".
 const AS_RETENTION: i64 = -2;
 
-/// Segments to upload now, oldest first: closed, stable, above the log start and adjacent to the data in the store.
+/// Segments to upload now, oldest first: closed, stable, above the log start and adjacent to the
+/// data in the store.
 pub fn uploads<'a>(
     closed: &'a [ClosedSegment],
     manifest: &Manifest,
@@ -15,11 +16,16 @@ pub fn uploads<'a>(
 ) -> Vec<&'a ClosedSegment> {
     // Data below the log start is about to be deleted, so new segments need not be adjacent to it.
     let cold_end = manifest.end().unwrap_or(Offset::ZERO).max(log_start);
-    let wanted = closed.iter().skip_while(|segment| segment.next <= cold_end || segment.size == 0);
-    wanted.take_while(|segment| segment.next <= stable_end && segment.size > 0).collect()
+    let wanted = closed
+        .iter()
+        .skip_while(|segment| segment.next <= cold_end || segment.size == 0);
+    wanted
+        .take_while(|segment| segment.next <= stable_end && segment.size > 0)
+        .collect()
 }
 
-/// End of the last segment that is in the store and past local retention. Local copies below it can be dropped.
+/// End of the last segment that is in the store and past local retention. Local copies below it can
+/// be dropped.
 pub fn local_end(
     closed: &[ClosedSegment],
     cold_end: Offset,
@@ -39,8 +45,8 @@ pub fn local_end(
     )
 }
 
-/// New log start after retention, or `None` if nothing expires. `local_only` is the number of bytes that are only on
-/// local disk.
+/// New log start after retention, or `None` if nothing expires. `local_only` is the number of bytes
+/// that are only on local disk.
 pub fn remote_start(
     manifest: &Manifest,
     local_only: u64,
@@ -49,8 +55,14 @@ pub fn remote_start(
     if !config.delete {
         return None;
     }
-    let limits = Limits { ms: config.retention_ms, bytes: config.retention_bytes };
-    let segments = manifest.segments.iter().map(|segment| (segment.end, segment.bytes(), segment.max_timestamp));
+    let limits = Limits {
+        ms: config.retention_ms,
+        bytes: config.retention_bytes,
+    };
+    let segments = manifest
+        .segments
+        .iter()
+        .map(|segment| (segment.end, segment.bytes(), segment.max_timestamp));
     limits.end_beyond_limits(segments, manifest.bytes().saturating_add(local_only), now)
 }
 
@@ -59,12 +71,17 @@ pub fn started_at(manifest: &Manifest, start: Offset) -> Option<Manifest> {
     let mut next = manifest.clone();
     next.log_start = next.log_start.max(start);
     next.segments.retain(|segment| segment.end > next.log_start);
-    (next.log_start != manifest.log_start || next.segments.len() != manifest.segments.len()).then_some(next)
+    (next.log_start != manifest.log_start || next.segments.len() != manifest.segments.len())
+        .then_some(next)
 }
 
 /// Bytes of closed local segments that are not in the store.
 pub fn local_only(closed: &[ClosedSegment], cold_end: Offset, local_bytes: u64) -> u64 {
-    let cold: u64 = closed.iter().filter(|segment| segment.next <= cold_end).map(|segment| segment.size).sum();
+    let cold: u64 = closed
+        .iter()
+        .filter(|segment| segment.next <= cold_end)
+        .map(|segment| segment.size)
+        .sum();
     local_bytes.saturating_sub(cold)
 }
 
@@ -75,7 +92,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// End of the last segment that exceeds a limit. `segments` are (end, bytes, largest timestamp), oldest first.
+    /// End of the last segment that exceeds a limit. `segments` are (end, bytes, largest
+    /// timestamp), oldest first.
     fn end_beyond_limits(
         &self,
         segments: impl Iterator<Item = (Offset, u64, TimestampMs)>,
@@ -85,7 +103,9 @@ impl Limits {
         let mut excess = u64::try_from(self.bytes).map_or(0, |limit| total.saturating_sub(limit));
         let mut end = None;
         for (segment_end, bytes, max_timestamp) in segments {
-            let is_old = self.ms >= 0 && max_timestamp.0 >= 0 && now.0.saturating_sub(max_timestamp.0) > self.ms;
+            let is_old = self.ms >= 0
+                && max_timestamp.0 >= 0
+                && now.0.saturating_sub(max_timestamp.0) > self.ms;
             let is_excess = bytes > 0 && excess >= bytes;
             if !is_old && !is_excess {
                 break;

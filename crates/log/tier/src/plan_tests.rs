@@ -31,25 +31,45 @@ fn manifest(segments: &[(i64, i64)]) -> Manifest {
         records: 1,
         leader_epoch: LeaderEpoch(0),
         uploaded: TimestampMs(0),
-        objects: [(Kind::Log.text().to_owned(), Object { name: String::new(), bytes: 100, crc32c: 0 })].into(),
+        objects: [(
+            Kind::Log.text().to_owned(),
+            Object {
+                name: String::new(),
+                bytes: 100,
+                crc32c: 0,
+            },
+        )]
+        .into(),
     };
     let id = TopicPartition::new(TopicId::ZERO, PartitionIndex(0));
-    Manifest { segments: segments.iter().map(segment).collect(), ..Manifest::empty("t", id) }
+    Manifest {
+        segments: segments.iter().map(segment).collect(),
+        ..Manifest::empty("t", id)
+    }
 }
 
 fn config(options: &[(&str, &str)]) -> TopicConfig {
-    TopicConfig::parse(&options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
-        .unwrap()
+    TopicConfig::parse(
+        &options
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect(),
+    )
+    .unwrap()
 }
 
 #[test]
 fn only_new_stable_segments_are_uploaded() {
     let closed = [local(0, 10), local(10, 20), local(20, 30)];
     let planned = |cold: &[(i64, i64)], log_start: i64, stable_end: i64| -> Vec<i64> {
-        uploads(&closed, &manifest(cold), (Offset(log_start), Offset(stable_end)))
-            .iter()
-            .map(|segment| segment.base.0)
-            .collect()
+        uploads(
+            &closed,
+            &manifest(cold),
+            (Offset(log_start), Offset(stable_end)),
+        )
+        .iter()
+        .map(|segment| segment.base.0)
+        .collect()
     };
     assert_eq!(planned(&[], 0, 30), [0, 10, 20]);
     assert_eq!(planned(&[], 0, 29), [0, 10]);
@@ -66,20 +86,51 @@ fn only_new_stable_segments_are_uploaded() {
 fn local_retention_drops_only_uploaded_segments() {
     let closed = [local(0, 10), local(10, 20), local(20, 30)];
     let end = |options: &[(&str, &str)], cold_end: i64, now: i64| {
-        local_end(&closed, Offset(cold_end), 350, (&config(options), TimestampMs(now))).map(|end| end.0)
+        local_end(
+            &closed,
+            Offset(cold_end),
+            350,
+            (&config(options), TimestampMs(now)),
+        )
+        .map(|end| end.0)
     };
     let forever = ("retention.ms", "-1");
     assert_eq!(end(&[forever], 30, 1_000), None);
-    assert_eq!(end(&[forever, ("local.retention.ms", "5")], 30, 26), Some(20));
-    assert_eq!(end(&[forever, ("local.retention.ms", "5")], 10, 26), Some(10));
-    assert_eq!(end(&[forever, ("local.retention.ms", "0")], 30, 1_000), Some(30));
-    assert_eq!(end(&[forever, ("local.retention.bytes", "250")], 30, 0), Some(10));
-    assert_eq!(end(&[forever, ("local.retention.bytes", "0")], 30, 0), Some(30));
-    assert_eq!(end(&[forever, ("local.retention.bytes", "-1")], 30, 0), None);
+    assert_eq!(
+        end(&[forever, ("local.retention.ms", "5")], 30, 26),
+        Some(20)
+    );
+    assert_eq!(
+        end(&[forever, ("local.retention.ms", "5")], 10, 26),
+        Some(10)
+    );
+    assert_eq!(
+        end(&[forever, ("local.retention.ms", "0")], 30, 1_000),
+        Some(30)
+    );
+    assert_eq!(
+        end(&[forever, ("local.retention.bytes", "250")], 30, 0),
+        Some(10)
+    );
+    assert_eq!(
+        end(&[forever, ("local.retention.bytes", "0")], 30, 0),
+        Some(30)
+    );
+    assert_eq!(
+        end(&[forever, ("local.retention.bytes", "-1")], 30, 0),
+        None
+    );
     // -2 means "same as retention.*".
     assert_eq!(end(&[("retention.ms", "5")], 30, 26), Some(20));
     assert_eq!(end(&[forever, ("retention.bytes", "150")], 30, 0), Some(20));
-    assert_eq!(end(&[("retention.ms", "5"), ("local.retention.ms", "-1")], 30, 26), None);
+    assert_eq!(
+        end(
+            &[("retention.ms", "5"), ("local.retention.ms", "-1")],
+            30,
+            26
+        ),
+        None
+    );
 }
 
 #[test]
@@ -91,9 +142,19 @@ fn remote_retention_counts_the_whole_log() {
     let forever = ("retention.ms", "-1");
     assert_eq!(start(&[forever], 100, 1_000), None);
     assert_eq!(start(&[("retention.ms", "5")], 100, 26), Some(20));
-    assert_eq!(start(&[forever, ("retention.bytes", "300")], 100, 0), Some(10));
+    assert_eq!(
+        start(&[forever, ("retention.bytes", "300")], 100, 0),
+        Some(10)
+    );
     assert_eq!(start(&[forever, ("retention.bytes", "300")], 99, 0), None);
-    assert_eq!(start(&[("cleanup.policy", "compact"), ("retention.ms", "5")], 100, 26), None);
+    assert_eq!(
+        start(
+            &[("cleanup.policy", "compact"), ("retention.ms", "5")],
+            100,
+            26
+        ),
+        None
+    );
 }
 
 #[test]
@@ -101,7 +162,10 @@ fn a_start_within_a_segment_keeps_it() {
     let cold = manifest(&[(0, 10), (10, 20)]);
     assert_eq!(started_at(&cold, Offset(0)), None);
     let within = started_at(&cold, Offset(15)).unwrap();
-    assert_eq!((within.start(), within.segments.len()), (Some(Offset(15)), 1));
+    assert_eq!(
+        (within.start(), within.segments.len()),
+        (Some(Offset(15)), 1)
+    );
     let past = started_at(&cold, Offset(20)).unwrap();
     assert_eq!((past.start(), past.log_start), (None, Offset(20)));
 }

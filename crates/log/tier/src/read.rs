@@ -22,24 +22,34 @@ pub struct TimestampMatch {
 }
 
 impl Tier {
-    /// Reads whole batches, at most `max_bytes` but at least one. The first one contains `from` or is the next after
-    /// it. Returns `None` if the store has nothing at or after `from`. One call transfers at most
-    /// `Config::read_bytes_max` bytes plus the chunk index.
+    /// Reads whole batches, at most `max_bytes` but at least one. The first one contains `from` or
+    /// is the next after it. Returns `None` if the store has nothing at or after `from`. One call
+    /// transfers at most `Config::read_bytes_max` bytes plus the chunk index.
     ///
     /// # Errors
-    /// `Unavailable` if the store does not respond; [`Error::Corrupt`] and [`Error::Missing`] name the object.
+    /// `Unavailable` if the store does not respond; [`Error::Corrupt`] and [`Error::Missing`] name
+    /// the object.
     pub async fn read(
         &self,
         partition: TopicPartition,
         from: Offset,
         max_bytes: usize,
     ) -> Result<Option<Bytes>, Error> {
-        let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
+        let partition = self
+            .0
+            .partition(partition)
+            .ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
-        let outcome = match self.read_with_manifest((&partition, &manifest), from, max_bytes).await {
+        let outcome = match self
+            .read_with_manifest((&partition, &manifest), from, max_bytes)
+            .await
+        {
             Err(missing @ Error::Missing { .. }) => {
-                let newer = self.reload_after_missing((&partition, &manifest), missing).await?;
-                self.read_with_manifest((&partition, &newer), from, max_bytes).await
+                let newer = self
+                    .reload_after_missing((&partition, &manifest), missing)
+                    .await?;
+                self.read_with_manifest((&partition, &newer), from, max_bytes)
+                    .await
             }
             outcome => outcome,
         };
@@ -54,7 +64,9 @@ impl Tier {
     ) -> Result<Option<Bytes>, Error> {
         let from = from.max(manifest.log_start);
         for segment in &manifest.segments[manifest.ordinal_of(from)..] {
-            let records = self.read_segment((partition, segment), from, max_bytes).await?;
+            let records = self
+                .read_segment((partition, segment), from, max_bytes)
+                .await?;
             if records.is_some() {
                 return Ok(records);
             }
@@ -62,18 +74,31 @@ impl Tier {
         Ok(None)
     }
 
-    /// Returns the aborted transactions with records in `offsets` whose markers are in the store. A transaction can
-    /// appear twice, because segments may overlap.
+    /// Returns the aborted transactions with records in `offsets` whose markers are in the store. A
+    /// transaction can appear twice, because segments may overlap.
     ///
     /// # Errors
     /// See [`Tier::read`].
-    pub async fn aborted(&self, partition: TopicPartition, offsets: Range<Offset>) -> Result<Vec<AbortedTxn>, Error> {
-        let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
+    pub async fn aborted(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<AbortedTxn>, Error> {
+        let partition = self
+            .0
+            .partition(partition)
+            .ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
         let later = &manifest.segments[manifest.ordinal_of(offsets.start)..];
         let mut found = Vec::new();
-        for segment in later.iter().filter(|segment| segment.object(Kind::TxnIndex).is_some()) {
-            let (object, content) = self.0.read_object(&partition, segment, Kind::TxnIndex).await?;
+        for segment in later
+            .iter()
+            .filter(|segment| segment.object(Kind::TxnIndex).is_some())
+        {
+            let (object, content) = self
+                .0
+                .read_object(&partition, segment, Kind::TxnIndex)
+                .await?;
             let (entries, is_whole) = decode_txn_index(content);
             if !is_whole {
                 return Err(Error::corrupt(&object.name, "its entries are malformed"));
@@ -82,7 +107,9 @@ impl Tier {
             found.extend(
                 entries
                     .iter()
-                    .filter(|txn| txn.last_offset >= offsets.start && txn.first_offset < offsets.end)
+                    .filter(|txn| {
+                        txn.last_offset >= offsets.start && txn.first_offset < offsets.end
+                    })
                     .copied(),
             );
             if is_settled {
@@ -92,14 +119,19 @@ impl Tier {
         Ok(found)
     }
 
-    /// Reloads the manifest after a missing object. Returns the original error if the manifest is unchanged.
+    /// Reloads the manifest after a missing object. Returns the original error if the manifest is
+    /// unchanged.
     async fn reload_after_missing(
         &self,
         (partition, known): (&Partition, &Manifest),
         missing: Error,
     ) -> Result<Arc<Manifest>, Error> {
         let found = self.0.reload(partition).await?;
-        if known.number == found.number { Err(missing) } else { Ok(found) }
+        if known.number == found.number {
+            Err(missing)
+        } else {
+            Ok(found)
+        }
     }
 
     async fn read_segment(
@@ -110,23 +142,32 @@ impl Tier {
     ) -> Result<Option<Bytes>, Error> {
         let index = self.0.index(partition, segment).await?;
         let remaining_bytes = max_bytes.min(self.0.config.read_bytes_max);
-        let mut out = ReadBuffer { parts: Vec::new(), bytes: 0, remaining_bytes };
+        let mut out = ReadBuffer {
+            parts: Vec::new(),
+            bytes: 0,
+            remaining_bytes,
+        };
         for ordinal in index.ordinal_of(from)..index.chunks().len() {
             // Leave a chunk that may not fit for the next read, which starts there.
-            if !out.parts.is_empty() && index.chunks()[ordinal].len as usize > out.remaining_bytes - out.bytes {
+            if !out.parts.is_empty()
+                && index.chunks()[ordinal].len as usize > out.remaining_bytes - out.bytes
+            {
                 break;
             }
             let run = self.prefetch_range(segment, &index, ordinal, remaining_bytes);
             let chunk = self.0.chunk((partition, segment), &index, run).await?;
-            if !out.take(&chunk, from).map_err(|problem| Error::corrupt(&partition.name, problem))? {
+            if !out
+                .take(&chunk, from)
+                .map_err(|problem| Error::corrupt(&partition.name, problem))?
+            {
                 break;
             }
         }
         Ok(out.join())
     }
 
-    /// Chunks to fetch together with the one at `place`: as many as the caller can take, and more for a sequential
-    /// reader.
+    /// Chunks to fetch together with the one at `place`: as many as the caller can take, and more
+    /// for a sequential reader.
     fn prefetch_range(
         &self,
         segment: &Segment,
@@ -134,9 +175,16 @@ impl Tier {
         ordinal: usize,
         remaining_bytes: usize,
     ) -> Range<usize> {
-        let is_sequential =
-            ordinal > 0 && self.0.cache.contains(&crate::cache::Key { segment: segment.id, ordinal: ordinal - 1 });
-        let most = if is_sequential { self.0.config.read_bytes_max } else { remaining_bytes };
+        let is_sequential = ordinal > 0
+            && self.0.cache.contains(&crate::cache::Key {
+                segment: segment.id,
+                ordinal: ordinal - 1,
+            });
+        let most = if is_sequential {
+            self.0.config.read_bytes_max
+        } else {
+            remaining_bytes
+        };
         chunk_range(index, ordinal, most)
     }
 
@@ -149,11 +197,16 @@ impl Tier {
         partition: TopicPartition,
         time: TimestampMs,
     ) -> Result<Option<TimestampMatch>, Error> {
-        let partition = self.0.partition(partition).ok_or(Error::Unregistered { partition })?;
+        let partition = self
+            .0
+            .partition(partition)
+            .ok_or(Error::Unregistered { partition })?;
         let manifest = self.0.manifest(&partition).await?;
         match self.find_with_manifest((&partition, &manifest), time).await {
             Err(missing @ Error::Missing { .. }) => {
-                let newer = self.reload_after_missing((&partition, &manifest), missing).await?;
+                let newer = self
+                    .reload_after_missing((&partition, &manifest), missing)
+                    .await?;
                 self.find_with_manifest((&partition, &newer), time).await
             }
             outcome => outcome,
@@ -165,13 +218,21 @@ impl Tier {
         (partition, manifest): (&Partition, &Manifest),
         time: TimestampMs,
     ) -> Result<Option<TimestampMatch>, Error> {
-        for segment in
-            manifest.segments.iter().filter(|segment| segment.max_timestamp >= time && segment.end > manifest.log_start)
+        for segment in manifest
+            .segments
+            .iter()
+            .filter(|segment| segment.max_timestamp >= time && segment.end > manifest.log_start)
         {
-            let found = self.find_in((partition, segment), manifest.log_start, time).await?;
+            let found = self
+                .find_in((partition, segment), manifest.log_start, time)
+                .await?;
             if let Some((offset, timestamp)) = found {
                 let leader_epoch = manifest.epoch_at(offset).unwrap_or(LeaderEpoch::NONE);
-                return Ok(Some(TimestampMatch { offset, timestamp, leader_epoch }));
+                return Ok(Some(TimestampMatch {
+                    offset,
+                    timestamp,
+                    leader_epoch,
+                }));
             }
         }
         Ok(None)
@@ -184,10 +245,18 @@ impl Tier {
         time: TimestampMs,
     ) -> Result<Option<(Offset, TimestampMs)>, Error> {
         let index = self.0.index(partition, segment).await?;
-        for (ordinal, _) in index.chunks().iter().enumerate().filter(|(_, chunk)| chunk.max_timestamp >= time) {
-            let chunk = self.0.chunk((partition, segment), &index, ordinal..ordinal + 1).await?;
-            let found =
-                first_at(chunk, start, time).map_err(|error| Error::corrupt(&partition.name, error.to_string()))?;
+        for (ordinal, _) in index
+            .chunks()
+            .iter()
+            .enumerate()
+            .filter(|(_, chunk)| chunk.max_timestamp >= time)
+        {
+            let chunk = self
+                .0
+                .chunk((partition, segment), &index, ordinal..ordinal + 1)
+                .await?;
+            let found = first_at(chunk, start, time)
+                .map_err(|error| Error::corrupt(&partition.name, error.to_string()))?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -213,7 +282,9 @@ fn first_at(
     time: TimestampMs,
 ) -> Result<Option<(Offset, TimestampMs)>, millstream_record::Error> {
     let batches = split(chunk)?;
-    let mut late = batches.iter().filter(|batch| batch.max_timestamp() >= time && batch.next_offset() > start);
+    let mut late = batches
+        .iter()
+        .filter(|batch| batch.max_timestamp() >= time && batch.next_offset() > start);
     Ok(late.find_map(|batch| batch.find_by_timestamp(start, time)))
 }
 
@@ -225,11 +296,15 @@ struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Adds the batches of a chunk, beginning with the one that contains `from`. Returns false when the limit is
-    /// reached.
+    /// Adds the batches of a chunk, beginning with the one that contains `from`. Returns false when
+    /// the limit is reached.
     fn take(&mut self, chunk: &Bytes, from: Offset) -> Result<bool, String> {
         let batches = split(chunk.clone()).map_err(|error| error.to_string())?;
-        let skipped: usize = batches.iter().take_while(|batch| batch.next_offset() <= from).map(Batch::size).sum();
+        let skipped: usize = batches
+            .iter()
+            .take_while(|batch| batch.next_offset() <= from)
+            .map(Batch::size)
+            .sum();
         let mut end = skipped;
         for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
             let has_one = self.bytes > 0;
@@ -256,7 +331,9 @@ impl ReadBuffer {
             [only] => Some(std::mem::take(only)),
             several => {
                 let mut whole = BytesMut::with_capacity(self.bytes);
-                several.iter().for_each(|part| whole.extend_from_slice(part));
+                several
+                    .iter()
+                    .for_each(|part| whole.extend_from_slice(part));
                 Some(whole.freeze())
             }
         }

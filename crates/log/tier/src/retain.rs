@@ -1,4 +1,5 @@
-//! Periodic maintenance of one partition: upload, retention in the store, local retention, unreferenced objects.
+//! Periodic maintenance of one partition: upload, retention in the store, local retention,
+//! unreferenced objects.
 
 use crate::error::Error;
 use crate::layout;
@@ -25,9 +26,10 @@ pub struct MaintenanceOutcome {
 }
 
 impl Tier {
-    /// Runs one maintenance round: uploads segments, applies `retention.*` and `local.retention.*`, and occasionally
-    /// deletes unreferenced objects. After a failure it does nothing until the retry delay is over. Call it every few
-    /// seconds for each led partition whose topic has `remote.storage.enable`.
+    /// Runs one maintenance round: uploads segments, applies `retention.*` and `local.retention.*`,
+    /// and occasionally deletes unreferenced objects. After a failure it does nothing until the
+    /// retry delay is over. Call it every few seconds for each led partition whose topic has
+    /// `remote.storage.enable`.
     ///
     /// # Errors
     /// See [`Tier::offload`].
@@ -46,15 +48,17 @@ impl Tier {
         outcome
     }
 
-    /// Drops every local segment that is in the store, regardless of local retention. Returns the number of freed
-    /// bytes.
+    /// Drops every local segment that is in the store, regardless of local retention. Returns the
+    /// number of freed bytes.
     ///
     /// # Errors
     /// Errors of the disk and the store; [`Error::Missing`] if a copy is not in the store any more.
     pub async fn drop_local(&self, source: &dyn SegmentSource) -> Result<u64, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
-        let Some(end) = self.0.manifest(&partition).await?.end() else { return Ok(0) };
+        let Some(end) = self.0.manifest(&partition).await?.end() else {
+            return Ok(0);
+        };
         let before = source.local_bytes();
         let gone: u64 = source
             .closed_segments()
@@ -71,8 +75,8 @@ impl Tier {
         Ok(before.saturating_sub(source.local_bytes()))
     }
 
-    /// Deletes objects of a partition that no manifest references and that are older than `age`. A crash between upload
-    /// and manifest leaves such objects. Returns their number.
+    /// Deletes objects of a partition that no manifest references and that are older than `age`. A
+    /// crash between upload and manifest leaves such objects. Returns their number.
     ///
     /// # Errors
     /// Errors of the store.
@@ -82,17 +86,24 @@ impl Tier {
         self.0.sweep(&partition, source, age).await
     }
 
-    /// Deletes all objects of a deleted topic, its own manifests first, so that an interrupted deletion leaves nothing
-    /// that looks like a topic. Returns the number of objects. Call it again after an error.
+    /// Deletes all objects of a deleted topic, its own manifests first, so that an interrupted
+    /// deletion leaves nothing that looks like a topic. Returns the number of objects. Call it
+    /// again after an error.
     ///
     /// # Errors
     /// Errors of the store.
     pub async fn delete_topic(&self, name: &str, id: TopicId) -> Result<usize, Error> {
         self.0.topics.lock().remove(&id);
-        self.0.partitions.lock().retain(|partition, _| partition.topic != id);
+        self.0
+            .partitions
+            .lock()
+            .retain(|partition, _| partition.topic != id);
         let prefix = self.0.store.store.prefix();
         let mut deleted = 0;
-        for folder in [layout::topic_manifests(prefix, name, id), layout::topic_prefix(prefix, name, id)] {
+        for folder in [
+            layout::topic_manifests(prefix, name, id),
+            layout::topic_prefix(prefix, name, id),
+        ] {
             for object in self.0.store.list(&folder).await? {
                 self.0.store.delete(&object.location).await?;
                 deleted += 1;
@@ -102,7 +113,8 @@ impl Tier {
     }
 }
 
-/// Answer of [`SegmentSource::still_leads`] in one round. It costs a call to a majority, so only a deletion asks for it.
+/// Answer of [`SegmentSource::still_leads`] in one round. It costs a call to a majority, so only a
+/// deletion asks for it.
 #[derive(Default)]
 struct Leadership(OnceCell<bool>);
 
@@ -119,12 +131,16 @@ impl Shared {
         source: &dyn SegmentSource,
         offloaded: Offloaded,
     ) -> Result<MaintenanceOutcome, Error> {
-        let mut summary = MaintenanceOutcome { offloaded, ..MaintenanceOutcome::default() };
+        let mut summary = MaintenanceOutcome {
+            offloaded,
+            ..MaintenanceOutcome::default()
+        };
         let leadership = Leadership::default();
         summary.deleted_remote = self.retain_remote(partition, source, &leadership).await?;
         summary.dropped_local = self.retain_local(partition, source, &leadership).await?;
         if partition.take_sweep(self.runtime.clock.elapsed(), self.config.sweep_interval) {
-            self.sweep(partition, source, self.config.garbage_age).await?;
+            self.sweep(partition, source, self.config.garbage_age)
+                .await?;
         }
         Ok(summary)
     }
@@ -135,16 +151,26 @@ impl Shared {
         source: &dyn SegmentSource,
         leadership: &Leadership,
     ) -> Result<usize, Error> {
-        let Some(cold_end) = self.manifest(partition).await?.end() else { return Ok(0) };
+        let Some(cold_end) = self.manifest(partition).await?.end() else {
+            return Ok(0);
+        };
         let closed = source.closed_segments().await?;
         let now = self.runtime.clock.now();
-        match plan::local_end(&closed, cold_end, source.local_bytes(), (&source.config(), now)) {
-            Some(end) if leadership.confirm(source).await => self.drop_verified(partition, source, end).await,
+        match plan::local_end(
+            &closed,
+            cold_end,
+            source.local_bytes(),
+            (&source.config(), now),
+        ) {
+            Some(end) if leadership.confirm(source).await => {
+                self.drop_verified(partition, source, end).await
+            }
             _ => Ok(0),
         }
     }
 
-    /// Updates the log start offset, then the manifest, and then deletes objects, so a reader can hit a missing object only briefly.
+    /// Updates the log start offset, then the manifest, and then deletes objects, so a reader can
+    /// hit a missing object only briefly.
     async fn retain_remote(
         &self,
         partition: &Partition,
@@ -156,8 +182,16 @@ impl Shared {
             return Ok(0);
         }
         let closed = source.closed_segments().await?;
-        let local_only = plan::local_only(&closed, manifest.end().unwrap_or(Offset::ZERO), source.local_bytes());
-        let expired = plan::remote_start(&manifest, local_only, (&source.config(), self.runtime.clock.now()));
+        let local_only = plan::local_only(
+            &closed,
+            manifest.end().unwrap_or(Offset::ZERO),
+            source.local_bytes(),
+        );
+        let expired = plan::remote_start(
+            &manifest,
+            local_only,
+            (&source.config(), self.runtime.clock.now()),
+        );
         let expired = expired.filter(|start| *start > source.log_start());
         let is_due = expired.is_some() || plan::started_at(&manifest, source.log_start()).is_some();
         if !is_due || !leadership.confirm(source).await {
@@ -167,12 +201,21 @@ impl Shared {
             source.start_at(start).await?;
         }
         let start = source.log_start();
-        let next = self.commit(partition, source.leader_epoch(), |current| plan::started_at(current, start)).await?;
-        let gone: Vec<&Segment> =
-            manifest.segments.iter().filter(|old| next.segments.iter().all(|kept| kept.id != old.id)).collect();
+        let next = self
+            .commit(partition, source.leader_epoch(), |current| {
+                plan::started_at(current, start)
+            })
+            .await?;
+        let gone: Vec<&Segment> = manifest
+            .segments
+            .iter()
+            .filter(|old| next.segments.iter().all(|kept| kept.id != old.id))
+            .collect();
         for segment in &gone {
             for object in segment.objects.values() {
-                self.store.delete(&self.object_path(partition, &object.name)).await?;
+                self.store
+                    .delete(&self.object_path(partition, &object.name))
+                    .await?;
             }
         }
         let ids: Vec<Uuid> = gone.iter().map(|segment| segment.id).collect();
@@ -187,18 +230,30 @@ impl Shared {
         }
     }
 
-    async fn sweep(&self, partition: &Partition, source: &dyn SegmentSource, age: Duration) -> Result<usize, Error> {
+    async fn sweep(
+        &self,
+        partition: &Partition,
+        source: &dyn SegmentSource,
+        age: Duration,
+    ) -> Result<usize, Error> {
         // Reload first: only the newest manifest names the objects of another leader.
         let manifest = self.reload(partition).await?;
         if manifest.leader_epoch > source.leader_epoch() || !source.still_leads().await {
             return Ok(0);
         }
         let named: BTreeSet<String> = names(self, partition, &manifest);
-        let before = self.runtime.clock.now().0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        let before = self
+            .runtime
+            .clock
+            .now()
+            .0
+            .saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
         let segments = layout::segments(self.store.store.prefix(), &partition.topic, partition.id);
         let mut removed = 0;
         for object in self.store.list(&segments).await? {
-            if object.last_modified.timestamp_millis() <= before && !named.contains(object.location.as_ref()) {
+            if object.last_modified.timestamp_millis() <= before
+                && !named.contains(object.location.as_ref())
+            {
                 self.store.delete(&object.location).await?;
                 removed += 1;
             }
@@ -216,6 +271,11 @@ impl Shared {
 }
 
 fn names(shared: &Shared, partition: &Partition, manifest: &Manifest) -> BTreeSet<String> {
-    let objects = manifest.segments.iter().flat_map(|segment| segment.objects.values());
-    objects.map(|object| shared.object_path(partition, &object.name).to_string()).collect()
+    let objects = manifest
+        .segments
+        .iter()
+        .flat_map(|segment| segment.objects.values());
+    objects
+        .map(|object| shared.object_path(partition, &object.name).to_string())
+        .collect()
 }

@@ -21,8 +21,8 @@ pub trait SegmentSource: Send + Sync {
     /// Leader epoch of this node.
     fn leader_epoch(&self) -> LeaderEpoch;
 
-    /// Returns whether this node still leads in that epoch according to a majority of the voters. Called only before a
-    /// deletion, local or remote.
+    /// Returns whether this node still leads in that epoch according to a majority of the voters.
+    /// Called only before a deletion, local or remote.
     async fn still_leads(&self) -> bool;
 
     fn config(&self) -> Arc<TopicConfig>;
@@ -46,7 +46,8 @@ pub trait SegmentSource: Send + Sync {
     /// Reports that everything below `offset` is in the store.
     fn set_tiered_to(&self, offset: Offset);
 
-    /// Deletes local segments that end at or below `offset`. They are in the store. Returns their number.
+    /// Deletes local segments that end at or below `offset`. They are in the store. Returns their
+    /// number.
     async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error>;
 
     /// Moves the log start before older data is deleted from the store.
@@ -113,17 +114,26 @@ impl SegmentSource for LogSource {
     }
 
     async fn closed_segments(&self) -> Result<Vec<ClosedSegment>, Error> {
-        self.log.closed_segments().await.map_err(|error| Error::storage(&self.name(), &error))
+        self.log
+            .closed_segments()
+            .await
+            .map_err(|error| Error::storage(&self.name(), &error))
     }
 
     fn set_tiered_to(&self, _: Offset) {}
 
     async fn delete_local_before(&self, offset: Offset) -> Result<usize, Error> {
-        self.log.delete_local_before(offset).await.map_err(|error| Error::storage(&self.name(), &error))
+        self.log
+            .delete_local_before(offset)
+            .await
+            .map_err(|error| Error::storage(&self.name(), &error))
     }
 
     async fn start_at(&self, start: Offset) -> Result<(), Error> {
-        self.log.delete_before(start).await.map_err(|error| Error::storage(&self.name(), &error))?;
+        self.log
+            .delete_before(start)
+            .await
+            .map_err(|error| Error::storage(&self.name(), &error))?;
         Ok(())
     }
 }

@@ -20,8 +20,8 @@ pub struct Partition {
     pub writer: tokio::sync::Mutex<()>,
     /// Held while the manifest is read, over I/O. Others wait for the result.
     pub loader: tokio::sync::Mutex<()>,
-    /// Set once the last batch in the store is known to be the one of the local log. A manifest of another writer
-    /// clears it.
+    /// Set once the last batch in the store is known to be the one of the local log. A manifest of
+    /// another writer clears it.
     pub matches_local_log: AtomicBool,
     state: Mutex<State>,
 }
@@ -88,7 +88,8 @@ impl Partition {
         self.state.lock().next_attempt <= now
     }
 
-    /// Returns whether the search for unreferenced objects is due, and schedules the next one after `interval`.
+    /// Returns whether the search for unreferenced objects is due, and schedules the next one after
+    /// `interval`.
     pub fn take_sweep(&self, now: Duration, interval: Duration) -> bool {
         let mut state = self.state.lock();
         let is_due = state.next_sweep <= now;
@@ -132,7 +133,8 @@ impl Partition {
 
 /// Delay after a number of failures: `min`, doubled each time, up to `max`.
 pub fn backoff(failures: u32, min: Duration, max: Duration) -> Duration {
-    min.saturating_mul(1u32.checked_shl(failures).unwrap_or(u32::MAX)).min(max)
+    min.saturating_mul(1u32.checked_shl(failures).unwrap_or(u32::MAX))
+        .min(max)
 }
 
 #[cfg(test)]
@@ -141,7 +143,17 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_up_to_its_limit() {
-        let wait = |failures| backoff(failures, Duration::from_millis(200), Duration::from_secs(60)).as_millis();
-        assert_eq!([0, 1, 2, 8, 9, 40].map(wait), [200, 400, 800, 51_200, 60_000, 60_000]);
+        let wait = |failures| {
+            backoff(
+                failures,
+                Duration::from_millis(200),
+                Duration::from_secs(60),
+            )
+            .as_millis()
+        };
+        assert_eq!(
+            [0, 1, 2, 8, 9, 40].map(wait),
+            [200, 400, 800, 51_200, 60_000, 60_000]
+        );
     }
 }

@@ -53,7 +53,15 @@ impl AtomicCount {
 impl Counters {
     pub fn new(metrics: &Metrics) -> Self {
         let counter = |operation| metrics.counter(&TIER_REQUESTS, &[operation]);
-        Self { exported: Some([counter("get"), counter("put"), counter("list"), counter("delete")]), ..Self::default() }
+        Self {
+            exported: Some([
+                counter("get"),
+                counter("put"),
+                counter("list"),
+                counter("delete"),
+            ]),
+            ..Self::default()
+        }
     }
 
     fn export(&self, which: usize) {

@@ -1,4 +1,5 @@
-//! The object store, a folder or S3, with counters and with errors that name the object but never a secret.
+//! The object store, a folder or S3, with counters and with errors that name the object but never a
+//! secret.
 
 use crate::config::{MANIFEST_BYTES_MAX, PART_BYTES, PARTS_IN_FLIGHT};
 use crate::error::Error;
@@ -10,8 +11,8 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
-    WriteMultipart,
+    BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload,
+    RetryConfig, WriteMultipart,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +31,8 @@ pub struct TierStore {
     store: Arc<dyn ObjectStore>,
     name: Arc<str>,
     prefix: Path,
-    /// Set if the store is a local folder. The object_store crate does not sync its files, so [`TierStore`] does.
+    /// Set if the store is a local folder. The object_store crate does not sync its files, so
+    /// [`TierStore`] does.
     folder: Option<Arc<PathBuf>>,
 }
 
@@ -45,16 +47,24 @@ impl TierStore {
     /// Wraps an object store. Messages call it `name`.
     #[must_use]
     pub fn new(store: Arc<dyn ObjectStore>, name: &str, prefix: Path) -> Self {
-        Self { store, name: name.into(), prefix, folder: None }
+        Self {
+            store,
+            name: name.into(),
+            prefix,
+            folder: None,
+        }
     }
 
-    /// Opens the store at `url`: a folder (a path or `file://` and a path), which is created if necessary, or `s3://BUCKET/PREFIX`.
+    /// Opens the store at `url`: a folder (a path or `file://` and a path), which is created if
+    /// necessary, or `s3://BUCKET/PREFIX`.
     ///
-    /// Options are those of S3: `endpoint`, `region`, `access_key_id`, `secret_access_key`, `allow_http`, `virtual_hosted_style_request` and
-    /// others that `object_store` knows. Dots can replace underscores, and an empty value counts as unset.
+    /// Options are those of S3: `endpoint`, `region`, `access_key_id`, `secret_access_key`,
+    /// `allow_http`, `virtual_hosted_style_request` and others that `object_store` knows. Dots can
+    /// replace underscores, and an empty value counts as unset.
     ///
     /// # Errors
-    /// [`Error::Settings`] for an unknown scheme or option, an invalid value, or a folder that cannot be created.
+    /// [`Error::Settings`] for an unknown scheme or option, an invalid value, or a folder that
+    /// cannot be created.
     pub fn from_url(url: &str, options: &BTreeMap<String, String>) -> Result<Self, Error> {
         match url.split_once("://") {
             None => Self::folder(url, url),
@@ -62,18 +72,25 @@ impl TierStore {
             Some(("s3" | "s3a", rest)) => Self::s3(url, rest, options),
             Some((scheme, _)) => Err(settings(
                 url,
-                &format!("unknown scheme {scheme:?}; expected a folder, file://PATH or s3://BUCKET/PREFIX"),
+                &format!(
+                    "unknown scheme {scheme:?}; expected a folder, file://PATH or s3://BUCKET/PREFIX"
+                ),
             )),
         }
     }
 
     fn folder(url: &str, path: &str) -> Result<Self, Error> {
-        let refused = |error: &dyn std::fmt::Display| settings(url, &format!("the folder can't be used: {error}"));
+        let refused = |error: &dyn std::fmt::Display| {
+            settings(url, &format!("the folder can't be used: {error}"))
+        };
         std::fs::create_dir_all(path).map_err(|error| refused(&error))?;
         let path = std::fs::canonicalize(path).map_err(|error| refused(&error))?;
         let store = LocalFileSystem::new_with_prefix(&path).map_err(|error| refused(&error))?;
         let name = path.display().to_string();
-        Ok(Self { folder: Some(Arc::new(path)), ..Self::new(Arc::new(store), &name, Path::default()) })
+        Ok(Self {
+            folder: Some(Arc::new(path)),
+            ..Self::new(Arc::new(store), &name, Path::default())
+        })
     }
 
     fn s3(url: &str, rest: &str, options: &BTreeMap<String, String>) -> Result<Self, Error> {
@@ -86,18 +103,34 @@ impl TierStore {
             max_retries: REQUEST_RETRIES,
             retry_timeout: REQUEST_RETRY_LIMIT,
         };
-        let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_retry(retry);
-        let defaults =
-            [("connect_timeout", "5 seconds"), ("timeout", "60 seconds")].map(|(name, value)| (name.to_owned(), value));
-        let given = options.iter().map(|(name, value)| (name.replace('.', "_"), value.as_str()));
-        for (name, value) in defaults.into_iter().chain(given).filter(|(_, value)| !value.is_empty()) {
-            let key: AmazonS3ConfigKey =
-                name.parse().map_err(|_| settings(&name, "the object store has no such option"))?;
+        let mut builder = AmazonS3Builder::new()
+            .with_bucket_name(bucket)
+            .with_retry(retry);
+        let defaults = [("connect_timeout", "5 seconds"), ("timeout", "60 seconds")]
+            .map(|(name, value)| (name.to_owned(), value));
+        let given = options
+            .iter()
+            .map(|(name, value)| (name.replace('.', "_"), value.as_str()));
+        for (name, value) in defaults
+            .into_iter()
+            .chain(given)
+            .filter(|(_, value)| !value.is_empty())
+        {
+            let key: AmazonS3ConfigKey = name
+                .parse()
+                .map_err(|_| settings(&name, "the object store has no such option"))?;
             builder = builder.with_config(key, value);
         }
-        let store = builder.build().map_err(|error| settings(url, &error.to_string()))?;
-        let prefix = Path::parse(prefix.trim_matches('/')).map_err(|error| settings(url, &error.to_string()))?;
-        Ok(Self::new(Arc::new(store), &format!("s3://{bucket}"), prefix))
+        let store = builder
+            .build()
+            .map_err(|error| settings(url, &error.to_string()))?;
+        let prefix = Path::parse(prefix.trim_matches('/'))
+            .map_err(|error| settings(url, &error.to_string()))?;
+        Ok(Self::new(
+            Arc::new(store),
+            &format!("s3://{bucket}"),
+            prefix,
+        ))
     }
 
     /// Prefix of all object names.
@@ -114,7 +147,10 @@ impl TierStore {
 }
 
 fn settings(name: &str, problem: &str) -> Error {
-    Error::Settings { name: name.to_owned(), problem: problem.to_owned() }
+    Error::Settings {
+        name: name.to_owned(),
+        problem: problem.to_owned(),
+    }
 }
 
 /// A store with its counters and, for a folder, the disk that syncs it.
@@ -135,17 +171,26 @@ pub enum Created {
 impl CountingStore {
     fn failed(&self, action: &'static str, object: &Path, source: object_store::Error) -> Error {
         self.counters.failed();
-        let (object, store) = (object.to_string(), self.store.name.to_string());
-        Error::Store { action, object, store, source: Box::new(source) }
+        let object = object.to_string();
+        let store = self.store.name.to_string();
+        Error::Store {
+            action,
+            object,
+            store,
+            source: Box::new(source),
+        }
     }
 
-    /// Error for an expected object. A missing object becomes [`Error::Missing`]; for other requests "not found" refers
-    /// to the bucket.
+    /// Error for an expected object. A missing object becomes [`Error::Missing`]; for other
+    /// requests "not found" refers to the bucket.
     fn read_error(&self, object: &Path, source: object_store::Error) -> Error {
         match source {
             object_store::Error::NotFound { .. } => {
                 self.counters.failed();
-                Error::Missing { object: object.to_string(), store: self.store.name.to_string() }
+                Error::Missing {
+                    object: object.to_string(),
+                    store: self.store.name.to_string(),
+                }
             }
             source => self.failed("read", object, source),
         }
@@ -153,14 +198,25 @@ impl CountingStore {
 
     /// Reads a small object completely.
     pub async fn get(&self, object: &Path) -> Result<Bytes, Error> {
-        let found = self.store.store.get(object).await.map_err(|error| self.read_error(object, error))?;
+        let found = self
+            .store
+            .store
+            .get(object)
+            .await
+            .map_err(|error| self.read_error(object, error))?;
         if found.meta.size > MANIFEST_BYTES_MAX {
             return Err(Error::corrupt(
                 object,
-                format!("{} bytes; expected {MANIFEST_BYTES_MAX} at most", found.meta.size),
+                format!(
+                    "{} bytes; expected {MANIFEST_BYTES_MAX} at most",
+                    found.meta.size
+                ),
             ));
         }
-        let bytes = found.bytes().await.map_err(|error| self.read_error(object, error))?;
+        let bytes = found
+            .bytes()
+            .await
+            .map_err(|error| self.read_error(object, error))?;
         self.counters.fetched(bytes.len());
         Ok(bytes)
     }
@@ -168,12 +224,23 @@ impl CountingStore {
     /// Returns the size of an object.
     pub async fn size(&self, object: &Path) -> Result<u64, Error> {
         self.counters.listed();
-        Ok(self.store.store.head(object).await.map_err(|error| self.read_error(object, error))?.size)
+        Ok(self
+            .store
+            .store
+            .head(object)
+            .await
+            .map_err(|error| self.read_error(object, error))?
+            .size)
     }
 
     /// Reads a range of an object.
     pub async fn get_range(&self, object: &Path, range: Range<u64>) -> Result<Bytes, Error> {
-        let bytes = self.store.store.get_range(object, range).await.map_err(|error| self.read_error(object, error))?;
+        let bytes = self
+            .store
+            .store
+            .get_range(object, range)
+            .await
+            .map_err(|error| self.read_error(object, error))?;
         self.counters.fetched(bytes.len());
         Ok(bytes)
     }
@@ -181,7 +248,11 @@ impl CountingStore {
     /// Writes an object with a unique name and verifies its length.
     pub async fn put(&self, object: &Path, content: Bytes) -> Result<(), Error> {
         let bytes = content.len();
-        self.store.store.put(object, content.into()).await.map_err(|error| self.failed("write", object, error))?;
+        self.store
+            .store
+            .put(object, content.into())
+            .await
+            .map_err(|error| self.failed("write", object, error))?;
         self.counters.put(bytes);
         self.check_size(object, bytes as u64).await
     }
@@ -189,46 +260,90 @@ impl CountingStore {
     /// Writes an object unless the name is taken.
     pub async fn create(&self, object: &Path, content: Bytes) -> Result<Created, Error> {
         let bytes = content.len();
-        let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        match self.store.store.put_opts(object, PutPayload::from(content), options).await {
+        let options = PutOptions {
+            mode: PutMode::Create,
+            ..PutOptions::default()
+        };
+        match self
+            .store
+            .store
+            .put_opts(object, PutPayload::from(content), options)
+            .await
+        {
             Ok(_) => {
                 self.counters.put(bytes);
                 self.sync_if_local(object).await?;
                 Ok(Created::Yes)
             }
-            Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
-                Ok(Created::Exists)
-            }
+            Err(
+                object_store::Error::AlreadyExists { .. }
+                | object_store::Error::Precondition { .. },
+            ) => Ok(Created::Exists),
             Err(error) => Err(self.failed("write", object, error)),
         }
     }
 
     /// Starts a multipart upload.
     pub async fn begin(&self, object: &Path) -> Result<Upload<'_>, Error> {
-        let upload =
-            self.store.store.put_multipart(object).await.map_err(|error| self.failed("write", object, error))?;
+        let upload = self
+            .store
+            .store
+            .put_multipart(object)
+            .await
+            .map_err(|error| self.failed("write", object, error))?;
         let writer = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
-        Ok(Upload { counted: self, object: object.clone(), writer, bytes: 0 })
+        Ok(Upload {
+            counted: self,
+            object: object.clone(),
+            writer,
+            bytes: 0,
+        })
     }
 
     async fn check_size(&self, object: &Path, expected: u64) -> Result<(), Error> {
         self.counters.listed();
-        let found = self.store.store.head(object).await.map_err(|error| self.failed("look at", object, error))?.size;
+        let found = self
+            .store
+            .store
+            .head(object)
+            .await
+            .map_err(|error| self.failed("look at", object, error))?
+            .size;
         if found != expected {
             self.counters.failed();
-            return Err(Error::Torn { object: object.to_string(), expected, found });
+            return Err(Error::Torn {
+                object: object.to_string(),
+                expected,
+                found,
+            });
         }
         self.sync_if_local(object).await
     }
 
     /// Syncs an object if the store is a local folder.
     async fn sync_if_local(&self, object: &Path) -> Result<(), Error> {
-        let Some(root) = &self.store.folder else { return Ok(()) };
+        let Some(root) = &self.store.folder else {
+            return Ok(());
+        };
         let mut path = root.as_path().to_owned();
         path.extend(object.parts().map(|part| part.as_ref().to_owned()));
-        let failed = |source| Error::Disk { action: "sync", path: path.clone(), source };
-        self.disk.open(&path, OpenMode::Read).await.map_err(failed)?.sync().await.map_err(failed)?;
-        for folder in path.ancestors().skip(1).take_while(|folder| folder.starts_with(root.as_path())) {
+        let failed = |source| Error::Disk {
+            action: "sync",
+            path: path.clone(),
+            source,
+        };
+        self.disk
+            .open(&path, OpenMode::Read)
+            .await
+            .map_err(failed)?
+            .sync()
+            .await
+            .map_err(failed)?;
+        for folder in path
+            .ancestors()
+            .skip(1)
+            .take_while(|folder| folder.starts_with(root.as_path()))
+        {
             self.disk.sync_dir(folder).await.map_err(failed)?;
         }
         Ok(())
@@ -237,7 +352,13 @@ impl CountingStore {
     /// Lists all objects below `prefix`.
     pub async fn list(&self, prefix: &Path) -> Result<Vec<ObjectMeta>, Error> {
         self.counters.listed();
-        let listed = self.store.store.list(Some(prefix)).take(OBJECTS_LISTED_MAX).try_collect().await;
+        let listed = self
+            .store
+            .store
+            .list(Some(prefix))
+            .take(OBJECTS_LISTED_MAX)
+            .try_collect()
+            .await;
         listed.map_err(|error| self.failed("list", prefix, error))
     }
 
@@ -273,7 +394,10 @@ impl Upload<'_> {
     /// Adds bytes. Waits while too many parts are in flight.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let failed = |error| self.counted.failed("write", &self.object, error);
-        self.writer.wait_for_capacity(PARTS_IN_FLIGHT).await.map_err(failed)?;
+        self.writer
+            .wait_for_capacity(PARTS_IN_FLIGHT)
+            .await
+            .map_err(failed)?;
         self.bytes += bytes.len() as u64;
         self.writer.put(bytes);
         Ok(())
@@ -281,9 +405,19 @@ impl Upload<'_> {
 
     /// Completes the upload and verifies the object's length.
     pub async fn finish(self) -> Result<(), Error> {
-        let Self { counted, object, writer, bytes } = self;
-        writer.finish().await.map_err(|error| counted.failed("write", &object, error))?;
-        counted.counters.put(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let Self {
+            counted,
+            object,
+            writer,
+            bytes,
+        } = self;
+        writer
+            .finish()
+            .await
+            .map_err(|error| counted.failed("write", &object, error))?;
+        counted
+            .counters
+            .put(usize::try_from(bytes).unwrap_or(usize::MAX));
         counted.check_size(&object, bytes).await
     }
 
@@ -300,7 +434,10 @@ mod tests {
     use super::*;
 
     fn refused(url: &str, options: &[(&str, &str)]) -> String {
-        let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let options = options
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         TierStore::from_url(url, &options).unwrap_err().to_string()
     }
 
@@ -310,8 +447,14 @@ mod tests {
             refused("ftp://x", &[]),
             "ftp://x: unknown scheme \"ftp\"; expected a folder, file://PATH or s3://BUCKET/PREFIX"
         );
-        assert_eq!(refused("s3://", &[]), "s3://: no bucket; expected s3://BUCKET/PREFIX");
-        assert_eq!(refused("s3://b", &[("colour", "red")]), "colour: the object store has no such option");
+        assert_eq!(
+            refused("s3://", &[]),
+            "s3://: no bucket; expected s3://BUCKET/PREFIX"
+        );
+        assert_eq!(
+            refused("s3://b", &[("colour", "red")]),
+            "colour: the object store has no such option"
+        );
     }
 
     #[test]
@@ -322,9 +465,14 @@ mod tests {
             ("region", "eu-west-1"),
             ("endpoint", ""),
         ];
-        let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let options = options
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
         let store = TierStore::from_url("s3://bucket/a/b/", &options).unwrap();
-        assert_eq!((format!("{store:?}").as_str(), store.prefix().as_ref()), ("TierStore(s3://bucket)", "a/b"));
+        assert_eq!(
+            (format!("{store:?}").as_str(), store.prefix().as_ref()),
+            ("TierStore(s3://bucket)", "a/b")
+        );
     }
 
     #[test]

@@ -22,7 +22,8 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use uuid::Uuid;
 
-/// Number of locks for readers of the same range. Different ranges can share a lock, which only delays them.
+/// Number of locks for readers of the same range. Different ranges can share a lock, which only
+/// delays them.
 const FETCH_LOCKS: usize = 64;
 
 /// Cold storage. Clones share their state.
@@ -50,31 +51,49 @@ impl Tier {
     pub fn new(runtime: Runtime, metrics: &Metrics, store: TierStore, config: Config) -> Self {
         let disk = runtime.disk.clone();
         Self(Arc::new(Shared {
-            cache: Cache::new(disk.clone(), config.cache_dir.clone(), config.cache_bytes_max),
+            cache: Cache::new(
+                disk.clone(),
+                config.cache_dir.clone(),
+                config.cache_bytes_max,
+            ),
             indexes: Mutex::new(Lru::new(config.index_bytes_max)),
             partitions: Mutex::default(),
             topics: Mutex::default(),
             uploads: Semaphore::new(config.total_uploads_max.max(1)),
             reads: Semaphore::new(config.reads_max.max(1)),
-            fetch_locks: (0..FETCH_LOCKS).map(|_| tokio::sync::Mutex::new(())).collect(),
-            instruments: Instruments { metrics: metrics.clone(), cache: metrics.gauge(&TIER_CACHE, &[]) },
-            store: CountingStore { store, counters: Counters::new(metrics), disk },
+            fetch_locks: (0..FETCH_LOCKS)
+                .map(|_| tokio::sync::Mutex::new(()))
+                .collect(),
+            instruments: Instruments {
+                metrics: metrics.clone(),
+                cache: metrics.gauge(&TIER_CACHE, &[]),
+            },
+            store: CountingStore {
+                store,
+                counters: Counters::new(metrics),
+                disk,
+            },
             config,
             runtime,
         }))
     }
 
-    /// Registers a partition, so that it can be read. The first read or maintenance round loads its manifest. Has no
-    /// effect on a registered partition.
+    /// Registers a partition, so that it can be read. The first read or maintenance round loads its
+    /// manifest. Has no effect on a registered partition.
     pub fn register(&self, topic: &str, partition: TopicPartition) {
         self.0.register(topic, partition);
     }
 
-    /// Registers a partition and loads its manifest if necessary. A partition without cold data has manifest number 0.
+    /// Registers a partition and loads its manifest if necessary. A partition without cold data has
+    /// manifest number 0.
     ///
     /// # Errors
     /// Errors of the store; [`Error::Corrupt`] and [`Error::NewerFormat`] name the manifest.
-    pub async fn load(&self, topic: &str, partition: TopicPartition) -> Result<Arc<Manifest>, Error> {
+    pub async fn load(
+        &self,
+        topic: &str,
+        partition: TopicPartition,
+    ) -> Result<Arc<Manifest>, Error> {
         let partition = self.0.register(topic, partition);
         let outcome = self.0.manifest(&partition).await;
         if let Err(error) = &outcome {
@@ -89,7 +108,8 @@ impl Tier {
         self.0.partitions.lock().remove(&partition);
     }
 
-    /// First cold offset from memory, or `None` without cold data or before the manifest was loaded.
+    /// First cold offset from memory, or `None` without cold data or before the manifest was
+    /// loaded.
     #[must_use]
     pub fn log_start(&self, partition: TopicPartition) -> Option<Offset> {
         self.0.partition(partition)?.manifest()?.start()
@@ -107,8 +127,8 @@ impl Tier {
         self.0.partition(partition)?.manifest()
     }
 
-    /// Full object name of a segment's log. Returns `None` if the partition is not registered or the segment belongs to
-    /// another one.
+    /// Full object name of a segment's log. Returns `None` if the partition is not registered or
+    /// the segment belongs to another one.
     #[must_use]
     pub fn log_object(&self, partition: TopicPartition, segment: &Segment) -> Option<String> {
         let partition = self.0.partition(partition)?;
@@ -119,13 +139,20 @@ impl Tier {
     /// Status of every registered partition, by topic id and partition.
     #[must_use]
     pub fn status(&self) -> Vec<PartitionStatus> {
-        self.0.partitions.lock().values().map(|partition| partition.status()).collect()
+        self.0
+            .partitions
+            .lock()
+            .values()
+            .map(|partition| partition.status())
+            .collect()
     }
 
     /// Status of one partition, or `None` if it is not registered.
     #[must_use]
     pub fn status_of(&self, partition: TopicPartition) -> Option<PartitionStatus> {
-        self.0.partition(partition).map(|partition| partition.status())
+        self.0
+            .partition(partition)
+            .map(|partition| partition.status())
     }
 
     /// Counters since the process started.
@@ -143,7 +170,11 @@ impl Tier {
 
 impl Shared {
     pub fn register(&self, topic: &str, id: TopicPartition) -> Arc<Partition> {
-        self.partitions.lock().entry(id).or_insert_with(|| Arc::new(Partition::new(topic, id))).clone()
+        self.partitions
+            .lock()
+            .entry(id)
+            .or_insert_with(|| Arc::new(Partition::new(topic, id)))
+            .clone()
     }
 
     pub fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {
@@ -163,7 +194,9 @@ impl Shared {
 
     /// Lock that readers of the same range share.
     pub fn fetch_lock(&self, segment: u128, group: usize) -> &tokio::sync::Mutex<()> {
-        let mixed = segment.wrapping_add(group as u128 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
+        let mixed = segment
+            .wrapping_add(group as u128 + 1)
+            .wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
         let fetch_lock = usize::try_from(mixed >> 100).unwrap_or(0) % FETCH_LOCKS;
         &self.fetch_locks[fetch_lock]
     }
@@ -190,7 +223,9 @@ impl Instruments {
     }
 
     pub fn fetched(&self, topic: &str, bytes: usize) {
-        self.metrics.counter(&TIER_FETCHED, &[topic]).add(bytes as u64);
+        self.metrics
+            .counter(&TIER_FETCHED, &[topic])
+            .add(bytes as u64);
     }
 
     pub fn fetch_failed(&self, topic: &str) {
@@ -198,7 +233,9 @@ impl Instruments {
     }
 
     pub fn waiting(&self, topic: &str, bytes: u64) {
-        self.metrics.gauge(&TIER_LAG, &[topic]).set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.metrics
+            .gauge(&TIER_LAG, &[topic])
+            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 }
 

@@ -1,4 +1,5 @@
-//! Manifest of a topic, written when the topic changes, so that the topic can be created again from the bucket alone.
+//! Manifest of a topic, written when the topic changes, so that the topic can be created again from
+//! the bucket alone.
 
 use crate::config::COMMIT_ATTEMPTS;
 use crate::error::Error;
@@ -20,25 +21,40 @@ impl Shared {
             let is_new = last.as_ref().is_none_or(|last| last.topic != *topic);
             let number = last.map_or(0, |last| last.number) + 1;
             if is_new {
-                let manifest =
-                    TopicManifest { format: FORMAT, number, written: self.runtime.clock.now(), topic: topic.clone() };
+                let manifest = TopicManifest {
+                    format: FORMAT,
+                    number,
+                    written: self.runtime.clock.now(),
+                    topic: topic.clone(),
+                };
                 let object = layout::numbered(&folder, number);
                 if self.store.create(&object, manifest.encode()).await? == Created::Exists {
                     continue;
                 }
-                if let Some(old) = number.checked_sub(self.config.manifests_kept).filter(|old| *old > 0) {
+                if let Some(old) = number
+                    .checked_sub(self.config.manifests_kept)
+                    .filter(|old| *old > 0)
+                {
                     self.store.delete(&layout::numbered(&folder, old)).await?;
                 }
             }
             self.topics.lock().insert(topic.id, topic.clone());
             return Ok(());
         }
-        Err(Error::Contended { partition: topic.name.clone(), attempts: COMMIT_ATTEMPTS })
+        Err(Error::Contended {
+            partition: topic.name.clone(),
+            attempts: COMMIT_ATTEMPTS,
+        })
     }
 
     /// Topic manifest with the highest number in `folder`.
-    pub(crate) async fn topic_manifest(&self, folder: &Path) -> Result<Option<TopicManifest>, Error> {
-        let Some(number) = self.highest(folder).await? else { return Ok(None) };
+    pub(crate) async fn topic_manifest(
+        &self,
+        folder: &Path,
+    ) -> Result<Option<TopicManifest>, Error> {
+        let Some(number) = self.highest(folder).await? else {
+            return Ok(None);
+        };
         let object = layout::numbered(folder, number);
         TopicManifest::decode(object.as_ref(), &self.store.get(&object).await?).map(Some)
     }

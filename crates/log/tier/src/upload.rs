@@ -50,7 +50,11 @@ impl Shared {
                     if failures == UPLOAD_ATTEMPTS {
                         return Err(error);
                     }
-                    let wait = backoff(failures - 1, self.config.backoff_min, self.config.backoff_max);
+                    let wait = backoff(
+                        failures - 1,
+                        self.config.backoff_min,
+                        self.config.backoff_max,
+                    );
                     tracing::debug!(partition = partition.name, %error, "a copy to the object store failed; retrying");
                     self.runtime.clock.sleep(self.jittered(wait)).await;
                 }
@@ -74,13 +78,23 @@ impl Shared {
         let sidecars = self.sidecars(source, closed).await?;
         let log_name = segment_object(closed.base, id, Kind::Log);
         let verified = self.upload_log(partition, &log_name, closed).await?;
-        let log = Object { name: log_name, bytes: closed.size, crc32c: verified.crc32c };
+        let log = Object {
+            name: log_name,
+            bytes: closed.size,
+            crc32c: verified.crc32c,
+        };
         let mut objects = BTreeMap::from([(Kind::Log.text().to_owned(), log)]);
         let index = (Kind::Chunks, ChunkIndex::new(verified.chunks).encode());
         for (kind, content) in sidecars.into_iter().chain([index]) {
             let name = segment_object(closed.base, id, kind);
-            let object = Object { name, bytes: content.len() as u64, crc32c: crc32c(&[&content]) };
-            self.store.put(&self.object_path(partition, &object.name), content).await?;
+            let object = Object {
+                name,
+                bytes: content.len() as u64,
+                crc32c: crc32c(&[&content]),
+            };
+            self.store
+                .put(&self.object_path(partition, &object.name), content)
+                .await?;
             objects.insert(kind.text().to_owned(), object);
         }
         self.instruments.uploaded(&partition.topic, closed.size);
@@ -97,7 +111,11 @@ impl Shared {
     }
 
     /// Uploads Kafka's files for the segment.
-    async fn sidecars(&self, source: &dyn SegmentSource, closed: &ClosedSegment) -> Result<Vec<(Kind, Bytes)>, Error> {
+    async fn sidecars(
+        &self,
+        source: &dyn SegmentSource,
+        closed: &ClosedSegment,
+    ) -> Result<Vec<(Kind, Bytes)>, Error> {
         let mut epochs = source.epochs();
         epochs.truncate_end(closed.next);
         let mut sidecars = vec![(Kind::Epochs, Bytes::from(epochs.text()))];
@@ -110,8 +128,8 @@ impl Shared {
         for (kind, path) in files {
             match self.runtime.disk.read(path).await {
                 Ok(content) => sidecars.push((kind, content)),
-                // These files are optional: an index can be rebuilt, and not every segment has a snapshot or aborted
-                // transactions.
+                // These files are optional: an index can be rebuilt, and not every segment has a
+                // snapshot or aborted transactions.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(disk("read", path)(error)),
             }
@@ -150,22 +168,45 @@ impl Shared {
     }
 
     /// Reads a log chunk by chunk, verifies every batch and writes the bytes to `target`.
-    async fn copy_verified(&self, closed: &ClosedSegment, target: &mut Target<'_>) -> Result<VerifiedLog, Error> {
+    async fn copy_verified(
+        &self,
+        closed: &ClosedSegment,
+        target: &mut Target<'_>,
+    ) -> Result<VerifiedLog, Error> {
         let path = &closed.log;
-        let file = self.runtime.disk.open(path, OpenMode::Read).await.map_err(disk("open", path))?;
-        let mut verified = VerifiedLog { chunks: Vec::new(), crc32c: 0, records: 0 };
-        let (mut crc, mut position) = (Crc32c::new(), 0);
+        let file = self
+            .runtime
+            .disk
+            .open(path, OpenMode::Read)
+            .await
+            .map_err(disk("open", path))?;
+        let mut verified = VerifiedLog {
+            chunks: Vec::new(),
+            crc32c: 0,
+            records: 0,
+        };
+        let mut crc = Crc32c::new();
+        let mut position = 0;
         while position < closed.size {
-            let corrupt = |problem: String| Error::corrupt(path.display(), format!("at byte {position}: {problem}"));
-            let (batches, bytes) = self.next_chunk(&file, path, (position, closed.size)).await?;
+            let corrupt = |problem: String| {
+                Error::corrupt(path.display(), format!("at byte {position}: {problem}"))
+            };
+            let (batches, bytes) = self
+                .next_chunk(&file, path, (position, closed.size))
+                .await?;
             for batch in &batches {
-                batch.check_crc().map_err(|error| corrupt(error.to_string()))?;
+                batch
+                    .check_crc()
+                    .map_err(|error| corrupt(error.to_string()))?;
                 verified.records += u64::try_from(batch.record_count()).unwrap_or(0);
             }
-            let is_within =
-                batches.iter().all(|batch| batch.base_offset() >= closed.base && batch.next_offset() <= closed.next);
+            let is_within = batches.iter().all(|batch| {
+                batch.base_offset() >= closed.base && batch.next_offset() <= closed.next
+            });
             let chunk = Chunk::of(&batches, &bytes, position).filter(|_| is_within);
-            verified.chunks.push(chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?);
+            verified.chunks.push(
+                chunk.ok_or_else(|| corrupt("it has batches of another segment".to_owned()))?,
+            );
             crc.update(&bytes);
             position += bytes.len() as u64;
             match target {
@@ -184,19 +225,28 @@ impl Shared {
         path: &Path,
         (position, end): (u64, u64),
     ) -> Result<(Vec<Batch>, Bytes), Error> {
-        let corrupt = |problem: String| Error::corrupt(path.display(), format!("at byte {position}: {problem}"));
+        let corrupt = |problem: String| {
+            Error::corrupt(path.display(), format!("at byte {position}: {problem}"))
+        };
         let left = usize::try_from(end - position).unwrap_or(usize::MAX);
         let mut wanted = self.config.chunk_bytes.max(BATCH_HEADER_BYTES).min(left);
         loop {
-            let bytes = file.read_at(position, wanted).await.map_err(disk("read", path))?;
+            let bytes = file
+                .read_at(position, wanted)
+                .await
+                .map_err(disk("read", path))?;
             let batches = split(bytes.clone()).map_err(|error| corrupt(error.to_string()))?;
             let len: usize = batches.iter().map(Batch::size).sum();
             if len > 0 {
                 return Ok((batches, bytes.slice(..len)));
             }
-            let size = Batch::header(&bytes).map_err(|error| corrupt(error.to_string()))?.size();
+            let size = Batch::header(&bytes)
+                .map_err(|error| corrupt(error.to_string()))?
+                .size();
             if size > left || size <= wanted {
-                return Err(corrupt(format!("a batch of {size} bytes does not fit in the {left} bytes that are left")));
+                return Err(corrupt(format!(
+                    "a batch of {size} bytes does not fit in the {left} bytes that are left"
+                )));
             }
             wanted = size;
         }
@@ -204,5 +254,9 @@ impl Shared {
 }
 
 fn disk<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> Error + 'a {
-    move |source| Error::Disk { action, path: path.to_owned(), source }
+    move |source| Error::Disk {
+        action,
+        path: path.to_owned(),
+        source,
+    }
 }

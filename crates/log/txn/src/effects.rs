@@ -8,8 +8,8 @@ use millstream_types::{Ticket, Waiter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// One record to append to `__transaction_state`. The shell appends records in the order of the requests and reports
-/// the outcomes in the same order.
+/// One record to append to `__transaction_state`. The shell appends records in the order of the
+/// requests and reports the outcomes in the same order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     /// Identifies the write in [`crate::Shard::written`].
@@ -29,13 +29,15 @@ pub enum WriteError {
 /// Answer to a request: the producer id and epoch that the client uses from now on.
 pub type Reply = Result<Identity, Error>;
 
-/// A transaction whose outcome is stored. Each partition must receive the marker; the shell retries until it does.
+/// A transaction whose outcome is stored. Each partition must receive the marker; the shell retries
+/// until it does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ending {
     /// The transactional id.
     pub id: Arc<str>,
     pub marker: Marker,
-    /// The client's `transaction.version`. It decides how strictly a partition checks the marker's epoch.
+    /// The client's `transaction.version`. It decides how strictly a partition checks the marker's
+    /// epoch.
     pub version: Version,
     /// Partitions that still need the marker.
     pub partitions: BTreeSet<Partition>,
@@ -54,7 +56,10 @@ pub struct Effects {
 
 impl Effects {
     pub(crate) fn answer(waiter: Waiter, reply: Reply) -> Self {
-        Self { replies: vec![(waiter, reply)], ..Self::default() }
+        Self {
+            replies: vec![(waiter, reply)],
+            ..Self::default()
+        }
     }
 
     /// Appends the effects of a later decision.

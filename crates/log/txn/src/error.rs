@@ -1,4 +1,5 @@
-//! Reasons to refuse a producer's batch or a transaction request. Each variant maps to one Kafka error code.
+//! Reasons to refuse a producer's batch or a transaction request. Each variant maps to one Kafka
+//! error code.
 
 use crate::state::TransactionState;
 use millstream_types::{ErrorKind, ProducerEpoch, ProducerId};
@@ -6,7 +7,8 @@ use millstream_types::{ErrorKind, ProducerEpoch, ProducerId};
 /// A refused batch or transaction request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// OUT_OF_ORDER_SEQUENCE_NUMBER: an earlier batch is missing, or the batch is older than the remembered ones.
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER: an earlier batch is missing, or the batch is older than the
+    /// remembered ones.
     #[error(
         "producer {producer} sent sequence {sent} in epoch {epoch}, expected {expected}: a batch before it is missing"
     )]
@@ -36,7 +38,10 @@ pub enum Error {
     #[error(
         "producer {producer} sent a batch of a transaction in epoch {epoch}, which is not open in this partition: its coordinator has not added the partition to it, or has ended it"
     )]
-    NotInTransaction { producer: ProducerId, epoch: ProducerEpoch },
+    NotInTransaction {
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+    },
     /// TRANSACTION_ABORTABLE: the client adds partitions itself and did not add this one.
     #[error(
         "partition {partition} of {topic:?} is not part of the open transaction of {id:?}: abort it and begin a new one"
@@ -62,13 +67,19 @@ pub enum Error {
     #[error("the transactional id is empty: omit it or set a value")]
     EmptyTransactionalId,
     /// INVALID_TRANSACTION_TIMEOUT.
-    #[error("the transaction timeout is {sent_ms} ms, expected 1 to {max_ms} (transaction.max.timeout.ms)")]
+    #[error(
+        "the transaction timeout is {sent_ms} ms, expected 1 to {max_ms} (transaction.max.timeout.ms)"
+    )]
     InvalidTransactionTimeout { sent_ms: i32, max_ms: i32 },
     /// TRANSACTIONAL_ID_NOT_FOUND.
-    #[error("transactional id {id:?} is not known: no producer was initialized with it, or it has expired")]
+    #[error(
+        "transactional id {id:?} is not known: no producer was initialized with it, or it has expired"
+    )]
     TransactionalIdNotFound { id: String },
     /// INVALID_PRODUCER_ID_MAPPING: the id has another producer id.
-    #[error("transactional id {id:?} does not belong to producer {sent}: initialize the producer again")]
+    #[error(
+        "transactional id {id:?} does not belong to producer {sent}: initialize the producer again"
+    )]
     InvalidProducerIdMapping {
         id: String,
         /// Producer id in the request.
@@ -78,9 +89,14 @@ pub enum Error {
     #[error(
         "the request has producer epoch {sent}, the current one is {current}: a newer instance of this producer took over"
     )]
-    ProducerFenced { sent: ProducerEpoch, current: ProducerEpoch },
+    ProducerFenced {
+        sent: ProducerEpoch,
+        current: ProducerEpoch,
+    },
     /// CONCURRENT_TRANSACTIONS: the previous step is not finished, so the client must retry.
-    #[error("transactional id {id:?} is busy with its last request or with the end of a transaction: try again")]
+    #[error(
+        "transactional id {id:?} is busy with its last request or with the end of a transaction: try again"
+    )]
     ConcurrentTransactions { id: String },
     /// INVALID_TXN_STATE.
     #[error("the transaction of {id:?} is {}: it can't {requested} now", state.name())]
@@ -125,10 +141,12 @@ impl Error {
             | Self::InvalidProducerIdMapping { .. }
             | Self::ConcurrentTransactions { .. }
             | Self::InvalidTxnState { .. } => ErrorKind::Conflict,
-            Self::InvalidProducerEpoch { .. } | Self::CoordinatorFenced { .. } | Self::ProducerFenced { .. } => {
-                ErrorKind::Fenced
+            Self::InvalidProducerEpoch { .. }
+            | Self::CoordinatorFenced { .. }
+            | Self::ProducerFenced { .. } => ErrorKind::Fenced,
+            Self::EmptyTransactionalId | Self::InvalidTransactionTimeout { .. } => {
+                ErrorKind::Invalid
             }
-            Self::EmptyTransactionalId | Self::InvalidTransactionTimeout { .. } => ErrorKind::Invalid,
             Self::TransactionalIdNotFound { .. } => ErrorKind::NotFound,
             Self::RecordTooLarge { .. } => ErrorKind::Exhausted,
             Self::NotCoordinator { .. } => ErrorKind::NotLeader,

@@ -1,4 +1,5 @@
-//! The records of `__transaction_state`, as Kafka 4.3 with `transaction.version=2` writes them, plus one tag. Stored: never renumber.
+//! The records of `__transaction_state`, as Kafka 4.3 with `transaction.version=2` writes them,
+//! plus one tag. Stored: never renumber.
 //!
 //! ```text
 //! key    i16 0   transactionalId: i16 length, UTF-8
@@ -27,7 +28,8 @@ const FLEXIBLE: i16 = 1;
 const PREVIOUS_PRODUCER_TAG: usize = 0;
 const NEXT_PRODUCER_TAG: usize = 1;
 const CLIENT_VERSION_TAG: usize = 2;
-/// Kafka lacks this tag, and its tools skip it. Without it, a failover would fence a producer that has missed its new epoch.
+/// Kafka lacks this tag, and its tools skip it. Without it, a failover would fence a producer that
+/// has missed its new epoch.
 const LAST_EPOCH_TAG: usize = 100;
 
 /// One change that a record of `__transaction_state` describes.
@@ -48,7 +50,8 @@ impl Change {
         read(key, value).map_err(|Malformed { field, why }| Error::CorruptRecord { field, why })
     }
 
-    /// Encodes the change. Returns `None` for [`Change::Other`] and for an id that is too long for Kafka's layout.
+    /// Encodes the change. Returns `None` for [`Change::Other`] and for an id that is too long for
+    /// Kafka's layout.
     #[must_use]
     pub fn encode(&self) -> Option<StoredRecord> {
         match self {
@@ -58,7 +61,8 @@ impl Change {
     }
 }
 
-/// Encodes the record of a transactional id. Returns `None` if the id is too long for Kafka's layout.
+/// Encodes the record of a transactional id. Returns `None` if the id is too long for Kafka's
+/// layout.
 #[must_use]
 pub(crate) fn encode(id: &str, transaction: Option<&Transaction>) -> Option<StoredRecord> {
     let mut key = StoredWriter::plain(KEY_VERSION);
@@ -67,7 +71,10 @@ pub(crate) fn encode(id: &str, transaction: Option<&Transaction>) -> Option<Stor
         Some(written) => Some(written?),
         None => None,
     };
-    Some(StoredRecord { key: key.finish()?, value })
+    Some(StoredRecord {
+        key: key.finish()?,
+        value,
+    })
 }
 
 fn value(transaction: &Transaction) -> Option<Bytes> {
@@ -100,9 +107,17 @@ fn partitions(out: &mut StoredWriter, partitions: &BTreeSet<Partition>) {
 }
 
 fn tags(out: &mut StoredWriter, transaction: &Transaction) {
-    let Transaction { previous_producer, next_producer, version, last_epoch, .. } = transaction;
-    let (previous, next) = (previous_producer.0.to_be_bytes(), next_producer.0.to_be_bytes());
-    let (level, last) = (version.level().to_be_bytes(), last_epoch.0.to_be_bytes());
+    let Transaction {
+        previous_producer,
+        next_producer,
+        version,
+        last_epoch,
+        ..
+    } = transaction;
+    let previous = previous_producer.0.to_be_bytes();
+    let next = next_producer.0.to_be_bytes();
+    let level = version.level().to_be_bytes();
+    let last = last_epoch.0.to_be_bytes();
     let mut fields: Vec<(usize, &[u8])> = Vec::new();
     if *previous_producer != ProducerId::NONE {
         fields.push((PREVIOUS_PRODUCER_TAG, &previous));
@@ -136,11 +151,18 @@ fn read_value(value: &[u8]) -> Result<Transaction, Malformed> {
     let epoch = ProducerEpoch(value.i16("producer epoch")?);
     let timeout_ms = value.i32("timeout")?;
     let state = TransactionState::of_id(value.i8("status")?);
-    let state = state.ok_or(Malformed { field: "status", why: "no state has that number" })?;
-    // Without an open transaction there are no partitions, whatever the record contains. Kafka ignores them too and
-    // never writes such a record.
+    let state = state.ok_or(Malformed {
+        field: "status",
+        why: "no state has that number",
+    })?;
+    // Without an open transaction there are no partitions, whatever the record contains. Kafka
+    // ignores them too and never writes such a record.
     let written = read_partitions(&mut value)?;
-    let partitions = if state == TransactionState::Empty { BTreeSet::new() } else { written };
+    let partitions = if state == TransactionState::Empty {
+        BTreeSet::new()
+    } else {
+        written
+    };
     let updated_at = TimestampMs(value.i64("last update")?);
     let started_at = TimestampMs(value.i64("start")?);
     let mut transaction = Transaction {
@@ -165,7 +187,10 @@ fn read_partitions(value: &mut StoredReader<'_>) -> Result<BTreeSet<Partition>, 
     for _ in 0..value.count_or_null("partitions")?.unwrap_or(0) {
         let topic = value.string("topic")?;
         for _ in 0..value.count_or_null("partition ids")?.unwrap_or(0) {
-            partitions.insert(Partition { topic: topic.clone(), index: value.i32("partition id")? });
+            partitions.insert(Partition {
+                topic: topic.clone(),
+                index: value.i32("partition id")?,
+            });
         }
         value.skip_tags()?;
     }
@@ -175,10 +200,18 @@ fn read_partitions(value: &mut StoredReader<'_>) -> Result<BTreeSet<Partition>, 
 fn read_tags(value: &mut StoredReader<'_>, transaction: &mut Transaction) -> Result<(), Malformed> {
     value.for_each_tag(|tag, mut content| {
         match tag {
-            PREVIOUS_PRODUCER_TAG => transaction.previous_producer = ProducerId(content.i64("previous producer id")?),
-            NEXT_PRODUCER_TAG => transaction.next_producer = ProducerId(content.i64("next producer id")?),
-            CLIENT_VERSION_TAG => transaction.version = Version::of_level(content.i16("client's version")?),
-            LAST_EPOCH_TAG => transaction.last_epoch = ProducerEpoch(content.i16("last producer epoch")?),
+            PREVIOUS_PRODUCER_TAG => {
+                transaction.previous_producer = ProducerId(content.i64("previous producer id")?)
+            }
+            NEXT_PRODUCER_TAG => {
+                transaction.next_producer = ProducerId(content.i64("next producer id")?)
+            }
+            CLIENT_VERSION_TAG => {
+                transaction.version = Version::of_level(content.i16("client's version")?)
+            }
+            LAST_EPOCH_TAG => {
+                transaction.last_epoch = ProducerEpoch(content.i16("last producer epoch")?)
+            }
             _ => {}
         }
         Ok(())

@@ -1,10 +1,14 @@
-//! Records of `__transaction_state`: the bytes of Kafka's serializer, round trips, and malformed records.
+//! Records of `__transaction_state`: the bytes of Kafka's serializer, round trips, and malformed
+//! records.
 
 use super::*;
 use proptest::prelude::*;
 
 fn ongoing() -> Transaction {
-    let partition = |topic: &str, index| Partition { topic: topic.to_owned(), index };
+    let partition = |topic: &str, index| Partition {
+        topic: topic.to_owned(),
+        index,
+    };
     Transaction {
         producer: ProducerId(0x0102),
         previous_producer: ProducerId(5),
@@ -13,14 +17,17 @@ fn ongoing() -> Transaction {
         last_epoch: ProducerEpoch::NONE,
         timeout_ms: 60_000,
         state: TransactionState::Ongoing,
-        partitions: [partition("t", 1), partition("t", 0), partition("u", 7)].into_iter().collect(),
+        partitions: [partition("t", 1), partition("t", 0), partition("u", 7)]
+            .into_iter()
+            .collect(),
         started_at: TimestampMs(0x11),
         updated_at: TimestampMs(0x22),
         version: Version::EpochBump,
     }
 }
 
-/// The bytes were derived by hand from Kafka's message definitions TransactionLogKey and TransactionLogValue.
+/// The bytes were derived by hand from Kafka's message definitions TransactionLogKey and
+/// TransactionLogValue.
 #[test]
 fn bytes_are_kafkas() {
     let record = encode("tx", Some(&ongoing())).unwrap();
@@ -50,7 +57,11 @@ fn bytes_are_kafkas() {
         ..ongoing()
     };
     let value = encode("tx", Some(&empty)).unwrap().value.unwrap();
-    assert_eq!((value[17], value.last().copied()), (0, Some(0)), "no list of partitions, no tags");
+    assert_eq!(
+        (value[17], value.last().copied()),
+        (0, Some(0)),
+        "no list of partitions, no tags"
+    );
     assert_eq!(encode("tx", None).unwrap().value, None);
 }
 
@@ -67,10 +78,14 @@ fn version_0_of_an_older_kafka_is_read() {
         0, 0, 0, 0, 0, 0, 0, 0x22,
         0, 0, 0, 0, 0, 0, 0, 0x11,
     ];
-    let Ok(Change::Transaction(id, Some(read))) = Change::decode(&[0, 0, 0, 1, b'x'], Some(&value)) else {
+    let Ok(Change::Transaction(id, Some(read))) = Change::decode(&[0, 0, 0, 1, b'x'], Some(&value))
+    else {
         panic!("it is a transaction")
     };
-    assert_eq!((id.as_str(), read.version, read.partitions.len()), ("x", Version::Classic, 1));
+    assert_eq!(
+        (id.as_str(), read.version, read.partitions.len()),
+        ("x", Version::Classic, 1)
+    );
     assert_eq!(Change::decode(&[0, 9], None), Ok(Change::Other(9)));
 }
 
@@ -81,8 +96,15 @@ fn partitions_of_an_empty_transaction_are_ignored() {
     let mut value = record.value.unwrap().to_vec();
     value[STATUS_AT] = TransactionState::Empty.id().to_be_bytes()[0];
     let read = Change::decode(&record.key, Some(&value));
-    let expected = Transaction { state: TransactionState::Empty, partitions: BTreeSet::new(), ..ongoing() };
-    assert_eq!(read, Ok(Change::Transaction("tx".to_owned(), Some(expected))));
+    let expected = Transaction {
+        state: TransactionState::Empty,
+        partitions: BTreeSet::new(),
+        ..ongoing()
+    };
+    assert_eq!(
+        read,
+        Ok(Change::Transaction("tx".to_owned(), Some(expected)))
+    );
 }
 
 #[test]
@@ -90,12 +112,21 @@ fn a_record_cut_anywhere_is_refused() {
     let record = encode("tx", Some(&ongoing())).unwrap();
     let value = record.value.unwrap();
     for end in 0..value.len() {
-        assert!(Change::decode(&record.key, Some(&value[..end])).is_err(), "{end}");
+        assert!(
+            Change::decode(&record.key, Some(&value[..end])).is_err(),
+            "{end}"
+        );
     }
     for end in 0..record.key.len() {
-        assert!(Change::decode(&record.key[..end], Some(&value)).is_err(), "{end}");
+        assert!(
+            Change::decode(&record.key[..end], Some(&value)).is_err(),
+            "{end}"
+        );
     }
-    assert!(Change::decode(&record.key, Some(&[0, 2])).is_err(), "a newer version");
+    assert!(
+        Change::decode(&record.key, Some(&[0, 2])).is_err(),
+        "a newer version"
+    );
 }
 
 proptest! {

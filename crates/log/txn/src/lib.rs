@@ -29,7 +29,8 @@ pub use millstream_record::StoredRecord;
 pub use millstream_types::{Now, Ticket, Waiter};
 pub use producer::{BatchMetadata, FullProducerState, ProducerState, SnapshotEntry};
 pub use producers::{
-    Completed, Duplicate, Memory, NO_SEQUENCE, Producers, Sequenced, Verdict, last_sequence, next_sequence,
+    Completed, Duplicate, Memory, NO_SEQUENCE, Producers, Sequenced, Verdict, last_sequence,
+    next_sequence,
 };
 pub use request::{AddRequest, Config, EndRequest, InitRequest, ListFilter};
 pub use shard::Shard;

@@ -1,4 +1,5 @@
-//! The marker that ends a transaction in a partition: Kafka's control record. Stored: never renumber.
+//! The marker that ends a transaction in a partition: Kafka's control record. Stored: never
+//! renumber.
 //!
 //! ```text
 //! batch header: producerId, producerEpoch, baseSequence -1, attributes transactional | control
@@ -34,7 +35,8 @@ impl Outcome {
 pub struct Marker {
     /// Producer of the transaction.
     pub producer: ProducerId,
-    /// Producer epoch. With `transaction.version=2` it is one above the epoch of the transaction's records.
+    /// Producer epoch. With `transaction.version=2` it is one above the epoch of the transaction's
+    /// records.
     pub epoch: ProducerEpoch,
     /// Leader epoch of the coordinator's partition of `__transaction_state`.
     pub coordinator_epoch: i32,
@@ -60,14 +62,27 @@ impl Marker {
         value
     }
 
-    /// Decodes a control record of the given producer and epoch. Returns `None` for other types of control records.
+    /// Decodes a control record of the given producer and epoch. Returns `None` for other types of
+    /// control records.
     #[must_use]
-    pub fn read(producer: ProducerId, epoch: ProducerEpoch, key: &[u8], value: &[u8]) -> Option<Self> {
+    pub fn read(
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+        key: &[u8],
+        value: &[u8],
+    ) -> Option<Self> {
         let kind = i16::from_be_bytes(key.get(2..KEY_BYTES)?.try_into().ok()?);
-        let outcome = [Outcome::Abort, Outcome::Commit].into_iter().find(|outcome| outcome.id() == kind)?;
+        let outcome = [Outcome::Abort, Outcome::Commit]
+            .into_iter()
+            .find(|outcome| outcome.id() == kind)?;
         // Later versions of the value only append fields.
         let coordinator_epoch = i32::from_be_bytes(value.get(2..VALUE_BYTES)?.try_into().ok()?);
-        Some(Self { producer, epoch, coordinator_epoch, outcome })
+        Some(Self {
+            producer,
+            epoch,
+            coordinator_epoch,
+            outcome,
+        })
     }
 }
 
@@ -76,7 +91,8 @@ impl Marker {
 pub enum Version {
     /// Versions 0 and 1: a producer keeps its epoch across transactions and adds partitions itself.
     Classic,
-    /// Version 2 (KIP-890): every end bumps the epoch, and the brokers that receive a batch add the partition.
+    /// Version 2 (KIP-890): every end bumps the epoch, and the brokers that receive a batch add the
+    /// partition.
     EpochBump,
 }
 
@@ -93,7 +109,11 @@ impl Version {
     /// Version for a number in a record or request.
     #[must_use]
     pub const fn of_level(level: i16) -> Self {
-        if level >= Self::EpochBump.level() { Self::EpochBump } else { Self::Classic }
+        if level >= Self::EpochBump.level() {
+            Self::EpochBump
+        } else {
+            Self::Classic
+        }
     }
 
     /// Returns whether every end of a transaction bumps the producer epoch.
@@ -117,8 +137,28 @@ mod tests {
         };
         assert_eq!(marker.key(), [0, 0, 0, 1]);
         assert_eq!(marker.value(), [0, 0, 0, 0, 1, 2]);
-        assert_eq!(Marker::read(marker.producer, marker.epoch, &marker.key(), &marker.value()), Some(marker));
-        assert_eq!(Marker::read(marker.producer, marker.epoch, &[0, 0, 0, 2], &marker.value()), None, "leader change");
-        assert_eq!(Marker::read(marker.producer, marker.epoch, &[0, 0], &[]), None);
+        assert_eq!(
+            Marker::read(
+                marker.producer,
+                marker.epoch,
+                &marker.key(),
+                &marker.value()
+            ),
+            Some(marker)
+        );
+        assert_eq!(
+            Marker::read(
+                marker.producer,
+                marker.epoch,
+                &[0, 0, 0, 2],
+                &marker.value()
+            ),
+            None,
+            "leader change"
+        );
+        assert_eq!(
+            Marker::read(marker.producer, marker.epoch, &[0, 0], &[]),
+            None
+        );
     }
 }

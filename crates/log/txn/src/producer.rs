@@ -7,8 +7,8 @@ use crate::{Duplicate, Error};
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::VecDeque;
 
-/// Number of batches remembered for each producer. Clients have at most this many in flight, so every retry matches one
-/// of them.
+/// Number of batches remembered for each producer. Clients have at most this many in flight, so
+/// every retry matches one of them.
 pub(crate) const CACHED_BATCHES: usize = 5;
 
 /// An appended batch.
@@ -27,7 +27,11 @@ impl BatchMetadata {
     fn first_sequence(&self) -> i32 {
         // The inverse of `last_sequence`: sequences wrap to 0 after i32::MAX.
         let back = self.last_sequence.wrapping_sub(self.offset_delta);
-        if back < 0 { back.wrapping_sub(i32::MIN) } else { back }
+        if back < 0 {
+            back.wrapping_sub(i32::MIN)
+        } else {
+            back
+        }
     }
 
     fn base_offset(&self) -> Offset {
@@ -55,8 +59,8 @@ pub struct SnapshotEntry {
     pub current_txn_first_offset: Offset,
 }
 
-/// Complete state of a producer. Unlike Kafka's snapshot it includes all remembered batches, so that a retry of any of
-/// them is recognized after a restart.
+/// Complete state of a producer. Unlike Kafka's snapshot it includes all remembered batches, so
+/// that a retry of any of them is recognized after a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FullProducerState {
     pub producer_id: ProducerId,
@@ -138,34 +142,70 @@ impl ProducerState {
         let last = last_sequence(batch.first_sequence, batch.records);
         self.batches
             .iter()
-            .find(|known| known.first_sequence() == batch.first_sequence && known.last_sequence == last)
-            .map(|known| Duplicate { base_offset: known.base_offset(), timestamp: known.timestamp })
+            .find(|known| {
+                known.first_sequence() == batch.first_sequence && known.last_sequence == last
+            })
+            .map(|known| Duplicate {
+                base_offset: known.base_offset(),
+                timestamp: known.timestamp,
+            })
     }
 
     /// Checks that the epoch is not older than the newest known one.
-    pub(crate) fn check_epoch(&self, producer: ProducerId, sent: ProducerEpoch) -> Result<(), Error> {
+    pub(crate) fn check_epoch(
+        &self,
+        producer: ProducerId,
+        sent: ProducerEpoch,
+    ) -> Result<(), Error> {
         let current = self.epoch;
-        if sent < current { Err(Error::InvalidProducerEpoch { producer, sent, current }) } else { Ok(()) }
+        if sent < current {
+            Err(Error::InvalidProducerEpoch {
+                producer,
+                sent,
+                current,
+            })
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that `batch` is the next one in sequence.
-    pub(crate) fn check(&self, batch: &Sequenced, verification: Option<&Verification>) -> Result<(), Error> {
+    pub(crate) fn check(
+        &self,
+        batch: &Sequenced,
+        verification: Option<&Verification>,
+    ) -> Result<(), Error> {
         self.check_epoch(batch.producer, batch.epoch)?;
         if batch.first_sequence != NO_SEQUENCE {
             self.check_sequence(batch, verification)?;
         }
         if self.current_txn_first_offset.is_some() && !batch.is_transactional {
-            return Err(Error::NotTransactional { producer: batch.producer });
+            return Err(Error::NotTransactional {
+                producer: batch.producer,
+            });
         }
         Ok(())
     }
 
-    fn check_sequence(&self, batch: &Sequenced, verification: Option<&Verification>) -> Result<(), Error> {
-        let (producer, epoch, sent) = (batch.producer, batch.epoch, batch.first_sequence);
-        let refused = |expected| Err(Error::OutOfOrderSequence { producer, epoch, sent, expected });
+    fn check_sequence(
+        &self,
+        batch: &Sequenced,
+        verification: Option<&Verification>,
+    ) -> Result<(), Error> {
+        let producer = batch.producer;
+        let epoch = batch.epoch;
+        let sent = batch.first_sequence;
+        let refused = |expected| {
+            Err(Error::OutOfOrderSequence {
+                producer,
+                epoch,
+                sent,
+                expected,
+            })
+        };
         if let Some(verification) = verification.filter(|_| batch.is_transactional) {
-            // A client that bumps epochs starts each epoch at sequence 0. A higher first sequence means that an earlier
-            // batch is still on its way.
+            // A client that bumps epochs starts each epoch at sequence 0. A higher first sequence
+            // means that an earlier batch is still on its way.
             if verification.bumps && self.batches.is_empty() && sent != 0 {
                 return refused(0);
             }
@@ -173,7 +213,8 @@ impl ProducerState {
                 return refused(verification.lowest_sequence);
             }
         }
-        // An unknown producer can start at any sequence: its records were deleted or its state expired.
+        // An unknown producer can start at any sequence: its records were deleted or its state
+        // expired.
         if self.epoch == ProducerEpoch::NONE {
             return Ok(());
         }
@@ -181,24 +222,40 @@ impl ProducerState {
             Some(last) if epoch == self.epoch => next_sequence(last),
             _ => 0,
         };
-        if sent == expected { Ok(()) } else { refused(expected) }
+        if sent == expected {
+            Ok(())
+        } else {
+            refused(expected)
+        }
     }
 
     /// Checks that the marker can be appended.
     pub(crate) fn check_marker(&self, marker: &Marker, version: Version) -> Result<(), Error> {
-        // With bumped epochs, a marker's epoch is above that of the records. A repeated marker ends nothing.
+        // With bumped epochs, a marker's epoch is above that of the records. A repeated marker ends
+        // nothing.
         let is_again = marker.epoch == self.epoch && self.current_txn_first_offset.is_none();
         let is_stale = match version {
             Version::EpochBump => marker.epoch <= self.epoch && !is_again,
             Version::Classic => marker.epoch < self.epoch,
         };
         if is_stale {
-            let (producer, sent, current) = (marker.producer, marker.epoch, self.epoch);
-            return Err(Error::InvalidProducerEpoch { producer, sent, current });
+            let producer = marker.producer;
+            let sent = marker.epoch;
+            let current = self.epoch;
+            return Err(Error::InvalidProducerEpoch {
+                producer,
+                sent,
+                current,
+            });
         }
         if marker.coordinator_epoch < self.coordinator_epoch {
-            let (sent, current) = (marker.coordinator_epoch, self.coordinator_epoch);
-            return Err(Error::CoordinatorFenced { producer: marker.producer, sent, current });
+            let sent = marker.coordinator_epoch;
+            let current = self.coordinator_epoch;
+            return Err(Error::CoordinatorFenced {
+                producer: marker.producer,
+                sent,
+                current,
+            });
         }
         Ok(())
     }
@@ -224,8 +281,13 @@ impl ProducerState {
             self.batches.pop_front();
         }
         let offset_delta = batch.records.saturating_sub(1);
-        // Like Kafka, remember batches that a coordinator writes for a producer as if they started at sequence 0.
-        let first_sequence = if batch.first_sequence == NO_SEQUENCE { 0 } else { batch.first_sequence };
+        // Like Kafka, remember batches that a coordinator writes for a producer as if they started
+        // at sequence 0.
+        let first_sequence = if batch.first_sequence == NO_SEQUENCE {
+            0
+        } else {
+            batch.first_sequence
+        };
         self.batches.push_back(BatchMetadata {
             last_sequence: last_sequence(first_sequence, batch.records),
             last_offset: base_offset + i64::from(offset_delta),
@@ -267,7 +329,9 @@ impl ProducerState {
         let newest = memory.batches.len().saturating_sub(CACHED_BATCHES);
         let mut state = Self::new();
         state.epoch = memory.epoch;
-        state.batches.extend(memory.batches[newest..].iter().cloned());
+        state
+            .batches
+            .extend(memory.batches[newest..].iter().cloned());
         state.last_timestamp = memory.last_timestamp;
         state.coordinator_epoch = memory.coordinator_epoch;
         state.current_txn_first_offset = memory.current_txn_first_offset;
@@ -279,7 +343,8 @@ impl ProducerState {
         state.epoch = entry.epoch;
         state.last_timestamp = entry.timestamp;
         state.coordinator_epoch = entry.coordinator_epoch;
-        state.current_txn_first_offset = Some(entry.current_txn_first_offset).filter(|&offset| offset != Offset::NONE);
+        state.current_txn_first_offset =
+            Some(entry.current_txn_first_offset).filter(|&offset| offset != Offset::NONE);
         if entry.last_offset != Offset::NONE {
             state.batches.push_back(BatchMetadata {
                 last_sequence: entry.last_sequence,

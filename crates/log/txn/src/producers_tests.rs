@@ -6,46 +6,125 @@ use proptest::prelude::*;
 const PID: ProducerId = ProducerId(7);
 
 fn batch(epoch: i16, first_sequence: i32, records: i32) -> Sequenced {
-    Sequenced { producer: PID, epoch: ProducerEpoch(epoch), first_sequence, records, is_transactional: false }
+    Sequenced {
+        producer: PID,
+        epoch: ProducerEpoch(epoch),
+        first_sequence,
+        records,
+        is_transactional: false,
+    }
 }
 
 fn producers(applied: &[(i16, i32, i32)]) -> Producers {
     let mut producers = Producers::new();
     let mut offset = 100;
     for &(epoch, first, records) in applied {
-        producers.apply(&batch(epoch, first, records), Offset(offset), TimestampMs(offset));
+        producers.apply(
+            &batch(epoch, first, records),
+            Offset(offset),
+            TimestampMs(offset),
+        );
         offset += i64::from(records);
     }
     producers
 }
 
 fn out_of_order(epoch: i16, sent: i32, expected: i32) -> Result<Verdict, Error> {
-    Err(Error::OutOfOrderSequence { producer: PID, epoch: ProducerEpoch(epoch), sent, expected })
+    Err(Error::OutOfOrderSequence {
+        producer: PID,
+        epoch: ProducerEpoch(epoch),
+        sent,
+        expected,
+    })
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn every_batch_gets_kafkas_verdict() {
     let max = i32::MAX;
     let known = [(3, 0, 10), (3, 10, 5)];
     let wrapping = [(0, max - 1, 2)];
-    let duplicate =
-        |base| Ok(Verdict::Duplicate(Duplicate { base_offset: Offset(base), timestamp: TimestampMs(base) }));
-    let stale = Err(Error::InvalidProducerEpoch { producer: PID, sent: ProducerEpoch(2), current: ProducerEpoch(3) });
-    type Row<'a> = (&'a str, &'a [(i16, i32, i32)], Sequenced, Result<Verdict, Error>);
+    let duplicate = |base| {
+        Ok(Verdict::Duplicate(Duplicate {
+            base_offset: Offset(base),
+            timestamp: TimestampMs(base),
+        }))
+    };
+    let stale = Err(Error::InvalidProducerEpoch {
+        producer: PID,
+        sent: ProducerEpoch(2),
+        current: ProducerEpoch(3),
+    });
+    type Row<'a> = (
+        &'a str,
+        &'a [(i16, i32, i32)],
+        Sequenced,
+        Result<Verdict, Error>,
+    );
     let table: [Row<'_>; 13] = [
-        ("unknown producer, any sequence", &[], batch(0, 77, 3), Ok(Verdict::Accept)),
-        ("next in sequence", &known, batch(3, 15, 1), Ok(Verdict::Accept)),
+        (
+            "unknown producer, any sequence",
+            &[],
+            batch(0, 77, 3),
+            Ok(Verdict::Accept),
+        ),
+        (
+            "next in sequence",
+            &known,
+            batch(3, 15, 1),
+            Ok(Verdict::Accept),
+        ),
         ("gap", &known, batch(3, 16, 1), out_of_order(3, 16, 15)),
         ("last batch again", &known, batch(3, 10, 5), duplicate(110)),
-        ("the batch before again", &known, batch(3, 0, 10), duplicate(100)),
-        ("part of a batch again", &known, batch(3, 10, 4), out_of_order(3, 10, 15)),
+        (
+            "the batch before again",
+            &known,
+            batch(3, 0, 10),
+            duplicate(100),
+        ),
+        (
+            "part of a batch again",
+            &known,
+            batch(3, 10, 4),
+            out_of_order(3, 10, 15),
+        ),
         ("older epoch", &known, batch(2, 15, 1), stale.clone()),
-        ("older epoch, same sequences", &known, batch(2, 10, 5), stale),
-        ("new epoch from 0", &known, batch(4, 0, 1), Ok(Verdict::Accept)),
-        ("new epoch, not from 0", &known, batch(4, 15, 1), out_of_order(4, 15, 0)),
-        ("0 after the largest", &wrapping, batch(0, 0, 1), Ok(Verdict::Accept)),
-        ("1 after the largest", &wrapping, batch(0, 1, 1), out_of_order(0, 1, 0)),
-        ("a batch across the wrap, again", &[(0, max, 3)], batch(0, max, 3), duplicate(100)),
+        (
+            "older epoch, same sequences",
+            &known,
+            batch(2, 10, 5),
+            stale,
+        ),
+        (
+            "new epoch from 0",
+            &known,
+            batch(4, 0, 1),
+            Ok(Verdict::Accept),
+        ),
+        (
+            "new epoch, not from 0",
+            &known,
+            batch(4, 15, 1),
+            out_of_order(4, 15, 0),
+        ),
+        (
+            "0 after the largest",
+            &wrapping,
+            batch(0, 0, 1),
+            Ok(Verdict::Accept),
+        ),
+        (
+            "1 after the largest",
+            &wrapping,
+            batch(0, 1, 1),
+            out_of_order(0, 1, 0),
+        ),
+        (
+            "a batch across the wrap, again",
+            &[(0, max, 3)],
+            batch(0, max, 3),
+            duplicate(100),
+        ),
     ];
     for (name, applied, sent, expected) in table {
         assert_eq!(producers(applied).check(&sent, None), expected, "{name}");
@@ -56,14 +135,23 @@ fn every_batch_gets_kafkas_verdict() {
 fn only_five_batches_are_remembered() {
     let applied: Vec<(i16, i32, i32)> = (0..6).map(|sequence| (0, sequence, 1)).collect();
     let producers = producers(&applied);
-    assert!(matches!(producers.check(&batch(0, 1, 1), None), Ok(Verdict::Duplicate(_))));
-    assert_eq!(producers.check(&batch(0, 0, 1), None), out_of_order(0, 0, 6));
+    assert!(matches!(
+        producers.check(&batch(0, 1, 1), None),
+        Ok(Verdict::Duplicate(_))
+    ));
+    assert_eq!(
+        producers.check(&batch(0, 0, 1), None),
+        out_of_order(0, 0, 6)
+    );
 }
 
 #[test]
 fn a_batch_without_a_producer_leaves_no_state() {
     let mut producers = Producers::new();
-    let plain = Sequenced { producer: ProducerId::NONE, ..batch(-1, -1, 1) };
+    let plain = Sequenced {
+        producer: ProducerId::NONE,
+        ..batch(-1, -1, 1)
+    };
     assert_eq!(producers.check(&plain, None), Ok(Verdict::Accept));
     producers.apply(&plain, Offset(0), TimestampMs(0));
     assert!(producers.is_empty());
@@ -80,25 +168,55 @@ fn an_idle_producer_expires_and_then_may_send_any_sequence() {
 #[test]
 fn a_producer_in_a_transaction_does_not_expire_and_must_stay_in_it() {
     let mut producers = Producers::new();
-    let begun = Sequenced { is_transactional: true, ..batch(0, 0, 1) };
+    let begun = Sequenced {
+        is_transactional: true,
+        ..batch(0, 0, 1)
+    };
     producers.apply(&begun, Offset(5), TimestampMs(0));
-    assert_eq!(producers.get(PID).and_then(ProducerState::current_txn_first_offset), Some(Offset(5)));
+    assert_eq!(
+        producers
+            .get(PID)
+            .and_then(ProducerState::current_txn_first_offset),
+        Some(Offset(5))
+    );
     assert_eq!(producers.expire(TimestampMs(i64::MAX), 1), 0);
-    assert_eq!(producers.check(&batch(0, 1, 1), None), Err(Error::NotTransactional { producer: PID }));
+    assert_eq!(
+        producers.check(&batch(0, 1, 1), None),
+        Err(Error::NotTransactional { producer: PID })
+    );
 }
 
 /// Returns a transactional batch with one record.
 fn part(producer: i64, epoch: i16, sequence: i32) -> Sequenced {
-    Sequenced { producer: ProducerId(producer), is_transactional: true, ..batch(epoch, sequence, 1) }
+    Sequenced {
+        producer: ProducerId(producer),
+        is_transactional: true,
+        ..batch(epoch, sequence, 1)
+    }
 }
 
 fn unverified(part: &Sequenced, bumps: bool) -> VerificationRequest {
-    let Sequenced { producer, epoch, first_sequence, .. } = *part;
-    VerificationRequest { producer, epoch, first_sequence, bumps }
+    let Sequenced {
+        producer,
+        epoch,
+        first_sequence,
+        ..
+    } = *part;
+    VerificationRequest {
+        producer,
+        epoch,
+        first_sequence,
+        bumps,
+    }
 }
 
 fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
-    Marker { producer: ProducerId(producer), epoch: ProducerEpoch(epoch), coordinator_epoch: 0, outcome }
+    Marker {
+        producer: ProducerId(producer),
+        epoch: ProducerEpoch(epoch),
+        coordinator_epoch: 0,
+        outcome,
+    }
 }
 
 const NOW: TimestampMs = TimestampMs(0);
@@ -107,33 +225,74 @@ const NOW: TimestampMs = TimestampMs(0);
 fn a_transaction_needs_a_valid_guard() {
     let mut producers = Producers::new();
     let first = part(7, 0, 0);
-    let refused = Err(Error::NotInTransaction { producer: PID, epoch: ProducerEpoch(0) });
+    let refused = Err(Error::NotInTransaction {
+        producer: PID,
+        epoch: ProducerEpoch(0),
+    });
     assert_eq!(producers.check(&first, None), refused);
     let guard = producers.verify(&unverified(&first, true), NOW).unwrap();
-    assert_eq!(producers.check(&first, None), refused, "who did not ask is not helped by who did");
+    assert_eq!(
+        producers.check(&first, None),
+        refused,
+        "who did not ask is not helped by who did"
+    );
     assert_eq!(producers.check(&first, guard), Ok(Verdict::Accept));
     // The coordinator ended the transaction before the batch arrived.
-    assert_eq!(producers.end(&marker(7, 1, Outcome::Abort), Offset(0), NOW), None);
-    let late = Err(Error::InvalidProducerEpoch { producer: PID, sent: ProducerEpoch(0), current: ProducerEpoch(1) });
+    assert_eq!(
+        producers.end(&marker(7, 1, Outcome::Abort), Offset(0), NOW),
+        None
+    );
+    let late = Err(Error::InvalidProducerEpoch {
+        producer: PID,
+        sent: ProducerEpoch(0),
+        current: ProducerEpoch(1),
+    });
     assert_eq!(producers.check(&first, guard), late);
-    assert_eq!(producers.verify(&unverified(&first, true), NOW).map(|_| Verdict::Accept), late);
+    assert_eq!(
+        producers
+            .verify(&unverified(&first, true), NOW)
+            .map(|_| Verdict::Accept),
+        late
+    );
 }
 
-/// A client that increases its epoch can begin the next transaction before all partitions have the markers of the
-/// previous one.
+/// A client that increases its epoch can begin the next transaction before all partitions have the
+/// markers of the previous one.
 #[test]
 fn the_marker_of_the_last_transaction_leaves_the_next_one_its_guard() {
     for (bumps, epoch, expected) in [
         (true, 1, Ok(Verdict::Accept)),
-        (true, 2, Err(Error::NotInTransaction { producer: PID, epoch: ProducerEpoch(2) })),
-        (false, 1, Err(Error::NotInTransaction { producer: PID, epoch: ProducerEpoch(1) })),
+        (
+            true,
+            2,
+            Err(Error::NotInTransaction {
+                producer: PID,
+                epoch: ProducerEpoch(2),
+            }),
+        ),
+        (
+            false,
+            1,
+            Err(Error::NotInTransaction {
+                producer: PID,
+                epoch: ProducerEpoch(1),
+            }),
+        ),
     ] {
         let mut producers = Producers::new();
         producers.apply(&part(7, 0, 0), Offset(0), NOW);
         let next = part(7, epoch, 0);
         let guard = producers.verify(&unverified(&next, bumps), NOW).unwrap();
-        assert!(producers.end(&marker(7, 1, Outcome::Commit), Offset(1), NOW).is_some());
-        assert_eq!(producers.check(&next, guard), expected, "bumps: {bumps}, epoch {epoch}");
+        assert!(
+            producers
+                .end(&marker(7, 1, Outcome::Commit), Offset(1), NOW)
+                .is_some()
+        );
+        assert_eq!(
+            producers.check(&next, guard),
+            expected,
+            "bumps: {bumps}, epoch {epoch}"
+        );
     }
 }
 
@@ -143,7 +302,11 @@ fn a_zombies_verification_does_not_block_its_successor() {
     for sequence in [0, 1] {
         producers.apply(&part(7, 1, sequence), Offset(i64::from(sequence)), NOW);
     }
-    assert!(producers.verify(&unverified(&part(7, 0, 0), false), NOW).is_err());
+    assert!(
+        producers
+            .verify(&unverified(&part(7, 0, 0), false), NOW)
+            .is_err()
+    );
     assert_eq!(producers.check(&part(7, 1, 2), None), Ok(Verdict::Accept));
 }
 
@@ -152,9 +315,14 @@ fn an_open_transaction_needs_no_further_guard_in_its_epoch() {
     let mut producers = Producers::new();
     let first = part(7, 0, 0);
     producers.apply(&first, Offset(5), NOW);
-    assert_eq!(producers.verify(&unverified(&part(7, 0, 1), true), NOW), Ok(None));
+    assert_eq!(
+        producers.verify(&unverified(&part(7, 0, 1), true), NOW),
+        Ok(None)
+    );
     assert_eq!(producers.check(&part(7, 0, 1), None), Ok(Verdict::Accept));
-    let other = producers.verify(&unverified(&part(7, 1, 0), true), NOW).unwrap();
+    let other = producers
+        .verify(&unverified(&part(7, 1, 0), true), NOW)
+        .unwrap();
     assert!(other.is_some(), "another epoch is another transaction");
     assert!(producers.check(&part(7, 1, 0), None).is_err());
 }
@@ -163,17 +331,31 @@ fn an_open_transaction_needs_no_further_guard_in_its_epoch() {
 fn a_client_that_bumps_epochs_begins_each_at_sequence_0() {
     for (bumps, expected) in [(true, out_of_order(0, 4, 0)), (false, Ok(Verdict::Accept))] {
         let mut producers = Producers::new();
-        let guard = producers.verify(&unverified(&part(7, 0, 4), bumps), NOW).unwrap();
-        assert_eq!(producers.check(&part(7, 0, 4), guard), expected, "bumps: {bumps}");
+        let guard = producers
+            .verify(&unverified(&part(7, 0, 4), bumps), NOW)
+            .unwrap();
+        assert_eq!(
+            producers.check(&part(7, 0, 4), guard),
+            expected,
+            "bumps: {bumps}"
+        );
     }
 }
 
 #[test]
 fn the_lowest_verified_sequence_comes_first() {
     let mut producers = Producers::new();
-    let early = producers.verify(&unverified(&part(7, 0, 4), false), NOW).unwrap();
-    assert_eq!(producers.verify(&unverified(&part(7, 0, 3), false), NOW), Ok(early));
-    assert_eq!(producers.check(&part(7, 0, 4), early), out_of_order(0, 4, 3));
+    let early = producers
+        .verify(&unverified(&part(7, 0, 4), false), NOW)
+        .unwrap();
+    assert_eq!(
+        producers.verify(&unverified(&part(7, 0, 3), false), NOW),
+        Ok(early)
+    );
+    assert_eq!(
+        producers.check(&part(7, 0, 4), early),
+        out_of_order(0, 4, 3)
+    );
     assert_eq!(producers.check(&part(7, 0, 3), early), Ok(Verdict::Accept));
 }
 
@@ -182,8 +364,13 @@ fn markers_are_checked_as_kafka_does() {
     use Version::{Classic, EpochBump};
     let open = |producers: &mut Producers| producers.apply(&part(7, 3, 0), Offset(0), NOW);
     let stale = |sent, current| {
-        let (sent, current) = (ProducerEpoch(sent), ProducerEpoch(current));
-        Err(Error::InvalidProducerEpoch { producer: PID, sent, current })
+        let sent = ProducerEpoch(sent);
+        let current = ProducerEpoch(current);
+        Err(Error::InvalidProducerEpoch {
+            producer: PID,
+            sent,
+            current,
+        })
     };
     let table = [
         ("the epoch of the records, classic", 3, Classic, Ok(())),
@@ -195,18 +382,44 @@ fn markers_are_checked_as_kafka_does() {
     for (name, epoch, version, expected) in table {
         let mut producers = Producers::new();
         open(&mut producers);
-        assert_eq!(producers.check_marker(&marker(7, epoch, Outcome::Commit), version), expected, "{name}");
+        assert_eq!(
+            producers.check_marker(&marker(7, epoch, Outcome::Commit), version),
+            expected,
+            "{name}"
+        );
     }
     let mut producers = Producers::new();
     open(&mut producers);
-    let bumped = Marker { coordinator_epoch: 2, ..marker(7, 4, Outcome::Commit) };
+    let bumped = Marker {
+        coordinator_epoch: 2,
+        ..marker(7, 4, Outcome::Commit)
+    };
     assert!(producers.end(&bumped, Offset(1), NOW).is_some());
-    assert_eq!(producers.check_marker(&bumped, EpochBump), Ok(()), "the same again");
-    assert_eq!(producers.end(&bumped, Offset(2), NOW), None, "which ends nothing");
-    let zombie = Marker { coordinator_epoch: 1, ..bumped };
-    let fenced = Err(Error::CoordinatorFenced { producer: PID, sent: 1, current: 2 });
+    assert_eq!(
+        producers.check_marker(&bumped, EpochBump),
+        Ok(()),
+        "the same again"
+    );
+    assert_eq!(
+        producers.end(&bumped, Offset(2), NOW),
+        None,
+        "which ends nothing"
+    );
+    let zombie = Marker {
+        coordinator_epoch: 1,
+        ..bumped
+    };
+    let fenced = Err(Error::CoordinatorFenced {
+        producer: PID,
+        sent: 1,
+        current: 2,
+    });
     assert_eq!(producers.check_marker(&zombie, EpochBump), fenced);
-    assert_eq!(producers.check_marker(&marker(8, 0, Outcome::Abort), Classic), Ok(()), "unknown producer");
+    assert_eq!(
+        producers.check_marker(&marker(8, 0, Outcome::Abort), Classic),
+        Ok(()),
+        "unknown producer"
+    );
 }
 
 #[test]
@@ -215,15 +428,33 @@ fn a_transaction_is_unstable_until_its_marker_is_replicated() {
     producers.apply(&part(1, 0, 0), Offset(10), NOW);
     producers.apply(&part(2, 0, 0), Offset(11), NOW);
     assert_eq!(producers.first_unstable(), Some(Offset(10)));
-    let ended = producers.end(&marker(1, 1, Outcome::Abort), Offset(12), NOW).unwrap();
-    assert_eq!((ended.first_offset, ended.last_offset, ended.last_stable), (Offset(10), Offset(12), Offset(11)));
-    assert_eq!(producers.first_unstable(), Some(Offset(10)), "the marker is not replicated");
+    let ended = producers
+        .end(&marker(1, 1, Outcome::Abort), Offset(12), NOW)
+        .unwrap();
+    assert_eq!(
+        (ended.first_offset, ended.last_offset, ended.last_stable),
+        (Offset(10), Offset(12), Offset(11))
+    );
+    assert_eq!(
+        producers.first_unstable(),
+        Some(Offset(10)),
+        "the marker is not replicated"
+    );
     producers.replicated_to(Offset(12));
-    assert_eq!(producers.first_unstable(), Some(Offset(10)), "the marker is at the high watermark, not below");
+    assert_eq!(
+        producers.first_unstable(),
+        Some(Offset(10)),
+        "the marker is at the high watermark, not below"
+    );
     producers.replicated_to(Offset(13));
     assert_eq!(producers.first_unstable(), Some(Offset(11)));
-    let ended = producers.end(&marker(2, 0, Outcome::Commit), Offset(13), NOW).unwrap();
-    assert_eq!((ended.last_stable, ended.outcome), (Offset(14), Outcome::Commit));
+    let ended = producers
+        .end(&marker(2, 0, Outcome::Commit), Offset(13), NOW)
+        .unwrap();
+    assert_eq!(
+        (ended.last_stable, ended.outcome),
+        (Offset(14), Outcome::Commit)
+    );
     producers.replicated_to(Offset(14));
     assert_eq!(producers.first_unstable(), None);
 }
@@ -231,12 +462,23 @@ fn a_transaction_is_unstable_until_its_marker_is_replicated() {
 #[test]
 fn coordinator_batches_have_no_sequence() {
     let mut producers = Producers::new();
-    let offsets = Sequenced { records: 3, ..part(7, 0, NO_SEQUENCE) };
+    let offsets = Sequenced {
+        records: 3,
+        ..part(7, 0, NO_SEQUENCE)
+    };
     let guard = producers.verify(&unverified(&offsets, true), NOW).unwrap();
     assert_eq!(producers.check(&offsets, guard), Ok(Verdict::Accept));
     producers.apply(&offsets, Offset(0), NOW);
-    assert_eq!(producers.check(&offsets, None), Ok(Verdict::Accept), "never a duplicate");
-    assert_eq!(producers.get(PID).and_then(ProducerState::last_sequence), Some(2), "what Kafka tells of it");
+    assert_eq!(
+        producers.check(&offsets, None),
+        Ok(Verdict::Accept),
+        "never a duplicate"
+    );
+    assert_eq!(
+        producers.get(PID).and_then(ProducerState::last_sequence),
+        Some(2),
+        "what Kafka tells of it"
+    );
 }
 
 proptest! {
@@ -261,7 +503,8 @@ proptest! {
         }
     }
 
-    /// Compares the first unstable offset, and its value after restoring a snapshot, with a model that scans the log.
+    /// Compares the first unstable offset, and its value after restoring a snapshot, with a model
+    /// that scans the log.
     #[test]
     fn the_first_unstable_offset_is_that_of_the_first_open_transaction(
         events in prop::collection::vec((0..4i64, any::<bool>(), any::<bool>()), 1..80),
@@ -346,7 +589,8 @@ proptest! {
         let recalled = Producers::recall(&producers.memory());
         prop_assert_eq!(recalled.memory(), producers.memory());
         prop_assert_eq!(recalled.check(&sent, None), producers.check(&sent, None));
-        // Kafka's snapshot has one batch per producer, so only the check of older duplicates can differ.
+        // Kafka's snapshot has one batch per producer, so only the check of older duplicates can
+        // differ.
         if !matches!(producers.check(&sent, None), Ok(Verdict::Duplicate(_))) {
             prop_assert_eq!(restored.check(&sent, None), producers.check(&sent, None));
         }

@@ -41,7 +41,8 @@ pub struct InitRequest {
     pub timeout_ms: i32,
     /// Producer id and epoch that the client has, if it continues after an error (KIP-360).
     pub expected: Option<Identity>,
-    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsExhausted`.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is
+    /// `IdsExhausted`.
     pub fresh: Option<ProducerId>,
 }
 
@@ -64,7 +65,8 @@ pub struct EndRequest {
     pub identity: Identity,
     pub outcome: Outcome,
     pub version: Version,
-    /// An unused producer id. If the request needs a new id and this is `None`, the answer is `IdsExhausted`.
+    /// An unused producer id. If the request needs a new id and this is `None`, the answer is
+    /// `IdsExhausted`.
     pub fresh: Option<ProducerId>,
 }
 
@@ -73,7 +75,8 @@ pub struct EndRequest {
 pub struct ListFilter {
     pub states: Vec<TransactionState>,
     pub producers: Vec<ProducerId>,
-    /// Matches only transactions that are open for more than this many milliseconds. A negative value matches all.
+    /// Matches only transactions that are open for more than this many milliseconds. A negative
+    /// value matches all.
     pub longer_than_ms: i64,
 }
 

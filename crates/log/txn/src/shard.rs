@@ -1,4 +1,5 @@
-//! The transactional ids of one partition of `__transaction_state`. Each request, timer, finished write and marker causes one decision.
+//! The transactional ids of one partition of `__transaction_state`. Each request, timer, finished
+//! write and marker causes one decision.
 //!
 //! ```text
 //!   request --> decide: the next state of the id --> write --> written: the state changes, the request is answered
@@ -6,8 +7,9 @@
 //!                          a decided end: markers to all partitions --> all written --> write: complete
 //! ```
 //!
-//! An id has at most one step in progress. Other requests for it get CONCURRENT_TRANSACTIONS and retry. A state changes only after its record
-//! is written, so every answered request survives a restart.
+//! An id has at most one step in progress. Other requests for it get CONCURRENT_TRANSACTIONS and
+//! retry. A state changes only after its record is written, so every answered request survives a
+//! restart.
 
 mod add;
 mod admin;
@@ -31,8 +33,8 @@ enum Step {
     Idle,
     /// The next state is being written.
     Writing,
-    /// The outcome is stored, and these partitions still need the marker. When the set is empty, only the record of the
-    /// completed transaction is missing.
+    /// The outcome is stored, and these partitions still need the marker. When the set is empty,
+    /// only the record of the completed transaction is missing.
     WritingMarkers(BTreeSet<Partition>),
 }
 
@@ -86,7 +88,10 @@ impl Shard {
     pub fn replay(&mut self, change: Change) {
         match change {
             Change::Transaction(id, Some(transaction)) => {
-                let entry = Entry { transaction, step: Step::Idle };
+                let entry = Entry {
+                    transaction,
+                    step: Step::Idle,
+                };
                 self.entries.insert(id.into(), entry);
             }
             Change::Transaction(id, None) => {
@@ -98,8 +103,12 @@ impl Shard {
 
     /// Ends loading and resumes transactions whose outcome was already stored.
     pub fn loaded(&mut self, now: Now) -> Effects {
-        self.timeouts_at = now.elapsed_ms.saturating_add(self.config.timeout_check_interval_ms);
-        self.expiry_at = now.elapsed_ms.saturating_add(self.config.id_expiration_check_interval_ms);
+        self.timeouts_at = now
+            .elapsed_ms
+            .saturating_add(self.config.timeout_check_interval_ms);
+        self.expiry_at = now
+            .elapsed_ms
+            .saturating_add(self.config.id_expiration_check_interval_ms);
         let decided: Vec<Arc<str>> = self
             .entries
             .iter()
@@ -127,10 +136,21 @@ impl Shard {
     }
 
     /// Handles the outcome of a write. Outcomes arrive in the order of the writes.
-    pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>, now: Now) -> Effects {
+    pub fn written(
+        &mut self,
+        ticket: Ticket,
+        outcome: Result<(), WriteError>,
+        now: Now,
+    ) -> Effects {
         let mut effects = Effects::default();
-        while self.pending_writes.front().is_some_and(|first| first.ticket <= ticket) {
-            let Some(PendingWrite { id, next, then, .. }) = self.pending_writes.pop_front() else { break };
+        while self
+            .pending_writes
+            .front()
+            .is_some_and(|first| first.ticket <= ticket)
+        {
+            let Some(PendingWrite { id, next, then, .. }) = self.pending_writes.pop_front() else {
+                break;
+            };
             let reply = match outcome {
                 Ok(()) => {
                     effects.extend(self.apply_written(&id, next, now));
@@ -151,39 +171,78 @@ impl Shard {
             self.entries.remove(id);
             return Effects::default();
         };
-        let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Effects::default();
+        };
         let is_decided = next.outcome().is_some();
         entry.transaction = next;
         entry.step = Step::Idle;
-        if is_decided { self.begin_markers(id, now) } else { Effects::default() }
+        if is_decided {
+            self.begin_markers(id, now)
+        } else {
+            Effects::default()
+        }
     }
 
     fn abandon_write(&mut self, id: &Arc<str>) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
+        let Some(entry) = self.entries.get_mut(id) else {
+            return;
+        };
         let was_decided = entry.transaction.outcome().is_some();
-        // Every marker is written, and only the record of the completed transaction is missing: the next tick writes it
-        // again.
-        entry.step = if was_decided { Step::WritingMarkers(BTreeSet::new()) } else { Step::Idle };
+        // Every marker is written, and only the record of the completed transaction is missing: the
+        // next tick writes it again.
+        entry.step = if was_decided {
+            Step::WritingMarkers(BTreeSet::new())
+        } else {
+            Step::Idle
+        };
     }
 
     fn begin_markers(&mut self, id: &Arc<str>, now: Now) -> Effects {
-        let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
-        let Some(outcome) = entry.transaction.outcome() else { return Effects::default() };
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Effects::default();
+        };
+        let Some(outcome) = entry.transaction.outcome() else {
+            return Effects::default();
+        };
         let partitions = entry.transaction.partitions.clone();
         entry.step = Step::WritingMarkers(partitions.clone());
         if partitions.is_empty() {
             return self.complete(id, now);
         }
-        let (producer, epoch) = (entry.transaction.producer, entry.transaction.epoch);
-        let marker = Marker { producer, epoch, coordinator_epoch: self.coordinator_epoch, outcome };
-        let ending = Ending { id: id.clone(), marker, version: entry.transaction.version, partitions };
-        Effects { endings: vec![ending], ..Effects::default() }
+        let producer = entry.transaction.producer;
+        let epoch = entry.transaction.epoch;
+        let marker = Marker {
+            producer,
+            epoch,
+            coordinator_epoch: self.coordinator_epoch,
+            outcome,
+        };
+        let ending = Ending {
+            id: id.clone(),
+            marker,
+            version: entry.transaction.version,
+            partitions,
+        };
+        Effects {
+            endings: vec![ending],
+            ..Effects::default()
+        }
     }
 
     /// Handles a written marker, or a partition that no longer exists.
-    pub fn marked(&mut self, id: &Arc<str>, marker: &Marker, partition: &Partition, now: Now) -> Effects {
-        let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
-        let is_of_now = (entry.transaction.producer, entry.transaction.epoch) == (marker.producer, marker.epoch);
+    pub fn marked(
+        &mut self,
+        id: &Arc<str>,
+        marker: &Marker,
+        partition: &Partition,
+        now: Now,
+    ) -> Effects {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Effects::default();
+        };
+        let is_of_now = (entry.transaction.producer, entry.transaction.epoch)
+            == (marker.producer, marker.epoch);
         match &mut entry.step {
             Step::WritingMarkers(left) if is_of_now => {
                 if left.remove(partition) && left.is_empty() {
@@ -196,27 +255,51 @@ impl Shard {
     }
 
     fn complete(&mut self, id: &Arc<str>, now: Now) -> Effects {
-        let next = self.entries.get(id).map(|entry| entry.transaction.completed(now.wall));
+        let next = self
+            .entries
+            .get(id)
+            .map(|entry| entry.transaction.completed(now.wall));
         self.write(id, next, None)
     }
 
     /// Requests a write of the id's next state. `then` is answered after it.
-    fn write(&mut self, id: &Arc<str>, next: Option<Transaction>, then: Option<(Waiter, Reply)>) -> Effects {
-        let Some(entry) = self.entries.get_mut(id) else { return Effects::default() };
+    fn write(
+        &mut self,
+        id: &Arc<str>,
+        next: Option<Transaction>,
+        then: Option<(Waiter, Reply)>,
+    ) -> Effects {
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Effects::default();
+        };
         let Some(record) = layout::encode(id, next.as_ref()) else {
-            let refused = then.map(|(waiter, _)| (waiter, Err(write_error(id, WriteError::TooLarge))));
-            return Effects { replies: refused.into_iter().collect(), ..Effects::default() };
+            let refused =
+                then.map(|(waiter, _)| (waiter, Err(write_error(id, WriteError::TooLarge))));
+            return Effects {
+                replies: refused.into_iter().collect(),
+                ..Effects::default()
+            };
         };
         entry.step = Step::Writing;
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.pending_writes.push_back(PendingWrite { ticket, id: id.clone(), next, then });
-        Effects { writes: vec![Write { ticket, record }], ..Effects::default() }
+        self.pending_writes.push_back(PendingWrite {
+            ticket,
+            id: id.clone(),
+            next,
+            then,
+        });
+        Effects {
+            writes: vec![Write { ticket, record }],
+            ..Effects::default()
+        }
     }
 
     /// Finds an id together with the shared string that the shard stores.
     fn find(&self, id: &str) -> Option<(Arc<str>, &Entry)> {
-        self.entries.get_key_value(id).map(|(id, entry)| (id.clone(), entry))
+        self.entries
+            .get_key_value(id)
+            .map(|(id, entry)| (id.clone(), entry))
     }
 }
 

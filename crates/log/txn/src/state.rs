@@ -62,7 +62,9 @@ impl TransactionState {
     /// State for a stored number.
     #[must_use]
     pub fn of_id(id: i8) -> Option<Self> {
-        usize::try_from(id).ok().and_then(|id| Self::ALL.get(id).copied())
+        usize::try_from(id)
+            .ok()
+            .and_then(|id| Self::ALL.get(id).copied())
     }
 
     /// Name in Kafka's tools.
@@ -89,7 +91,10 @@ impl TransactionState {
     /// Returns whether the next transaction can begin from this state.
     #[must_use]
     pub const fn is_over(self) -> bool {
-        matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
+        matches!(
+            self,
+            Self::Empty | Self::CompleteCommit | Self::CompleteAbort
+        )
     }
 }
 
@@ -103,6 +108,9 @@ mod tests {
             assert_eq!(TransactionState::of_id(state.id()), Some(state));
             assert_eq!(TransactionState::of_name(state.name()), Some(state));
         }
-        assert_eq!((TransactionState::of_id(-1), TransactionState::of_id(8)), (None, None));
+        assert_eq!(
+            (TransactionState::of_id(-1), TransactionState::of_id(8)),
+            (None, None)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! State of one transactional id and its transitions. [`crate::Shard`] stores the results and answers the requests.
+//! State of one transactional id and its transitions. [`crate::Shard`] stores the results and
+//! answers the requests.
 
 use crate::Error;
 use crate::marker::{Outcome, Version};
@@ -30,7 +31,10 @@ pub struct Identity {
 
 impl Identity {
     /// Identity of a client that has no producer id yet.
-    pub const NONE: Self = Self { producer: ProducerId::NONE, epoch: ProducerEpoch::NONE };
+    pub const NONE: Self = Self {
+        producer: ProducerId::NONE,
+        epoch: ProducerEpoch::NONE,
+    };
 }
 
 /// State of one transactional id.
@@ -39,7 +43,8 @@ pub struct Transaction {
     pub producer: ProducerId,
     /// Producer id before the last change, or [`ProducerId::NONE`].
     pub previous_producer: ProducerId,
-    /// Producer id to use after the prepared commit or abort, if the current producer id has no epochs left.
+    /// Producer id to use after the prepared commit or abort, if the current producer id has no
+    /// epochs left.
     pub next_producer: ProducerId,
     /// Producer epoch, [`ProducerEpoch::NONE`] until the first initialization is stored.
     pub epoch: ProducerEpoch,
@@ -78,11 +83,15 @@ impl Transaction {
 
     #[must_use]
     pub const fn identity(&self) -> Identity {
-        Identity { producer: self.producer, epoch: self.epoch }
+        Identity {
+            producer: self.producer,
+            epoch: self.epoch,
+        }
     }
 
-    /// Returns whether a client with the identity `expected` can initialize the id (KIP-360). Besides the current
-    /// producer id, the previous id is accepted with an exhausted epoch, because the client may have missed the change.
+    /// Returns whether a client with the identity `expected` can initialize the id (KIP-360).
+    /// Besides the current producer id, the previous id is accepted with an exhausted epoch,
+    /// because the client may have missed the change.
     pub(crate) fn accepts_identity(&self, expected: Identity) -> bool {
         self.epoch == ProducerEpoch::NONE
             || expected.producer == self.producer
@@ -94,7 +103,8 @@ impl Transaction {
         is_exhausted(self.epoch) && expected.is_none_or(|expected| expected.epoch == self.epoch)
     }
 
-    /// State after an initialization without an open transaction. The bumped epoch fences older instances.
+    /// State after an initialization without an open transaction. The bumped epoch fences older
+    /// instances.
     pub(crate) fn initialized(
         &self,
         expected: Option<Identity>,
@@ -123,8 +133,16 @@ impl Transaction {
         fresh: Option<ProducerId>,
     ) -> Result<(ProducerId, ProducerEpoch, ProducerEpoch), Error> {
         if self.needs_producer_id(expected) {
-            let last_epoch = if expected.is_some() { self.epoch } else { ProducerEpoch::NONE };
-            return Ok((fresh.ok_or(Error::IdsExhausted)?, ProducerEpoch::FIRST, last_epoch));
+            let last_epoch = if expected.is_some() {
+                self.epoch
+            } else {
+                ProducerEpoch::NONE
+            };
+            return Ok((
+                fresh.ok_or(Error::IdsExhausted)?,
+                ProducerEpoch::FIRST,
+                last_epoch,
+            ));
         }
         match expected {
             // A repeated request gets the same answer.
@@ -132,7 +150,10 @@ impl Transaction {
                 if expected.epoch == self.last_epoch {
                     return Ok((self.producer, self.epoch, self.last_epoch));
                 }
-                Err(Error::ProducerFenced { sent: expected.epoch, current: self.epoch })
+                Err(Error::ProducerFenced {
+                    sent: expected.epoch,
+                    current: self.epoch,
+                })
             }
             Some(_) => Ok((self.producer, self.epoch.next(), self.epoch)),
             None => Ok((self.producer, self.epoch.next(), ProducerEpoch::NONE)),
@@ -140,12 +161,21 @@ impl Transaction {
     }
 
     /// State with more partitions in the transaction.
-    pub(crate) fn with_partitions(&self, added: &BTreeSet<Partition>, version: Version, now: TimestampMs) -> Self {
+    pub(crate) fn with_partitions(
+        &self,
+        added: &BTreeSet<Partition>,
+        version: Version,
+        now: TimestampMs,
+    ) -> Self {
         Self {
             previous_producer: self.producer,
             state: TransactionState::Ongoing,
             partitions: self.partitions.union(added).cloned().collect(),
-            started_at: if self.state == TransactionState::Ongoing { self.started_at } else { now },
+            started_at: if self.state == TransactionState::Ongoing {
+                self.started_at
+            } else {
+                now
+            },
             updated_at: now,
             version,
             ..self.clone()
@@ -178,7 +208,11 @@ impl Transaction {
                 Outcome::Abort => TransactionState::PrepareAbort,
             },
             // An abort of an empty transaction begins and ends now.
-            started_at: if self.state == TransactionState::Ongoing { self.started_at } else { now },
+            started_at: if self.state == TransactionState::Ongoing {
+                self.started_at
+            } else {
+                now
+            },
             updated_at: now,
             version,
             ..self.clone()
@@ -189,10 +223,18 @@ impl Transaction {
     pub(crate) fn completed(&self, now: TimestampMs) -> Self {
         let is_rotated = self.version.bumps() && self.next_producer != ProducerId::NONE;
         Self {
-            producer: if is_rotated { self.next_producer } else { self.producer },
+            producer: if is_rotated {
+                self.next_producer
+            } else {
+                self.producer
+            },
             previous_producer: self.producer,
             next_producer: ProducerId::NONE,
-            epoch: if is_rotated { ProducerEpoch::FIRST } else { self.epoch },
+            epoch: if is_rotated {
+                ProducerEpoch::FIRST
+            } else {
+                self.epoch
+            },
             state: match self.state {
                 TransactionState::PrepareCommit => TransactionState::CompleteCommit,
                 _ => TransactionState::CompleteAbort,

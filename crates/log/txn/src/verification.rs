@@ -1,5 +1,6 @@
-//! Verification of transactional batches (KIP-890). Before a partition accepts the first batch of a transaction, its leader asks the
-//! transaction coordinator whether the partition belongs to the transaction.
+//! Verification of transactional batches (KIP-890). Before a partition accepts the first batch of a
+//! transaction, its leader asks the transaction coordinator whether the partition belongs to the
+//! transaction.
 //!
 //! ```text
 //!   produce --> verify (guard) --> ask the coordinator --> append with the guard --> the transaction is open here
@@ -7,13 +8,14 @@
 //!                     a marker in the meantime revokes the guard: the late append is refused
 //! ```
 //!
-//! The marker of the previous transaction does not revoke the guard: a client that bumps epochs continues as soon as
-//! the outcome is stored, before the markers are written.
+//! The marker of the previous transaction does not revoke the guard: a client that bumps epochs
+//! continues as soon as the outcome is stored, before the markers are written.
 
 use millstream_types::{ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::BTreeMap;
 
-/// Token issued before the leader asks the coordinator. An append with this token proves that the verification is still valid.
+/// Token issued before the leader asks the coordinator. An append with this token proves that the
+/// verification is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard(u64);
 
@@ -22,7 +24,8 @@ pub struct Guard(u64);
 pub(crate) struct Verification {
     guard: Guard,
     epoch: ProducerEpoch,
-    /// Lowest sequence among the batches that requested verification. A batch with a higher sequence must not begin the transaction.
+    /// Lowest sequence among the batches that requested verification. A batch with a higher
+    /// sequence must not begin the transaction.
     pub(crate) lowest_sequence: i32,
     /// The client bumps epochs and begins each epoch at sequence 0.
     pub(crate) bumps: bool,
@@ -49,11 +52,22 @@ pub struct VerificationRequest {
 
 impl Verifications {
     pub(crate) fn begin(&mut self, request: &VerificationRequest, now: TimestampMs) -> Guard {
-        let VerificationRequest { producer, epoch, first_sequence, bumps } = *request;
+        let VerificationRequest {
+            producer,
+            epoch,
+            first_sequence,
+            bumps,
+        } = *request;
         let given = &mut self.given;
         let entry = self.waiting.entry(producer).or_insert_with(|| {
             *given += 1;
-            Verification { guard: Guard(*given), epoch, lowest_sequence: first_sequence, bumps, begun: now }
+            Verification {
+                guard: Guard(*given),
+                epoch,
+                lowest_sequence: first_sequence,
+                bumps,
+                begun: now,
+            }
         });
         if epoch > entry.epoch {
             (entry.epoch, entry.lowest_sequence, entry.bumps) = (epoch, first_sequence, bumps);
@@ -64,8 +78,14 @@ impl Verifications {
     }
 
     pub(crate) fn only(&self, producer: ProducerId) -> Self {
-        let waiting = self.waiting.get(&producer).map(|waiting| (producer, waiting.clone()));
-        Self { given: self.given, waiting: waiting.into_iter().collect() }
+        let waiting = self
+            .waiting
+            .get(&producer)
+            .map(|waiting| (producer, waiting.clone()));
+        Self {
+            given: self.given,
+            waiting: waiting.into_iter().collect(),
+        }
     }
 
     pub(crate) fn get(&self, producer: ProducerId) -> Option<&Verification> {
@@ -89,6 +109,7 @@ impl Verifications {
     }
 
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
-        self.waiting.retain(|_, waiting| now.0.saturating_sub(waiting.begun.0) < expiration_ms);
+        self.waiting
+            .retain(|_, waiting| now.0.saturating_sub(waiting.begun.0) < expiration_ms);
     }
 }

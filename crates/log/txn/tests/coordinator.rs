@@ -1,8 +1,9 @@
 //! Decisions of the transaction coordinator as tables of requests, responses and writes.
 
 use millstream_txn::{
-    AddRequest, Change, Config, Effects, EndRequest, Error, Identity, InitRequest, ListFilter, Now, Outcome, Partition,
-    Reply, Shard, StoredRecord, Ticket, TransactionState, Version, Waiter, WriteError,
+    AddRequest, Change, Config, Effects, EndRequest, Error, Identity, InitRequest, ListFilter, Now,
+    Outcome, Partition, Reply, Shard, StoredRecord, Ticket, TransactionState, Version, Waiter,
+    WriteError,
 };
 use millstream_types::{ProducerEpoch, ProducerId, TimestampMs};
 
@@ -12,15 +13,24 @@ const PRODUCER: ProducerId = ProducerId(7);
 const FRESH: ProducerId = ProducerId(8);
 
 fn at(ms: i64) -> Now {
-    Now { wall: TimestampMs(ms), elapsed_ms: u64::try_from(ms).unwrap() }
+    Now {
+        wall: TimestampMs(ms),
+        elapsed_ms: u64::try_from(ms).unwrap(),
+    }
 }
 
 fn me(epoch: i16) -> Identity {
-    Identity { producer: PRODUCER, epoch: ProducerEpoch(epoch) }
+    Identity {
+        producer: PRODUCER,
+        epoch: ProducerEpoch(epoch),
+    }
 }
 
 fn partition(index: i32) -> Partition {
-    Partition { topic: "t".to_owned(), index }
+    Partition {
+        topic: "t".to_owned(),
+        index,
+    }
 }
 
 /// A shard whose writes succeed immediately, and its log.
@@ -71,20 +81,36 @@ impl Harness {
 
     fn one(&mut self, effects: Effects) -> Reply {
         let replies = self.run(effects);
-        let [(WAITER, reply)] = replies.as_slice() else { panic!("one answer: {replies:?}") };
+        let [(WAITER, reply)] = replies.as_slice() else {
+            panic!("one answer: {replies:?}")
+        };
         reply.clone()
     }
 
     fn init(&mut self, expected: Option<Identity>) -> Reply {
-        let fresh = Some(if self.shard.is_empty() { PRODUCER } else { FRESH });
-        let request = InitRequest { id: ID.to_owned(), timeout_ms: 1_000, expected, fresh };
+        let fresh = Some(if self.shard.is_empty() {
+            PRODUCER
+        } else {
+            FRESH
+        });
+        let request = InitRequest {
+            id: ID.to_owned(),
+            timeout_ms: 1_000,
+            expected,
+            fresh,
+        };
         let effects = self.shard.init(&request, WAITER, self.now);
         self.one(effects)
     }
 
     fn add_as(&mut self, identity: Identity, indexes: &[i32], version: Version) -> Reply {
         let partitions = indexes.iter().map(|index| partition(*index)).collect();
-        let request = AddRequest { id: ID.to_owned(), identity, partitions, version };
+        let request = AddRequest {
+            id: ID.to_owned(),
+            identity,
+            partitions,
+            version,
+        };
         let effects = self.shard.add(&request, WAITER, self.now);
         self.one(effects)
     }
@@ -94,7 +120,13 @@ impl Harness {
     }
 
     fn end_as(&mut self, identity: Identity, outcome: Outcome, version: Version) -> Reply {
-        let request = EndRequest { id: ID.to_owned(), identity, outcome, version, fresh: Some(FRESH) };
+        let request = EndRequest {
+            id: ID.to_owned(),
+            identity,
+            outcome,
+            version,
+            fresh: Some(FRESH),
+        };
         let effects = self.shard.end(&request, WAITER, self.now);
         self.one(effects)
     }
@@ -107,7 +139,9 @@ impl Harness {
     fn mark(&mut self) {
         for ending in std::mem::take(&mut self.endings) {
             for partition in &ending.partitions {
-                let effects = self.shard.marked(&ending.id, &ending.marker, partition, self.now);
+                let effects = self
+                    .shard
+                    .marked(&ending.id, &ending.marker, partition, self.now);
                 assert!(self.run(effects).is_empty());
             }
         }
@@ -136,15 +170,26 @@ fn concurrent() -> Reply {
 
 /// Response to a commit of an aborted transaction.
 fn aborted() -> Reply {
-    Err(Error::InvalidTxnState { id: ID.to_owned(), state: TransactionState::CompleteAbort, requested: "commit" })
+    Err(Error::InvalidTxnState {
+        id: ID.to_owned(),
+        state: TransactionState::CompleteAbort,
+        requested: "commit",
+    })
 }
 
 fn fenced(sent: i16, current: i16) -> Reply {
-    Err(Error::ProducerFenced { sent: ProducerEpoch(sent), current: ProducerEpoch(current) })
+    Err(Error::ProducerFenced {
+        sent: ProducerEpoch(sent),
+        current: ProducerEpoch(current),
+    })
 }
 
 fn invalid_state(state: TransactionState, requested: &'static str) -> Reply {
-    Err(Error::InvalidTxnState { id: ID.to_owned(), state, requested })
+    Err(Error::InvalidTxnState {
+        id: ID.to_owned(),
+        state,
+        requested,
+    })
 }
 
 #[test]
@@ -155,11 +200,18 @@ fn a_transaction_commits_and_each_end_bumps_the_epoch() {
         assert_eq!(harness.add(me(epoch), &[0, 1]), Ok(me(epoch)));
         let records = harness.log.len();
         assert_eq!(harness.add(me(epoch), &[1]), Ok(me(epoch)));
-        assert_eq!(harness.log.len(), records, "what is known is not written again");
+        assert_eq!(
+            harness.log.len(),
+            records,
+            "what is known is not written again"
+        );
         assert_eq!(harness.end(me(epoch), Outcome::Commit), Ok(me(epoch + 1)));
         assert_eq!(harness.state(), TransactionState::PrepareCommit);
         let ending = &harness.endings[0];
-        assert_eq!((ending.marker.epoch, ending.partitions.len()), (ProducerEpoch(epoch + 1), 2));
+        assert_eq!(
+            (ending.marker.epoch, ending.partitions.len()),
+            (ProducerEpoch(epoch + 1), 2)
+        );
         harness.mark();
         assert_eq!(harness.state(), TransactionState::CompleteCommit);
     }
@@ -169,7 +221,12 @@ fn a_transaction_commits_and_each_end_bumps_the_epoch() {
 fn a_classic_client_keeps_its_epoch() {
     let mut harness = Harness::at_epoch(4);
     let partitions = [partition(0)].into_iter().collect();
-    let request = AddRequest { id: ID.to_owned(), identity: me(4), partitions, version: Version::Classic };
+    let request = AddRequest {
+        id: ID.to_owned(),
+        identity: me(4),
+        partitions,
+        version: Version::Classic,
+    };
     let effects = harness.shard.add(&request, WAITER, harness.now);
     assert_eq!(harness.one(effects), Ok(me(4)));
     let commit = |harness: &mut Harness| harness.end_as(me(4), Outcome::Commit, Version::Classic);
@@ -178,7 +235,10 @@ fn a_classic_client_keeps_its_epoch() {
     harness.mark();
     assert_eq!(commit(&mut harness), Ok(me(4)), "the same request again");
     let abort = harness.end_as(me(4), Outcome::Abort, Version::Classic);
-    assert_eq!(abort, invalid_state(TransactionState::CompleteCommit, "abort"));
+    assert_eq!(
+        abort,
+        invalid_state(TransactionState::CompleteCommit, "abort")
+    );
 }
 
 #[test]
@@ -202,11 +262,26 @@ fn every_end_gets_kafkas_answer() {
         (S::PrepareAbort, 4, Commit, concurrent()),
         (S::PrepareAbort, 3, Abort, concurrent()),
         (S::CompleteCommit, 4, Commit, Ok(me(5))),
-        (S::CompleteCommit, 4, Abort, invalid_state(S::CompleteCommit, "abort")),
-        (S::CompleteCommit, 5, Commit, invalid_state(S::CompleteCommit, "commit")),
+        (
+            S::CompleteCommit,
+            4,
+            Abort,
+            invalid_state(S::CompleteCommit, "abort"),
+        ),
+        (
+            S::CompleteCommit,
+            5,
+            Commit,
+            invalid_state(S::CompleteCommit, "commit"),
+        ),
         (S::CompleteCommit, 5, Abort, Ok(me(6))),
         (S::CompleteAbort, 4, Abort, Ok(me(5))),
-        (S::CompleteAbort, 4, Commit, invalid_state(S::CompleteAbort, "commit")),
+        (
+            S::CompleteAbort,
+            4,
+            Commit,
+            invalid_state(S::CompleteAbort, "commit"),
+        ),
         (S::CompleteAbort, 3, Abort, fenced(3, 5)),
     ];
     for (state, epoch, outcome, expected) in table {
@@ -220,7 +295,11 @@ fn every_end_gets_kafkas_answer() {
             decided => {
                 let mut harness = Harness::at_epoch(4);
                 harness.add(me(4), &[0]).unwrap();
-                let how = if matches!(decided, S::PrepareCommit | S::CompleteCommit) { Commit } else { Abort };
+                let how = if matches!(decided, S::PrepareCommit | S::CompleteCommit) {
+                    Commit
+                } else {
+                    Abort
+                };
                 harness.end(me(4), how).unwrap();
                 if matches!(decided, S::CompleteCommit | S::CompleteAbort) {
                     harness.mark();
@@ -229,7 +308,11 @@ fn every_end_gets_kafkas_answer() {
             }
         };
         assert_eq!(harness.state(), state);
-        assert_eq!(harness.end(me(epoch), outcome), expected, "{state:?}, epoch {epoch}, {outcome:?}");
+        assert_eq!(
+            harness.end(me(epoch), outcome),
+            expected,
+            "{state:?}, epoch {epoch}, {outcome:?}"
+        );
     }
 }
 
@@ -237,17 +320,36 @@ fn every_end_gets_kafkas_answer() {
 fn only_the_current_producer_adds_partitions() {
     let mut harness = Harness::at_epoch(1);
     assert_eq!(harness.add(me(0), &[0]), fenced(0, 1));
-    let stranger = Identity { producer: ProducerId(99), ..me(1) };
-    let refused = Err(Error::InvalidProducerIdMapping { id: ID.to_owned(), sent: ProducerId(99) });
+    let stranger = Identity {
+        producer: ProducerId(99),
+        ..me(1)
+    };
+    let refused = Err(Error::InvalidProducerIdMapping {
+        id: ID.to_owned(),
+        sent: ProducerId(99),
+    });
     assert_eq!(harness.add(stranger, &[0]), refused);
     harness.add(me(1), &[0]).unwrap();
     let requested = [partition(0), partition(1)].into_iter().collect();
-    assert_eq!(harness.shard.verify(ID, me(1), &requested), Ok([partition(0)].into_iter().collect()));
+    assert_eq!(
+        harness.shard.verify(ID, me(1), &requested),
+        Ok([partition(0)].into_iter().collect())
+    );
     harness.end(me(1), Outcome::Commit).unwrap();
-    assert_eq!(harness.add(me(2), &[0]), concurrent(), "the markers are on their way");
-    assert_eq!(harness.shard.verify(ID, me(2), &requested), Err(Error::ConcurrentTransactions { id: ID.to_owned() }));
+    assert_eq!(
+        harness.add(me(2), &[0]),
+        concurrent(),
+        "the markers are on their way"
+    );
+    assert_eq!(
+        harness.shard.verify(ID, me(2), &requested),
+        Err(Error::ConcurrentTransactions { id: ID.to_owned() })
+    );
     harness.mark();
-    assert_eq!(harness.shard.verify(ID, me(2), &requested), Ok(std::collections::BTreeSet::new()));
+    assert_eq!(
+        harness.shard.verify(ID, me(2), &requested),
+        Ok(std::collections::BTreeSet::new())
+    );
 }
 
 #[test]
@@ -256,7 +358,11 @@ fn a_new_instance_fences_the_old_one_and_aborts_its_transaction() {
     harness.add(me(0), &[0]).unwrap();
     assert_eq!(harness.init(None), concurrent());
     assert_eq!(harness.state(), TransactionState::PrepareAbort);
-    assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(1), "the end of a transaction fences by itself");
+    assert_eq!(
+        harness.endings[0].marker.epoch,
+        ProducerEpoch(1),
+        "the end of a transaction fences by itself"
+    );
     assert_eq!(harness.init(None), concurrent());
     assert_eq!(harness.end(me(0), Outcome::Commit), concurrent());
     harness.mark();
@@ -269,10 +375,17 @@ fn a_new_instance_fences_the_old_one_and_aborts_its_transaction() {
 fn a_client_recovers_from_an_error_unless_it_is_fenced() {
     let mut harness = Harness::at_epoch(0);
     assert_eq!(harness.init(Some(me(0))), Ok(me(1)));
-    assert_eq!(harness.init(Some(me(0))), Ok(me(1)), "it did not hear the answer");
+    assert_eq!(
+        harness.init(Some(me(0))),
+        Ok(me(1)),
+        "it did not hear the answer"
+    );
     assert_eq!(harness.init(None), Ok(me(2)));
     assert_eq!(harness.init(Some(me(1))), fenced(1, 2));
-    let stranger = Identity { producer: ProducerId(3), ..me(2) };
+    let stranger = Identity {
+        producer: ProducerId(3),
+        ..me(2)
+    };
     assert_eq!(harness.init(Some(stranger)), fenced(2, 2));
     assert_eq!(harness.init(Some(me(2))), Ok(me(3)));
 }
@@ -287,24 +400,43 @@ fn a_client_that_has_missed_its_new_epoch_goes_on_after_a_failover() {
     assert_eq!(harness.init(Some(me(3))), Ok(me(4)));
     assert_eq!(harness.init(None), Ok(me(5)));
     harness.reload();
-    assert_eq!(harness.init(Some(me(4))), fenced(4, 5), "another instance has taken over");
+    assert_eq!(
+        harness.init(Some(me(4))),
+        fenced(4, 5),
+        "another instance has taken over"
+    );
 }
 
 #[test]
 fn exhausted_epochs_rotate_the_producer_id() {
     let last = i16::MAX - 1;
-    let after = Identity { producer: FRESH, epoch: ProducerEpoch(0) };
+    let after = Identity {
+        producer: FRESH,
+        epoch: ProducerEpoch(0),
+    };
     let mut harness = Harness::at_epoch(last);
     assert_eq!(harness.init(Some(me(last))), Ok(after));
-    assert_eq!(harness.init(Some(me(last))), Ok(after), "it did not hear the answer");
+    assert_eq!(
+        harness.init(Some(me(last))),
+        Ok(after),
+        "it did not hear the answer"
+    );
 
     let mut harness = Harness::at_epoch(last);
     harness.add(me(last), &[0]).unwrap();
     assert_eq!(harness.end(me(last), Outcome::Commit), Ok(after));
-    assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(i16::MAX), "of the producer id that wrote");
+    assert_eq!(
+        harness.endings[0].marker.epoch,
+        ProducerEpoch(i16::MAX),
+        "of the producer id that wrote"
+    );
     assert_eq!(harness.endings[0].marker.producer, PRODUCER);
     harness.mark();
-    assert_eq!(harness.end(me(last), Outcome::Commit), Ok(after), "it did not hear the answer");
+    assert_eq!(
+        harness.end(me(last), Outcome::Commit),
+        Ok(after),
+        "it did not hear the answer"
+    );
     assert_eq!(harness.add(after, &[0]), Ok(after));
 
     let mut harness = Harness::at_epoch(last);
@@ -318,7 +450,12 @@ fn exhausted_epochs_rotate_the_producer_id() {
 #[test]
 fn a_producer_id_is_asked_for_only_when_it_is_needed() {
     let mut harness = Harness::new();
-    let mut request = InitRequest { id: ID.to_owned(), timeout_ms: 1_000, expected: None, fresh: None };
+    let mut request = InitRequest {
+        id: ID.to_owned(),
+        timeout_ms: 1_000,
+        expected: None,
+        fresh: None,
+    };
     let effects = harness.shard.init(&request, WAITER, harness.now);
     assert_eq!(harness.one(effects), Err(Error::IdsExhausted));
     request.fresh = Some(PRODUCER);
@@ -332,8 +469,19 @@ fn a_producer_id_is_asked_for_only_when_it_is_needed() {
 #[test]
 fn timeouts_have_a_cap() {
     let mut harness = Harness::new();
-    for (timeout_ms, is_fine) in [(0, false), (-1, false), (1, true), (900_000, true), (900_001, false)] {
-        let request = InitRequest { id: ID.to_owned(), timeout_ms, expected: None, fresh: Some(PRODUCER) };
+    for (timeout_ms, is_fine) in [
+        (0, false),
+        (-1, false),
+        (1, true),
+        (900_000, true),
+        (900_001, false),
+    ] {
+        let request = InitRequest {
+            id: ID.to_owned(),
+            timeout_ms,
+            expected: None,
+            fresh: Some(PRODUCER),
+        };
         let effects = harness.shard.init(&request, WAITER, harness.now);
         assert_eq!(harness.one(effects).is_ok(), is_fine, "{timeout_ms}");
     }
@@ -343,7 +491,10 @@ fn timeouts_have_a_cap() {
 fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() {
     let mut harness = Harness::at_epoch(0);
     harness.add(me(0), &[0]).unwrap();
-    for (ms, state) in [(999, TransactionState::Ongoing), (10_000, TransactionState::PrepareAbort)] {
+    for (ms, state) in [
+        (999, TransactionState::Ongoing),
+        (10_000, TransactionState::PrepareAbort),
+    ] {
         harness.now = at(ms);
         let effects = harness.shard.tick(harness.now);
         assert!(harness.run(effects).is_empty());
@@ -354,7 +505,11 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced() {
     assert_eq!(harness.state(), TransactionState::CompleteAbort);
     assert_eq!(harness.end(me(0), Outcome::Commit), aborted());
     assert_eq!(harness.add(me(0), &[0]), fenced(0, 1));
-    assert_eq!(harness.end(me(0), Outcome::Abort), Ok(me(1)), "it may go on after it has heard of it");
+    assert_eq!(
+        harness.end(me(0), Outcome::Abort),
+        Ok(me(1)),
+        "it may go on after it has heard of it"
+    );
 }
 
 #[test]
@@ -380,9 +535,20 @@ fn a_prepared_transaction_completes_after_a_crash() {
         harness.end(me(0), outcome).unwrap();
         harness.reload();
         let ending = &harness.endings[0];
-        assert_eq!((ending.marker.outcome, ending.partitions.len(), ending.marker.coordinator_epoch), (outcome, 2, 1));
+        assert_eq!(
+            (
+                ending.marker.outcome,
+                ending.partitions.len(),
+                ending.marker.coordinator_epoch
+            ),
+            (outcome, 2, 1)
+        );
         harness.mark();
-        assert_eq!(harness.end(me(0), outcome), Ok(me(1)), "the client asks again");
+        assert_eq!(
+            harness.end(me(0), outcome),
+            Ok(me(1)),
+            "the client asks again"
+        );
         harness.reload();
         assert!(harness.endings.is_empty());
     }
@@ -404,7 +570,11 @@ fn a_failed_write_changes_nothing() {
     assert_eq!(harness.end(me(0), Outcome::Commit), Ok(me(1)));
     harness.fails = Some(WriteError::NotAvailable);
     harness.mark();
-    assert_eq!(harness.state(), TransactionState::PrepareCommit, "every marker is there, but nothing says so");
+    assert_eq!(
+        harness.state(),
+        TransactionState::PrepareCommit,
+        "every marker is there, but nothing says so"
+    );
     harness.fails = None;
     harness.now = at(10_000);
     let effects = harness.shard.tick(harness.now);
@@ -428,13 +598,24 @@ fn a_fence_that_could_not_be_written_does_not_bump_twice() {
         harness.now = at(80_000);
         let effects = harness.shard.tick(harness.now);
         assert!(harness.run(effects).is_empty());
-        assert_eq!(harness.endings[0].marker.epoch, ProducerEpoch(1), "{version:?}");
+        assert_eq!(
+            harness.endings[0].marker.epoch,
+            ProducerEpoch(1),
+            "{version:?}"
+        );
         harness.mark();
         assert_eq!(
             harness.add_as(me(0), &[0], version),
-            Err(Error::ProducerFenced { sent: ProducerEpoch(0), current: ProducerEpoch(1) })
+            Err(Error::ProducerFenced {
+                sent: ProducerEpoch(0),
+                current: ProducerEpoch(1)
+            })
         );
-        assert_eq!(harness.init(Some(me(0))), Ok(me(1)), "its producer goes on ({version:?})");
+        assert_eq!(
+            harness.init(Some(me(0))),
+            Ok(me(1)),
+            "its producer goes on ({version:?})"
+        );
     }
 }
 
@@ -442,13 +623,25 @@ fn a_fence_that_could_not_be_written_does_not_bump_twice() {
 fn concurrent_transitions_are_refused() {
     let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
-    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::EpochBump };
+    let request = AddRequest {
+        id: ID.to_owned(),
+        identity: me(0),
+        partitions,
+        version: Version::EpochBump,
+    };
     let pending = harness.shard.add(&request, Waiter(9), harness.now);
     assert_eq!(harness.add(me(0), &[1]), concurrent());
     assert_eq!(harness.init(None), concurrent());
     assert_eq!(harness.end(me(0), Outcome::Abort), concurrent());
-    let another = Identity { producer: FRESH, epoch: ProducerEpoch(0) };
-    assert_eq!(harness.end(another, Outcome::Abort), concurrent(), "also to whom the id is not");
+    let another = Identity {
+        producer: FRESH,
+        epoch: ProducerEpoch(0),
+    };
+    assert_eq!(
+        harness.end(another, Outcome::Abort),
+        concurrent(),
+        "also to whom the id is not"
+    );
     assert_eq!(harness.add(another, &[1]), concurrent());
     assert!(
         harness.end_as(another, Outcome::Abort, Version::Classic) != concurrent(),
@@ -463,11 +656,22 @@ fn concurrent_transitions_are_refused() {
 fn waiters_fail_when_the_coordinator_unloads() {
     let mut harness = Harness::at_epoch(0);
     let partitions = [partition(0)].into_iter().collect();
-    let request = AddRequest { id: ID.to_owned(), identity: me(0), partitions, version: Version::EpochBump };
+    let request = AddRequest {
+        id: ID.to_owned(),
+        identity: me(0),
+        partitions,
+        version: Version::EpochBump,
+    };
     let _ = harness.shard.add(&request, WAITER, harness.now);
     let gone = harness.shard.unload();
-    assert_eq!(gone.replies, [(WAITER, Err(Error::NotCoordinator { id: ID.to_owned() }))]);
-    assert_eq!(harness.shard.written(Ticket(1), Ok(()), harness.now), Effects::default());
+    assert_eq!(
+        gone.replies,
+        [(WAITER, Err(Error::NotCoordinator { id: ID.to_owned() }))]
+    );
+    assert_eq!(
+        harness.shard.written(Ticket(1), Ok(()), harness.now),
+        Effects::default()
+    );
 }
 
 #[test]
@@ -476,12 +680,51 @@ fn lists_are_filtered() {
     harness.add(me(0), &[0]).unwrap();
     let now = TimestampMs(500);
     let count = |filter: ListFilter| harness.shard.list(&filter, now).len();
-    let any = || ListFilter { longer_than_ms: -1, ..ListFilter::default() };
+    let any = || ListFilter {
+        longer_than_ms: -1,
+        ..ListFilter::default()
+    };
     assert_eq!(count(any()), 1);
-    assert_eq!(count(ListFilter { states: vec![TransactionState::Empty], ..any() }), 0);
-    assert_eq!(count(ListFilter { states: vec![TransactionState::Ongoing], ..any() }), 1);
-    assert_eq!(count(ListFilter { producers: vec![FRESH], ..any() }), 0);
-    assert_eq!(count(ListFilter { producers: vec![PRODUCER], ..any() }), 1);
-    assert_eq!(count(ListFilter { longer_than_ms: 500, ..any() }), 0);
-    assert_eq!(count(ListFilter { longer_than_ms: 499, ..any() }), 1);
+    assert_eq!(
+        count(ListFilter {
+            states: vec![TransactionState::Empty],
+            ..any()
+        }),
+        0
+    );
+    assert_eq!(
+        count(ListFilter {
+            states: vec![TransactionState::Ongoing],
+            ..any()
+        }),
+        1
+    );
+    assert_eq!(
+        count(ListFilter {
+            producers: vec![FRESH],
+            ..any()
+        }),
+        0
+    );
+    assert_eq!(
+        count(ListFilter {
+            producers: vec![PRODUCER],
+            ..any()
+        }),
+        1
+    );
+    assert_eq!(
+        count(ListFilter {
+            longer_than_ms: 500,
+            ..any()
+        }),
+        0
+    );
+    assert_eq!(
+        count(ListFilter {
+            longer_than_ms: 499,
+            ..any()
+        }),
+        1
+    );
 }

@@ -1,9 +1,10 @@
-//! Seeded simulation of producers, partitions and a coordinator. The network delays, duplicates and loses messages,
-//! nodes crash, and writes fail.
+//! Seeded simulation of producers, partitions and a coordinator. The network delays, duplicates and
+//! loses messages, nodes crash, and writes fail.
 //!
-//! Invariants: if a client got a response to its commit, all records of the transaction are committed; after a response
-//! to an abort, none are. A transaction has the same outcome in all partitions, and is committed only if its client
-//! requested that. No transaction stays open at the end.
+//! Invariants: if a client got a response to its commit, all records of the transaction are
+//! committed; after a response to an abort, none are. A transaction has the same outcome in all
+//! partitions, and is committed only if its client requested that. No transaction stays open at the
+//! end.
 
 mod client;
 mod world;
@@ -29,7 +30,12 @@ const FLOORS: [(&str, u64, u64); 10] = [
 ];
 
 fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name, default| {
+        std::env::var(name)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    };
     let first = number("SIMULATION_FIRST", 0);
     first..first + number("SIMULATION_SEEDS", SEEDS)
 }
@@ -43,7 +49,8 @@ fn run(seed: u64) -> Simulation {
 
 #[test]
 fn no_seed_violates_an_invariant() {
-    let mut totals: BTreeMap<&str, (u64, u64)> = FLOORS.map(|(event, ..)| (event, (u64::MAX, 0))).into();
+    let mut totals: BTreeMap<&str, (u64, u64)> =
+        FLOORS.map(|(event, ..)| (event, (u64::MAX, 0))).into();
     let seeds = seeds();
     for seed in seeds.clone() {
         let mut world = run(seed);
@@ -53,12 +60,18 @@ fn no_seed_violates_an_invariant() {
             (*least, *total) = ((*least).min(count), *total + count);
         }
     }
-    println!("{} seeds, the least in one and the total: {totals:?}", seeds.end - seeds.start);
+    println!(
+        "{} seeds, the least in one and the total: {totals:?}",
+        seeds.end - seeds.start
+    );
     // A simulation in which little happens proves little.
     for (event, each, of_hundred) in FLOORS {
         let (least, total) = totals[event];
         let floor = of_hundred * (seeds.end - seeds.start) / 100;
-        assert!(least >= each && total >= floor, "{event}: {least} in a seed, {total} of at least {floor} in all");
+        assert!(
+            least >= each && total >= floor,
+            "{event}: {least} in a seed, {total} of at least {floor} in all"
+        );
     }
 }
 

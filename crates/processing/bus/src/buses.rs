@@ -1,4 +1,5 @@
-//! Appends events to buses. Duplicates within a time window are dropped, and events with the same key stay in order.
+//! Appends events to buses. Duplicates within a time window are dropped, and events with the same
+//! key stay in order.
 
 use crate::cloud_event::CloudEvent;
 use crate::error::Error;
@@ -32,7 +33,8 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub struct Config {
     /// Time for which an event id is remembered.
     pub window: Duration,
-    /// Maximum number of ids per bus. A higher value uses more memory and detects duplicates on busier buses.
+    /// Maximum number of ids per bus. A higher value uses more memory and detects duplicates on
+    /// busier buses.
     pub ids_max: usize,
     /// Maximum size of the ids per bus.
     pub id_bytes_max: usize,
@@ -40,7 +42,11 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { window: Duration::from_secs(600), ids_max: 200_000, id_bytes_max: 32 << 20 }
+        Self {
+            window: Duration::from_secs(600),
+            ids_max: 200_000,
+            id_bytes_max: 32 << 20,
+        }
     }
 }
 
@@ -72,7 +78,12 @@ struct BusHistory {
 impl Buses {
     #[must_use]
     pub const fn new(runtime: Runtime, topics: Arc<dyn Topics>, config: Config) -> Self {
-        Self { runtime, topics, config, history: Mutex::new(BTreeMap::new()) }
+        Self {
+            runtime,
+            topics,
+            config,
+            history: Mutex::new(BTreeMap::new()),
+        }
     }
 
     /// Returns the topic that stores a bus.
@@ -84,25 +95,46 @@ impl Buses {
     /// Returns the bus that a topic stores, if any.
     #[must_use]
     pub fn bus_of(topic: &str) -> Option<&str> {
-        topic.strip_prefix(TOPIC_PREFIX).filter(|bus| !bus.is_empty())
+        topic
+            .strip_prefix(TOPIC_PREFIX)
+            .filter(|bus| !bus.is_empty())
     }
 
-    /// Appends the events of an HTTP request to a bus. `headers` have lower-case names. All events are checked before
-    /// the first is written. When this returns, they are on all in-sync replicas. After an error the request can be
-    /// retried, because events that were written count as duplicates.
+    /// Appends the events of an HTTP request to a bus. `headers` have lower-case names. All events
+    /// are checked before the first is written. When this returns, they are on all in-sync
+    /// replicas. After an error the request can be retried, because events that were written count
+    /// as duplicates.
     ///
     /// # Errors
     /// `Invalid` for invalid events, `NotFound` for an unknown bus, and errors of the log.
-    pub async fn put(&self, bus: &str, headers: &[(String, String)], body: Bytes) -> Result<Accepted, TaskError> {
+    pub async fn put(
+        &self,
+        bus: &str,
+        headers: &[(String, String)],
+        body: Bytes,
+    ) -> Result<Accepted, TaskError> {
         let events = receive(headers, &body)?;
-        let topic = self.topics.topic(&Self::topic(bus)).ok_or_else(|| Error::NoBus { bus: bus.to_owned() })?;
+        let topic = self
+            .topics
+            .topic(&Self::topic(bus))
+            .ok_or_else(|| Error::NoBus {
+                bus: bus.to_owned(),
+            })?;
         let history = self.history(topic.id);
-        history.rebuilt.get_or_try_init(|| self.rebuild(&topic, &history)).await?;
+        history
+            .rebuilt
+            .get_or_try_init(|| self.rebuild(&topic, &history))
+            .await?;
 
-        let identities: Vec<String> =
-            events.iter().map(|event| RecentIds::identity(event.source(), event.id())).collect();
+        let identities: Vec<String> = events
+            .iter()
+            .map(|event| RecentIds::identity(event.source(), event.id()))
+            .collect();
         // The locks are always taken in the same order, which prevents deadlocks.
-        let locks: BTreeSet<usize> = identities.iter().map(|identity| lock_index(identity)).collect();
+        let locks: BTreeSet<usize> = identities
+            .iter()
+            .map(|identity| lock_index(identity))
+            .collect();
         let mut held = Vec::with_capacity(locks.len());
         for turn in locks {
             held.push(history.locks[turn].clone().lock_owned().await);
@@ -115,15 +147,22 @@ impl Buses {
             identities,
             now: self.runtime.clock.now(),
         };
-        // The caller is dropped when its client stops waiting. Its events must be remembered even then, because that
-        // client sends them again.
+        // The caller is dropped when its client stops waiting. Its events must be remembered even
+        // then, because that client sends them again.
         let (done, outcome) = oneshot::channel();
-        self.runtime.tasks.spawn_until_stopped("bus-put", async move {
-            let accepted = put.write().await;
-            drop(held);
-            let _ = done.send(accepted);
-        });
-        let stopping = |_| TaskError::new(ErrorKind::Unavailable, "the node is stopping: send the events again");
+        self.runtime
+            .tasks
+            .spawn_until_stopped("bus-put", async move {
+                let accepted = put.write().await;
+                drop(held);
+                let _ = done.send(accepted);
+            });
+        let stopping = |_| {
+            TaskError::new(
+                ErrorKind::Unavailable,
+                "the node is stopping: send the events again",
+            )
+        };
         outcome.await.map_err(stopping)?
     }
 
@@ -131,11 +170,16 @@ impl Buses {
         let mut all = self.history.lock();
         if !all.contains_key(&topic) {
             // Remove deleted buses. Requests that still use one hold their own reference.
-            let live: BTreeSet<TopicId> = self.topics.topics().iter().map(|topic| topic.id).collect();
+            let live: BTreeSet<TopicId> =
+                self.topics.topics().iter().map(|topic| topic.id).collect();
             all.retain(|id, _| live.contains(id));
         }
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
-        let limits = Limits { window_ms, ids: self.config.ids_max, bytes: self.config.id_bytes_max };
+        let limits = Limits {
+            window_ms,
+            ids: self.config.ids_max,
+            bytes: self.config.id_bytes_max,
+        };
         let new = || BusHistory {
             seen: Mutex::new(RecentIds::new(limits)),
             locks: (0..LOCK_STRIPES).map(|_| Arc::default()).collect(),
@@ -151,15 +195,20 @@ impl Buses {
         let mut found = Vec::new();
         for partition in topic.topic_partitions() {
             let end = self.topics.bounds(partition).await?.high_watermark;
-            let Some(start) = self.topics.offset_for_time(partition, since).await? else { continue };
+            let Some(start) = self.topics.offset_for_time(partition, since).await? else {
+                continue;
+            };
             // Read no more events than can be remembered.
             let most = i64::try_from(self.config.ids_max).unwrap_or(i64::MAX);
             let start = start.max(Offset(end.0.saturating_sub(most)));
-            self.read_identities(partition, (start, end), &mut found).await?;
+            self.read_identities(partition, (start, end), &mut found)
+                .await?;
         }
         found.sort();
         let mut seen = history.seen.lock();
-        found.into_iter().for_each(|(at, identity)| seen.insert(identity, at));
+        found
+            .into_iter()
+            .for_each(|(at, identity)| seen.insert(identity, at));
         Ok(())
     }
 
@@ -170,12 +219,18 @@ impl Buses {
         found: &mut Vec<(i64, String)>,
     ) -> Result<(), TaskError> {
         let corrupt = |error: millstream_record::Error| {
-            TaskError::new(ErrorKind::Corrupt, format!("a bus's events can't be read: {error}"))
+            TaskError::new(
+                ErrorKind::Corrupt,
+                format!("a bus's events can't be read: {error}"),
+            )
         };
         while from < end {
             let fetched = match self.topics.read(partition, from, READ_BYTES_MAX).await {
                 // Skip damaged records. Their events are not detected as duplicates.
-                Err(TaskError { damaged: Some(offsets), .. }) => {
+                Err(TaskError {
+                    damaged: Some(offsets),
+                    ..
+                }) => {
                     from = offsets.end.max(from + 1);
                     continue;
                 }
@@ -183,18 +238,28 @@ impl Buses {
             };
             let mut records = Columns::default();
             let mut next = from;
-            for batch in
-                fetched.batches.into_iter().map(split).collect::<Result<Vec<_>, _>>().map_err(corrupt)?.iter().flatten()
+            for batch in fetched
+                .batches
+                .into_iter()
+                .map(split)
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(corrupt)?
+                .iter()
+                .flatten()
             {
                 next = next.max(batch.next_offset());
                 if !batch.is_control() {
-                    records.append_batch(batch, from, &RecordLimits::default()).map_err(corrupt)?;
+                    records
+                        .append_batch(batch, from, &RecordLimits::default())
+                        .map_err(corrupt)?;
                 }
             }
-            found.extend(
-                (0..records.len())
-                    .filter_map(|at| Some((records.timestamps[at], identity_in(records.values.get(at)?)?))),
-            );
+            found.extend((0..records.len()).filter_map(|at| {
+                Some((
+                    records.timestamps[at],
+                    identity_in(records.values.get(at)?)?,
+                ))
+            }));
             if next == from {
                 return Ok(());
             }
@@ -217,15 +282,26 @@ struct PutRequest {
 impl PutRequest {
     /// Appends and remembers the new events. The caller holds the locks of all events.
     async fn write(&self) -> Result<Accepted, TaskError> {
-        let Self { topic, history, events, identities, now, .. } = self;
+        let Self {
+            topic,
+            history,
+            events,
+            identities,
+            now,
+            ..
+        } = self;
         let mut accepted = Accepted::default();
         let mut new: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         let mut within = BTreeSet::new();
         for (place, event) in events.iter().enumerate() {
-            if history.seen.lock().contains(&identities[place], now.0) || !within.insert(&identities[place]) {
+            if history.seen.lock().contains(&identities[place], now.0)
+                || !within.insert(&identities[place])
+            {
                 accepted.duplicates += 1;
             } else {
-                new.entry(partition_of(event.key().as_bytes(), topic.partitions)).or_default().push(place);
+                new.entry(partition_of(event.key().as_bytes(), topic.partitions))
+                    .or_default()
+                    .push(place);
             }
         }
         for (partition, places) in new {
@@ -233,7 +309,9 @@ impl PutRequest {
             for chunk in chunks(events, &places) {
                 self.append(partition, chunk).await?;
                 let mut seen = history.seen.lock();
-                chunk.iter().for_each(|place| seen.insert(identities[*place].clone(), now.0));
+                chunk
+                    .iter()
+                    .for_each(|place| seen.insert(identities[*place].clone(), now.0));
                 accepted.accepted += chunk.len();
             }
         }
@@ -267,12 +345,18 @@ fn identity_in(value: &[u8]) -> Option<String> {
 }
 
 fn lock_index(identity: &str) -> usize {
-    usize::try_from(partition_of(identity.as_bytes(), i32::try_from(LOCK_STRIPES).unwrap_or(1))).unwrap_or(0)
+    usize::try_from(partition_of(
+        identity.as_bytes(),
+        i32::try_from(LOCK_STRIPES).unwrap_or(1),
+    ))
+    .unwrap_or(0)
 }
 
 /// Splits events into groups that each fit one append.
 fn chunks<'a>(events: &[CloudEvent], places: &'a [usize]) -> Vec<&'a [usize]> {
-    let (mut cut, mut from, mut bytes) = (Vec::new(), 0, 0);
+    let mut cut = Vec::new();
+    let mut from = 0;
+    let mut bytes = 0;
     for (at, place) in places.iter().enumerate() {
         let len = events[*place].to_json().len();
         if at > from && bytes + len > APPEND_BYTES_MAX {

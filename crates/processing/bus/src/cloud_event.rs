@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Supported version of the specification.
 const VERSION: &str = "1.0";
-/// Maximum length of an attribute name. The specification recommends at most 20 characters, but longer names occur.
+/// Maximum length of an attribute name. The specification recommends at most 20 characters, but
+/// longer names occur.
 const NAME_BYTES_MAX: usize = 64;
 
 /// A validated event in structured form, which is its JSON format.
@@ -46,30 +47,53 @@ impl CloudEvent {
         }
         for name in ["id", "source", "specversion", "type"] {
             if !attributes.contains_key(name) {
-                return Err(invalid_attribute(name, "a string, since it is required", "nothing".into()));
+                return Err(invalid_attribute(
+                    name,
+                    "a string, since it is required",
+                    "nothing".into(),
+                ));
             }
         }
         if attributes["specversion"] != VERSION {
-            return Err(invalid_attribute("specversion", "\"1.0\"", attributes["specversion"].to_string()));
+            return Err(invalid_attribute(
+                "specversion",
+                "\"1.0\"",
+                attributes["specversion"].to_string(),
+            ));
         }
-        let structured = Structured { attributes: &attributes, data: &data };
-        let json = serde_json::to_vec(&structured).map_err(|error| Error::Json { problem: error.to_string() })?;
-        Ok(Self { attributes, json: json.into() })
+        let structured = Structured {
+            attributes: &attributes,
+            data: &data,
+        };
+        let json = serde_json::to_vec(&structured).map_err(|error| Error::Json {
+            problem: error.to_string(),
+        })?;
+        Ok(Self {
+            attributes,
+            json: json.into(),
+        })
     }
 
     /// Checks that rules can read the event, with the same parser that rules use.
     pub(crate) fn check_readable(&self) -> Result<(), Error> {
-        millstream_pattern::Event::parse(&self.json).map(drop).map_err(Error::unreadable)
+        millstream_pattern::Event::parse(&self.json)
+            .map(drop)
+            .map_err(Error::unreadable)
     }
 
     /// Creates an event from the fields of the structured form. `data` is not changed.
     pub(crate) fn from_fields(fields: Vec<(String, Box<RawValue>)>) -> Result<Self, Error> {
         let mut attributes = BTreeMap::new();
-        let (mut json, mut base64) = (None, None);
+        let mut json = None;
+        let mut base64 = None;
         let mut names = BTreeSet::new();
         for (name, value) in fields {
             if !names.insert(name.clone()) {
-                return Err(invalid_attribute(&name, "one field of this name", "two".into()));
+                return Err(invalid_attribute(
+                    &name,
+                    "one field of this name",
+                    "two".into(),
+                ));
             }
             match name.as_str() {
                 "data" => json = Some(value),
@@ -81,20 +105,33 @@ impl CloudEvent {
         }
         let data = match (json, base64) {
             (Some(_), Some(_)) => {
-                return Err(invalid_attribute("data_base64", "nothing, since there is data", "both".into()));
+                return Err(invalid_attribute(
+                    "data_base64",
+                    "nothing, since there is data",
+                    "both".into(),
+                ));
             }
             (Some(json), None) => Data::Json(json),
             (None, None) => Data::None,
-            (None, Some(Value::String(text))) if STANDARD.decode(&text).is_ok() => Data::Base64(text),
+            (None, Some(Value::String(text))) if STANDARD.decode(&text).is_ok() => {
+                Data::Base64(text)
+            }
             (None, Some(other)) => {
-                return Err(invalid_attribute("data_base64", "a string in base64", abbreviate(&other)));
+                return Err(invalid_attribute(
+                    "data_base64",
+                    "a string in base64",
+                    abbreviate(&other),
+                ));
             }
         };
         Self::new(attributes, data)
     }
 
     fn text(&self, name: &str) -> &str {
-        self.attributes.get(name).and_then(Value::as_str).unwrap_or("")
+        self.attributes
+            .get(name)
+            .and_then(Value::as_str)
+            .unwrap_or("")
     }
 
     /// Event id, unique within the source.
@@ -121,7 +158,8 @@ impl CloudEvent {
         self.attributes.get("subject").and_then(Value::as_str)
     }
 
-    /// Record key: the subject, or the source if there is none. It keeps events about the same subject in order.
+    /// Record key: the subject, or the source if there is none. It keeps events about the same
+    /// subject in order.
     #[must_use]
     pub fn key(&self) -> &str {
         self.subject().unwrap_or_else(|| self.source())
@@ -151,8 +189,9 @@ impl Serialize for Structured<'_> {
 
 /// Parses the value of a field. Returns `None` for null, which means that the attribute is absent.
 fn parse_field(name: &str, value: &RawValue) -> Result<Option<Value>, Error> {
-    let value: Value = serde_json::from_str(value.get())
-        .map_err(|error| invalid_attribute(name, "a string, a number, true or false", error.to_string()))?;
+    let value: Value = serde_json::from_str(value.get()).map_err(|error| {
+        invalid_attribute(name, "a string, a number, true or false", error.to_string())
+    })?;
     Ok((!value.is_null()).then_some(value))
 }
 
@@ -164,61 +203,105 @@ fn check_name(name: &str) -> Result<(), Error> {
             format!("{name:?}"),
         ));
     }
-    let is_legal = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+    let is_legal = name
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     if is_legal && (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    Err(invalid_attribute(name, "an attribute name of lower-case letters and digits", format!("{name:?}")))
+    Err(invalid_attribute(
+        name,
+        "an attribute name of lower-case letters and digits",
+        format!("{name:?}"),
+    ))
 }
 
 fn check_value(name: &str, value: &Value) -> Result<(), Error> {
     match (name, value) {
         (
-            "id" | "source" | "type" | "specversion" | "subject" | "dataschema" | "datacontenttype" | "time",
+            "id" | "source" | "type" | "specversion" | "subject" | "dataschema" | "datacontenttype"
+            | "time",
             Value::String(text),
         ) => check_text(name, text),
-        ("id" | "source" | "type" | "specversion" | "subject" | "dataschema" | "datacontenttype" | "time", other) => {
-            Err(invalid_attribute(name, "a string that is not empty", abbreviate(other)))
-        }
+        (
+            "id" | "source" | "type" | "specversion" | "subject" | "dataschema" | "datacontenttype"
+            | "time",
+            other,
+        ) => Err(invalid_attribute(
+            name,
+            "a string that is not empty",
+            abbreviate(other),
+        )),
         (_, Value::String(text)) => check_characters(name, text),
         (_, Value::Bool(_)) => Ok(()),
-        (_, Value::Number(number)) if number.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) => Ok(()),
-        (_, other) => Err(invalid_attribute(name, "a string, a 32-bit integer, true or false", abbreviate(other))),
+        (_, Value::Number(number))
+            if number
+                .as_i64()
+                .is_some_and(|number| i32::try_from(number).is_ok()) =>
+        {
+            Ok(())
+        }
+        (_, other) => Err(invalid_attribute(
+            name,
+            "a string, a 32-bit integer, true or false",
+            abbreviate(other),
+        )),
     }
 }
 
 fn check_text(name: &str, text: &str) -> Result<(), Error> {
     let found = || format!("{text:?}");
     if text.is_empty() {
-        return Err(invalid_attribute(name, "a string that is not empty", found()));
+        return Err(invalid_attribute(
+            name,
+            "a string that is not empty",
+            found(),
+        ));
     }
     check_characters(name, text)?;
     match name {
         "source" | "dataschema" if text.chars().any(char::is_whitespace) => {
             Err(invalid_attribute(name, "a URI reference", found()))
         }
-        "time" if chrono::DateTime::parse_from_rfc3339(text).is_err() => {
-            Err(invalid_attribute(name, "a time as in RFC 3339, such as 2013-01-01T05:15:00Z", found()))
-        }
-        "datacontenttype" if !text.contains('/') => {
-            Err(invalid_attribute(name, "a media type such as application/json", found()))
-        }
+        "time" if chrono::DateTime::parse_from_rfc3339(text).is_err() => Err(invalid_attribute(
+            name,
+            "a time as in RFC 3339, such as 2013-01-01T05:15:00Z",
+            found(),
+        )),
+        "datacontenttype" if !text.contains('/') => Err(invalid_attribute(
+            name,
+            "a media type such as application/json",
+            found(),
+        )),
         _ => Ok(()),
     }
 }
 
 /// The specification forbids control characters and Unicode noncharacters.
 fn check_characters(name: &str, text: &str) -> Result<(), Error> {
-    let is_none =
-        |character: char| matches!(u32::from(character), 0xfdd0..=0xfdef) || u32::from(character) & 0xfffe == 0xfffe;
-    match text.chars().find(|character| character.is_control() || is_none(*character)) {
-        Some(character) => Err(invalid_attribute(name, "a text without control characters", format!("{character:?}"))),
+    let is_none = |character: char| {
+        matches!(u32::from(character), 0xfdd0..=0xfdef) || u32::from(character) & 0xfffe == 0xfffe
+    };
+    match text
+        .chars()
+        .find(|character| character.is_control() || is_none(*character))
+    {
+        Some(character) => Err(invalid_attribute(
+            name,
+            "a text without control characters",
+            format!("{character:?}"),
+        )),
         None => Ok(()),
     }
 }
 
 pub(crate) fn invalid_attribute(attribute: &str, expected: &'static str, found: String) -> Error {
-    Error::NotAnEvent { event: EVENT_PREFIX.to_owned(), attribute: attribute.to_owned(), expected, found }
+    Error::NotAnEvent {
+        event: EVENT_PREFIX.to_owned(),
+        attribute: attribute.to_owned(),
+        expected,
+        found,
+    }
 }
 
 const SHOWN_CHARACTERS_MAX: usize = 120;

@@ -29,7 +29,8 @@ use tokio::sync::{Notify, Semaphore};
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for room in the queue before the task shows that the rule is blocked.
 const CAPACITY_WAIT: Duration = Duration::from_secs(3);
-/// Longest retry delay for which an event stays in memory. An event with a longer delay goes to the retry topic.
+/// Longest retry delay for which an event stays in memory. An event with a longer delay goes to the
+/// retry topic.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Deliveries of one partition. They stop on drop.
@@ -63,7 +64,8 @@ struct Shared {
 /// Undelivered events.
 #[derive(Default)]
 struct State {
-    /// Set once the retry topic is loaded. Until then no event may be sent, because it could overtake a stored event.
+    /// Set once the retry topic is loaded. Until then no event may be sent, because it could
+    /// overtake a stored event.
     is_loaded: bool,
     queue: DeliveryQueue,
     retries: RetryQueue,
@@ -97,7 +99,8 @@ impl Dispatcher {
         self.shared.route.delivery.runtime.clock.now()
     }
 
-    /// Queues the events of a batch. An event whose subject has earlier events in the retry topic is stored there.
+    /// Queues the events of a batch. An event whose subject has earlier events in the retry topic
+    /// is stored there.
     ///
     /// # Errors
     /// The retry topic can't be written. The caller must push the whole batch again.
@@ -108,9 +111,14 @@ impl Dispatcher {
                 let mut state = self.shared.state.lock();
                 let held = state.blocked_by_stored(events, &stored);
                 if held.is_empty() {
-                    let new = events.iter().filter(|event| !stored.contains(&event.offset));
-                    let new: Vec<&Event> = new.filter(|event| !state.retries.contains(event.offset)).collect();
-                    new.into_iter().for_each(|event| state.queue.push(event.clone()));
+                    let new = events
+                        .iter()
+                        .filter(|event| !stored.contains(&event.offset));
+                    let new: Vec<&Event> = new
+                        .filter(|event| !state.retries.contains(event.offset))
+                        .collect();
+                    new.into_iter()
+                        .for_each(|event| state.queue.push(event.clone()));
                     break;
                 }
                 held
@@ -125,7 +133,8 @@ impl Dispatcher {
     /// Waits for room for another batch.
     ///
     /// # Errors
-    /// A retriable error if the queue stays full for a while, so that the task can report that and do other work.
+    /// A retriable error if the queue stays full for a while, so that the task can report that and
+    /// do other work.
     pub async fn wait_for_capacity(&self) -> Result<(), OperatorError> {
         let clock = &self.shared.route.delivery.runtime.clock;
         let room = async {
@@ -176,7 +185,9 @@ impl Dispatcher {
 
     /// Starts no more requests, and waits for the open ones.
     pub async fn stop(&self) {
-        self.tasks.stop_and_wait(STOP_MAX + Duration::from_secs(1)).await;
+        self.tasks
+            .stop_and_wait(STOP_MAX + Duration::from_secs(1))
+            .await;
     }
 }
 
@@ -191,14 +202,21 @@ impl State {
         self.is_loaded && self.queue.has_capacity() && self.retries.has_capacity()
     }
 
-    /// Returns the events that must go to the retry topic because it holds an earlier event of their subject. Later
-    /// events of that subject in the batch go there too, even if the earlier event is delivered in the meantime.
+    /// Returns the events that must go to the retry topic because it holds an earlier event of
+    /// their subject. Later events of that subject in the batch go there too, even if the earlier
+    /// event is delivered in the meantime.
     fn blocked_by_stored(&self, events: &[Event], stored: &HashSet<i64>) -> Vec<(Event, u32)> {
         let mut subjects: HashSet<&Bytes> = HashSet::new();
         let mut held = Vec::new();
-        for event in events.iter().filter(|event| !stored.contains(&event.offset)) {
-            let Some(subject) = &event.subject else { continue };
-            let is_held = self.retries.holds(Some(subject)) && !self.queue.has_subject(Some(subject));
+        for event in events
+            .iter()
+            .filter(|event| !stored.contains(&event.offset))
+        {
+            let Some(subject) = &event.subject else {
+                continue;
+            };
+            let is_held =
+                self.retries.holds(Some(subject)) && !self.queue.has_subject(Some(subject));
             if (is_held || subjects.contains(subject)) && !self.retries.contains(event.offset) {
                 subjects.insert(subject);
                 held.push((event.clone(), 0));
@@ -240,14 +258,23 @@ impl Shared {
     }
 
     /// Starts every event that may be sent now. Returns when the next one is due.
-    fn start_all<'a>(&'a self, in_flight: &mut FuturesUnordered<BoxFuture<'a, ()>>, now: Duration) -> Option<Duration> {
+    fn start_all<'a>(
+        &'a self,
+        in_flight: &mut FuturesUnordered<BoxFuture<'a, ()>>,
+        now: Duration,
+    ) -> Option<Duration> {
         let parallel = self.route.delivery.parallel();
         let mut state = self.state.lock();
         while let Some(event) = state.queue.start(parallel, now) {
             in_flight.push(self.deliver(event).boxed());
         }
-        // While new events wait, retries get only a few request slots, because a failing endpoint is often slow too.
-        let parallel_retries = if state.queue.is_empty() { parallel } else { (parallel / 4).max(1) };
+        // While new events wait, retries get only a few request slots, because a failing endpoint
+        // is often slow too.
+        let parallel_retries = if state.queue.is_empty() {
+            parallel
+        } else {
+            (parallel / 4).max(1)
+        };
         while let Some(event) = state.retries.start(now, parallel_retries) {
             in_flight.push(self.redeliver(event).boxed());
         }
@@ -256,8 +283,8 @@ impl Shared {
         times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
-    /// Posts one event until it is delivered, undeliverable or stored. If the rule stops first, the event stays in the
-    /// queue.
+    /// Posts one event until it is delivered, undeliverable or stored. If the rule stops first, the
+    /// event stays in the queue.
     async fn deliver(&self, event: Event) {
         let mut attempts = 0;
         let abandoned = loop {
@@ -268,7 +295,11 @@ impl Shared {
                 Some(Attempt::Retriable(reason, asked)) => (reason, asked),
                 None => return,
             };
-            let Some(wait) = self.route.delivery.retry_in(attempts, self.age(event.received), asked) else {
+            let Some(wait) =
+                self.route
+                    .delivery
+                    .retry_in(attempts, self.age(event.received), asked)
+            else {
                 break Some(exhausted_reason(attempts, &reason));
             };
             self.report_failure(reason);
@@ -296,7 +327,9 @@ impl Shared {
     /// Retries all events at once if the endpoint was unavailable before this delivery.
     fn wake(&self, state: &mut State) {
         if state.queue.is_down(self.route.delivery.parallel()) {
-            state.retries.wake(self.route.delivery.runtime.clock.elapsed());
+            state
+                .retries
+                .wake(self.route.delivery.runtime.clock.elapsed());
         }
     }
 

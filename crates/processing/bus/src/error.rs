@@ -49,14 +49,21 @@ pub enum Error {
     Spec { rule: String, problem: String },
     /// A field in the spec of a rule is invalid.
     #[error("rule {rule:?}: {field}: expected {expected}, found {found}")]
-    Field { rule: String, field: String, expected: String, found: String },
+    Field {
+        rule: String,
+        field: String,
+        expected: String,
+        found: String,
+    },
     /// A change of a rule would abandon events that wait for a retry.
     #[error(
         "rule {rule:?} has {events} events that wait for its HTTP target, and they would be lost with another input or with a topic as the target. Correct the URL first, or set retry.attempts to 1, which makes them dead letters; `millstream rule reset {rule} --to ...` drops them"
     )]
     Undelivered { rule: String, events: usize },
     /// A rule writes to its own input.
-    #[error("rule {rule:?} would read its own output: its {role} is its input {topic:?}; choose another topic")]
+    #[error(
+        "rule {rule:?} would read its own output: its {role} is its input {topic:?}; choose another topic"
+    )]
     Loop {
         rule: String,
         topic: String,
@@ -72,7 +79,10 @@ impl Error {
             millstream_pattern::Error::Json { problem, .. } => problem,
             other => other.to_string(),
         };
-        Self::Unreadable { event: EVENT_PREFIX.to_owned(), problem }
+        Self::Unreadable {
+            event: EVENT_PREFIX.to_owned(),
+            problem,
+        }
     }
 
     /// Adds the position of the event within its batch to the message.

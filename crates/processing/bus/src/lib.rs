@@ -1,11 +1,12 @@
-//! Event buses: CloudEvents stored in topics, and rules that send matching events to a topic or an HTTP endpoint.
+//! Event buses: CloudEvents stored in topics, and rules that send matching events to a topic or an
+//! HTTP endpoint.
 //!
 //! ```text
 //! HTTP -> cloud_event (validation) -> Buses: drop duplicates by (source, id) -> topic "bus.<name>", structured JSON
 //! topic "bus.<name>" or any JSON topic -> rule: pattern -> transform -> topic | HTTP with retries -> dead-letter topic
 //! ```
-//! A rule is a deployment of the task runtime, which manages its progress, error policy, dead letters and lifecycle.
-//! This crate accesses the log only through [`millstream_task::Topics`].
+//! A rule is a deployment of the task runtime, which manages its progress, error policy, dead
+//! letters and lifecycle. This crate accesses the log only through [`millstream_task::Topics`].
 
 mod buses;
 mod cloud_event;

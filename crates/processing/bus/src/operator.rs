@@ -43,8 +43,16 @@ impl Operator for RuleOperator {
     }
 
     fn begin_batch(&mut self, records: &Columns) -> usize {
-        let Some(transform) = &self.rule.transform else { return records.len() };
-        let largest = records.values.iter().flatten().map(<[u8]>::len).max().unwrap_or(0);
+        let Some(transform) = &self.rule.transform else {
+            return records.len();
+        };
+        let largest = records
+            .values
+            .iter()
+            .flatten()
+            .map(<[u8]>::len)
+            .max()
+            .unwrap_or(0);
         RESULTS_BYTES_MAX / transform.result_bytes_max(largest).max(1)
     }
 
@@ -53,32 +61,60 @@ impl Operator for RuleOperator {
             dispatch.wait_for_capacity().await?;
         }
         let mut matches = Output::default();
-        let (mut failures, mut deliveries) = (Vec::new(), Vec::new());
-        for ((at, found), place) in self.find_all(input).await?.into_iter().enumerate().zip(0u32..) {
+        let mut failures = Vec::new();
+        let mut deliveries = Vec::new();
+        for ((at, found), place) in self
+            .find_all(input)
+            .await?
+            .into_iter()
+            .enumerate()
+            .zip(0u32..)
+        {
             let found = match found {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(message) => {
-                    failures.push(Failure { input: place, message });
+                    failures.push(Failure {
+                        input: place,
+                        message,
+                    });
                     continue;
                 }
             };
             let Some(dispatch) = &self.dispatch else {
-                let (key, headers) = (input.keys.get(at), input.headers.get(at));
-                matches.records.push(input.timestamps[at], key, Some(&found.body), headers);
+                let key = input.keys.get(at);
+                let headers = input.headers.get(at);
+                matches
+                    .records
+                    .push(input.timestamps[at], key, Some(&found.body), headers);
                 matches.inputs.push(place);
                 continue;
             };
             let mut record = Columns::default();
             record.push_from(input, at);
-            let (Match { body, subject }, received) = (found, dispatch.now());
-            deliveries.push(Delivery { offset: input.offsets[at], subject, body, record, received });
+            let Match { body, subject } = found;
+            let received = dispatch.now();
+            deliveries.push(Delivery {
+                offset: input.offsets[at],
+                subject,
+                body,
+                record,
+                received,
+            });
         }
-        let Some(dispatch) = &self.dispatch else { return Ok(Outcome { outputs: vec![matches], failures }) };
+        let Some(dispatch) = &self.dispatch else {
+            return Ok(Outcome {
+                outputs: vec![matches],
+                failures,
+            });
+        };
         if !deliveries.is_empty() {
             dispatch.push(&deliveries).await?;
         }
-        Ok(Outcome { outputs: Vec::new(), failures })
+        Ok(Outcome {
+            outputs: Vec::new(),
+            failures,
+        })
     }
 
     fn has_advanced(&mut self) -> bool {
@@ -92,7 +128,10 @@ impl Operator for RuleOperator {
     }
 
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
-        self.dispatch.as_ref().map(Dispatcher::abandoned).unwrap_or_default()
+        self.dispatch
+            .as_ref()
+            .map(Dispatcher::abandoned)
+            .unwrap_or_default()
     }
 
     fn clear_abandoned(&mut self, count: usize) {
@@ -110,14 +149,26 @@ impl Operator for RuleOperator {
 }
 
 impl RuleOperator {
-    /// Matches each record on a compute thread, because a costly pattern must not hold up the I/O threads.
-    async fn find_all(&self, input: &Columns) -> Result<Vec<Result<Option<Match>, String>>, OperatorError> {
-        let (rule, clock) = (self.rule.clone(), self.runtime.clock.clone());
-        let (keys, values, len) = (input.keys.clone(), input.values.clone(), input.len());
+    /// Matches each record on a compute thread, because a costly pattern must not hold up the I/O
+    /// threads.
+    async fn find_all(
+        &self,
+        input: &Columns,
+    ) -> Result<Vec<Result<Option<Match>, String>>, OperatorError> {
+        let rule = self.rule.clone();
+        let clock = self.runtime.clock.clone();
+        let keys = input.keys.clone();
+        let values = input.values.clone();
+        let len = input.len();
         let found = self.runtime.compute.run(async move {
-            let (mut found, mut since) = (Vec::with_capacity(len), clock.elapsed());
+            let mut found = Vec::with_capacity(len);
+            let mut since = clock.elapsed();
             for at in 0..len {
-                found.push(values.get(at).map_or(Ok(None), |value| find(&rule, value, keys.get(at))));
+                found.push(
+                    values
+                        .get(at)
+                        .map_or(Ok(None), |value| find(&rule, value, keys.get(at))),
+                );
                 if clock.elapsed().saturating_sub(since) >= TIME_SLICE {
                     tokio::task::yield_now().await;
                     since = clock.elapsed();
@@ -127,7 +178,11 @@ impl RuleOperator {
         });
         found.await.map_err(|lost| {
             let is_stopping = self.runtime.tasks.shutdown().is_requested();
-            let kind = if is_stopping { ErrorKind::Unavailable } else { ErrorKind::Internal };
+            let kind = if is_stopping {
+                ErrorKind::Unavailable
+            } else {
+                ErrorKind::Internal
+            };
             OperatorError::new(kind, lost.to_string())
         })
     }
@@ -136,7 +191,11 @@ impl RuleOperator {
 /// Matches the value of a record. The error says why the value cannot be read.
 fn find(rule: &ValidatedRule, value: &[u8], key: Option<&[u8]>) -> Result<Option<Match>, String> {
     let event = Event::parse(value).map_err(|error| error.to_string())?;
-    if !rule.pattern.matches(&event).map_err(|error| error.to_string())? {
+    if !rule
+        .pattern
+        .matches(&event)
+        .map_err(|error| error.to_string())?
+    {
         return Ok(None);
     }
     let body = rule.body(value)?;
@@ -147,7 +206,8 @@ fn find(rule: &ValidatedRule, value: &[u8], key: Option<&[u8]>) -> Result<Option
     Ok(Some(Match { body, subject }))
 }
 
-/// Returns the source and subject of an event, or `None` if it has no subject. Such events need no order.
+/// Returns the source and subject of an event, or `None` if it has no subject. Such events need no
+/// order.
 fn subject(event: &Event) -> Option<Bytes> {
     let subject = event.text("subject")?;
     Some(format!("{}\n{subject}", event.text("source").unwrap_or_default()).into())

@@ -1,10 +1,11 @@
-//! Order of deliveries: events of one subject are sent one after another, and subjects do not wait for each other.
+//! Order of deliveries: events of one subject are sent one after another, and subjects do not wait
+//! for each other.
 //!
 //! ```text
 //! push -> (queued behind earlier events of its subject) -> ready, oldest first -> start -> finish, or stored for later
 //! ```
-//! An unavailable endpoint fails every event. To avoid using up the attempts of all queued events during an outage,
-//! new ones are started only now and then while nothing is delivered.
+//! An unavailable endpoint fails every event. To avoid using up the attempts of all queued events
+//! during an outage, new ones are started only now and then while nothing is delivered.
 
 use bytes::Bytes;
 use millstream_record::{Columns, Failure};
@@ -20,7 +21,8 @@ const BYTES_MAX: usize = 16 << 20;
 const OUT_OF_ORDER_MAX: usize = 10_000;
 /// Maximum number of concurrently retried events while others are delivered.
 const RETRYING_MAX: usize = 64;
-/// Minimum number of successive events whose first attempt fails before the endpoint counts as unavailable.
+/// Minimum number of successive events whose first attempt fails before the endpoint counts as
+/// unavailable.
 const FAILURES_MIN: usize = 8;
 /// Interval between new events while the endpoint is unavailable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -44,7 +46,8 @@ pub struct AbandonedEvent {
     /// Record with the event, with its offset in the input partition.
     pub record: Columns,
     pub reason: String,
-    /// Set if the event is in the retry topic, so that a restart need not read it from the input again.
+    /// Set if the event is in the retry topic, so that a restart need not read it from the input
+    /// again.
     pub is_stored: bool,
 }
 
@@ -78,7 +81,9 @@ pub struct DeliveryQueue {
 impl DeliveryQueue {
     /// Returns whether the queue has room for another event.
     pub fn has_capacity(&self) -> bool {
-        self.open.len() < EVENTS_MAX && self.bytes < BYTES_MAX && self.finished_out_of_order.len() < OUT_OF_ORDER_MAX
+        self.open.len() < EVENTS_MAX
+            && self.bytes < BYTES_MAX
+            && self.finished_out_of_order.len() < OUT_OF_ORDER_MAX
     }
 
     /// Queues an event behind those of its subject.
@@ -103,7 +108,8 @@ impl DeliveryQueue {
         subject.is_some_and(|subject| self.blocked.contains_key(subject))
     }
 
-    /// Removes and returns the next event to send, if `parallel` concurrent requests allow another one.
+    /// Removes and returns the next event to send, if `parallel` concurrent requests allow another
+    /// one.
     pub fn start(&mut self, parallel: usize, now: Duration) -> Option<Event> {
         let is_late = self.next_start(parallel).is_some_and(|at| at <= now);
         if self.in_flight - self.retrying.len() >= parallel
@@ -150,13 +156,19 @@ impl DeliveryQueue {
         self.failures = 0;
     }
 
-    /// Records that events of one subject are in the retry topic. Returns the later events of the subject, which must
-    /// be stored too, because they stay in order.
+    /// Records that events of one subject are in the retry topic. Returns the later events of the
+    /// subject, which must be stored too, because they stay in order.
     pub fn stored(&mut self, events: &[Event]) -> Vec<Event> {
         events.iter().for_each(|event| self.close(event));
-        let Some(subject) = events.first().and_then(|event| event.subject.as_ref()) else { return Vec::new() };
-        let later: Vec<Event> =
-            self.blocked.get_mut(subject).into_iter().flat_map(|blocked| blocked.drain(..)).collect();
+        let Some(subject) = events.first().and_then(|event| event.subject.as_ref()) else {
+            return Vec::new();
+        };
+        let later: Vec<Event> = self
+            .blocked
+            .get_mut(subject)
+            .into_iter()
+            .flat_map(|blocked| blocked.drain(..))
+            .collect();
         if later.is_empty() {
             self.blocked.remove(subject);
         }
@@ -173,15 +185,28 @@ impl DeliveryQueue {
     pub fn finish(&mut self, event: Event, abandoned: Option<String>) {
         self.in_flight -= 1;
         self.retrying.remove(&event.offset);
-        if let Some(blocked) = event.subject.as_ref().and_then(|subject| self.blocked.get_mut(subject)) {
+        if let Some(blocked) = event
+            .subject
+            .as_ref()
+            .and_then(|subject| self.blocked.get_mut(subject))
+        {
             match blocked.pop_front() {
                 Some(next) => drop(self.ready.insert(next.offset, next)),
-                None => drop(event.subject.as_ref().and_then(|subject| self.blocked.remove(subject))),
+                None => drop(
+                    event
+                        .subject
+                        .as_ref()
+                        .and_then(|subject| self.blocked.remove(subject)),
+                ),
             }
         }
         self.close(&event);
         match abandoned {
-            Some(reason) => self.abandon(AbandonedEvent { record: event.record, reason, is_stored: false }),
+            Some(reason) => self.abandon(AbandonedEvent {
+                record: event.record,
+                reason,
+                is_stored: false,
+            }),
             None => self.failures = 0,
         }
     }
@@ -192,7 +217,11 @@ impl DeliveryQueue {
         self.bytes -= event.bytes();
         self.finished_out_of_order.insert(event.offset);
         let first = self.open.first().copied().unwrap_or(i64::MAX);
-        while self.finished_out_of_order.first().is_some_and(|offset| *offset < first) {
+        while self
+            .finished_out_of_order
+            .first()
+            .is_some_and(|offset| *offset < first)
+        {
             self.finished_out_of_order.pop_first();
         }
     }
@@ -202,27 +231,39 @@ impl DeliveryQueue {
         self.abandoned.push(event);
     }
 
-    /// Returns the records that were given up, with the reasons. They stay until [`Self::forget`], without using room in
-    /// the queue.
+    /// Returns the records that were given up, with the reasons. They stay until [`Self::forget`],
+    /// without using room in the queue.
     pub fn abandoned(&self) -> (Columns, Vec<Failure>) {
-        let (mut records, mut failures) = (Columns::default(), Vec::new());
+        let mut records = Columns::default();
+        let mut failures = Vec::new();
         for (event, input) in self.abandoned.iter().zip(0..) {
             records.push_from(&event.record, 0);
-            failures.push(Failure { input, message: event.reason.clone() });
+            failures.push(Failure {
+                input,
+                message: event.reason.clone(),
+            });
         }
         (records, failures)
     }
 
-    /// Removes the first `count` events that were given up. Returns the offsets of those in the retry topic.
+    /// Removes the first `count` events that were given up. Returns the offsets of those in the
+    /// retry topic.
     pub fn forget(&mut self, count: usize) -> Vec<i64> {
-        let stored = self.abandoned.drain(..count).filter(|event| event.is_stored);
+        let stored = self
+            .abandoned
+            .drain(..count)
+            .filter(|event| event.is_stored);
         stored.map(|event| event.record.offsets[0]).collect()
     }
 
-    /// Returns the offset of the first event that is open, or given up and not yet removed. A restart reads again from
-    /// there.
+    /// Returns the offset of the first event that is open, or given up and not yet removed. A
+    /// restart reads again from there.
     pub fn first(&self) -> Option<i64> {
-        let abandoned = self.abandoned.iter().filter(|event| !event.is_stored).map(|event| event.record.offsets[0]);
+        let abandoned = self
+            .abandoned
+            .iter()
+            .filter(|event| !event.is_stored)
+            .map(|event| event.record.offsets[0]);
         abandoned.chain(self.open.first().copied()).min()
     }
 }

@@ -10,17 +10,28 @@ fn event(offset: i64, subject: &str) -> Event {
     let mut record = Columns::default();
     record.push(0, None, Some(b"body"), []);
     record.offsets = vec![offset];
-    Event { offset, subject, body: Bytes::from_static(b"body"), record, received: TimestampMs(0) }
+    Event {
+        offset,
+        subject,
+        body: Bytes::from_static(b"body"),
+        record,
+        received: TimestampMs(0),
+    }
 }
 
 fn queue(subjects: &[&str]) -> DeliveryQueue {
     let mut queue = DeliveryQueue::default();
-    subjects.iter().zip(0..).for_each(|(subject, offset)| queue.push(event(offset, subject)));
+    subjects
+        .iter()
+        .zip(0..)
+        .for_each(|(subject, offset)| queue.push(event(offset, subject)));
     queue
 }
 
 fn started(queue: &mut DeliveryQueue, parallel: usize) -> Vec<i64> {
-    std::iter::from_fn(|| queue.start(parallel, NOW)).map(|event| event.offset).collect()
+    std::iter::from_fn(|| queue.start(parallel, NOW))
+        .map(|event| event.offset)
+        .collect()
 }
 
 #[test]
@@ -38,7 +49,14 @@ fn a_failing_event_blocks_only_its_subject() {
     // A given-up event unblocks the next one of its subject, and stays until it is forgotten.
     queue.finish(event(0, "a"), Some("no".into()));
     assert!(!queue.is_retrying());
-    assert_eq!((started(&mut queue, 8), queue.first(), queue.abandoned().1.len()), (vec![1], Some(0), 1));
+    assert_eq!(
+        (
+            started(&mut queue, 8),
+            queue.first(),
+            queue.abandoned().1.len()
+        ),
+        (vec![1], Some(0), 1)
+    );
     queue.forget(1);
     assert_eq!(queue.first(), Some(1));
 }
@@ -56,7 +74,10 @@ fn an_outage_costs_few_events_their_attempts() {
     let probe = down.start(4, NOW + PROBE_INTERVAL).unwrap();
     assert!(down.start(4, NOW + PROBE_INTERVAL).is_none());
     down.finish(probe, None);
-    assert!(down.start(4, NOW).is_some(), "the endpoint is available again");
+    assert!(
+        down.start(4, NOW).is_some(),
+        "the endpoint is available again"
+    );
     // While other events are delivered, more events can be retried at the same time.
     let mut mixed = queue(&[""; 300]);
     let mut failed = 0;
@@ -77,14 +98,26 @@ fn later_events_of_a_stored_one_are_stored_too() {
     assert_eq!(started(&mut queue, 8), [0, 2, 4]);
     queue.retry(0);
     let later = queue.stored(&[event(0, "a")]);
-    assert_eq!((later.iter().map(|event| event.offset).collect::<Vec<_>>(), queue.first()), (vec![1, 3], Some(1)));
+    assert_eq!(
+        (
+            later.iter().map(|event| event.offset).collect::<Vec<_>>(),
+            queue.first()
+        ),
+        (vec![1, 3], Some(1))
+    );
     // An event that arrives in the meantime is stored last.
     queue.push(event(5, "a"));
     let last = queue.stored(&later);
-    assert_eq!((last.len(), queue.has_subject(last[0].subject.as_ref())), (1, true));
+    assert_eq!(
+        (last.len(), queue.has_subject(last[0].subject.as_ref())),
+        (1, true)
+    );
     assert!(queue.stored(&last).is_empty() && !queue.has_subject(last[0].subject.as_ref()));
     queue.move_to_retry_topic(0);
-    assert_eq!((queue.in_flight, queue.retrying.len(), queue.first()), (2, 0, Some(2)));
+    assert_eq!(
+        (queue.in_flight, queue.retrying.len(), queue.first()),
+        (2, 0, Some(2))
+    );
 }
 
 #[test]
@@ -121,7 +154,8 @@ proptest! {
         ends in proptest::collection::vec((0usize..8, 0u8..4), 400),
     ) {
         let mut queue = queue(&subjects.iter().map(String::as_str).collect::<Vec<_>>());
-        let (mut in_flight, mut sent): (Vec<Event>, Vec<i64>) = (Vec::new(), Vec::new());
+        let mut in_flight: Vec<Event> = Vec::new();
+        let mut sent: Vec<i64> = Vec::new();
         for (which, end) in ends {
             while let Some(event) = queue.start(3, NOW) {
                 prop_assert!(in_flight.iter().all(|other| other.subject.is_none() || other.subject != event.subject));

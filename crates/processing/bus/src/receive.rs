@@ -13,7 +13,8 @@ use std::fmt;
 
 /// Maximum number of events per request.
 pub const EVENTS_PER_REQUEST_MAX: usize = 10_000;
-/// Maximum size of an event in structured form: the default limit of a topic, minus some room for the record around it.
+/// Maximum size of an event in structured form: the default limit of a topic, minus some room for
+/// the record around it.
 pub const EVENT_BYTES_MAX: usize = 1_000_000;
 
 const STRUCTURED: &str = "application/cloudevents+json";
@@ -50,11 +51,16 @@ impl<'de> Deserialize<'de> for Fields {
 /// Parses the events of a request. `headers` have lower-case names.
 ///
 /// # Errors
-/// [`Error::NotAnEvent`] names the attribute; [`Error::Unreadable`]; [`Error::NoEvent`]; [`Error::Json`];
-/// [`Error::TooLarge`].
+/// [`Error::NotAnEvent`] names the attribute; [`Error::Unreadable`]; [`Error::NoEvent`];
+/// [`Error::Json`]; [`Error::TooLarge`].
 pub fn receive(headers: &[(String, String)], body: &[u8]) -> Result<Vec<CloudEvent>, Error> {
     let content_type = header(headers, "content-type").unwrap_or("");
-    let media_type = content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase();
+    let media_type = content_type
+        .split(';')
+        .next()
+        .unwrap_or("")
+        .trim()
+        .to_ascii_lowercase();
     let events = match media_type.as_str() {
         STRUCTURED => vec![structured(&json::<Box<RawValue>>(body)?)?],
         BATCH => batch(body)?,
@@ -64,34 +70,63 @@ pub fn receive(headers: &[(String, String)], body: &[u8]) -> Result<Vec<CloudEve
         {
             vec![binary(headers, content_type, body)?]
         }
-        _ => return Err(Error::NoEvent { content_type: content_type.to_owned() }),
+        _ => {
+            return Err(Error::NoEvent {
+                content_type: content_type.to_owned(),
+            });
+        }
     };
     for (place, event) in events.iter().enumerate() {
         let found = event.to_json().len();
         if found > EVENT_BYTES_MAX {
             let what = format!("event {} (id {:?})", place + 1, event.id());
-            return Err(Error::TooLarge { what, found, limit: EVENT_BYTES_MAX, unit: "bytes" });
+            return Err(Error::TooLarge {
+                what,
+                found,
+                limit: EVENT_BYTES_MAX,
+                unit: "bytes",
+            });
         }
-        event.check_readable().map_err(|error| if media_type == BATCH { error.within_batch(place) } else { error })?;
+        event.check_readable().map_err(|error| {
+            if media_type == BATCH {
+                error.within_batch(place)
+            } else {
+                error
+            }
+        })?;
     }
     Ok(events)
 }
 
 fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    headers.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    headers
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .map(|(_, value)| value.as_str())
 }
 
 fn json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(body).map_err(|error| Error::Json { problem: error.to_string() })
+    serde_json::from_slice(body).map_err(|error| Error::Json {
+        problem: error.to_string(),
+    })
 }
 
 fn structured(value: &RawValue) -> Result<CloudEvent, Error> {
     let Fields(fields) = match serde_json::from_str(value.get()) {
         Ok(fields) => fields,
         Err(error) if value.get().starts_with('{') => {
-            return Err(Error::Unreadable { event: EVENT_PREFIX.to_owned(), problem: error.to_string() });
+            return Err(Error::Unreadable {
+                event: EVENT_PREFIX.to_owned(),
+                problem: error.to_string(),
+            });
         }
-        Err(_) => return Err(invalid_attribute("event", "a JSON object", truncate(value.get()))),
+        Err(_) => {
+            return Err(invalid_attribute(
+                "event",
+                "a JSON object",
+                truncate(value.get()),
+            ));
+        }
     };
     CloudEvent::from_fields(fields)
 }
@@ -102,17 +137,33 @@ fn batch(body: &[u8]) -> Result<Vec<CloudEvent>, Error> {
         .map_err(|_| invalid_attribute("batch", "a JSON array of events", truncate(whole.get())))?;
     if values.len() > EVENTS_PER_REQUEST_MAX {
         let what = "the batch".to_owned();
-        return Err(Error::TooLarge { what, found: values.len(), limit: EVENTS_PER_REQUEST_MAX, unit: "events" });
+        return Err(Error::TooLarge {
+            what,
+            found: values.len(),
+            limit: EVENTS_PER_REQUEST_MAX,
+            unit: "events",
+        });
     }
-    let one = |(place, value): (usize, Box<RawValue>)| structured(&value).map_err(|error| error.within_batch(place));
+    let one = |(place, value): (usize, Box<RawValue>)| {
+        structured(&value).map_err(|error| error.within_batch(place))
+    };
     values.into_iter().enumerate().map(one).collect()
 }
 
-fn binary(headers: &[(String, String)], content_type: &str, body: &[u8]) -> Result<CloudEvent, Error> {
+fn binary(
+    headers: &[(String, String)],
+    content_type: &str,
+    body: &[u8],
+) -> Result<CloudEvent, Error> {
     let mut attributes = BTreeMap::new();
     for (name, value) in headers {
-        let Some(name) = name.strip_prefix(PREFIX) else { continue };
-        if attributes.insert(name.to_owned(), Value::from(decode_header(name, value)?)).is_some() {
+        let Some(name) = name.strip_prefix(PREFIX) else {
+            continue;
+        };
+        if attributes
+            .insert(name.to_owned(), Value::from(decode_header(name, value)?))
+            .is_some()
+        {
             return Err(invalid_attribute(name, "one header", "several".into()));
         }
     }
@@ -125,34 +176,49 @@ fn binary(headers: &[(String, String)], content_type: &str, body: &[u8]) -> Resu
 /// Decodes the value of a header, which can be percent-encoded, quoted or plain.
 fn decode_header(name: &str, value: &str) -> Result<String, Error> {
     let value = value.trim();
-    let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
+    let value = value
+        .strip_prefix('"')
+        .and_then(|value| value.strip_suffix('"'))
+        .unwrap_or(value);
     match percent_decode_str(value).decode_utf8() {
         Ok(text) => Ok(text.into_owned()),
-        Err(_) => Err(invalid_attribute(name, "UTF-8, percent-encoded where it is not ASCII", format!("{value:?}"))),
+        Err(_) => Err(invalid_attribute(
+            name,
+            "UTF-8, percent-encoded where it is not ASCII",
+            format!("{value:?}"),
+        )),
     }
 }
 
-/// Converts a body to data: JSON stays as it is, text becomes a string, and anything else is base64-encoded.
+/// Converts a body to data: JSON stays as it is, text becomes a string, and anything else is
+/// base64-encoded.
 fn data(content_type: &str, body: &[u8]) -> Result<Data, Error> {
     if body.is_empty() {
         return Ok(Data::None);
     }
-    let media_type = content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase();
+    let media_type = content_type
+        .split(';')
+        .next()
+        .unwrap_or("")
+        .trim()
+        .to_ascii_lowercase();
     let is_json = media_type.ends_with("/json") || media_type.ends_with("+json");
     let parsed = || serde_json::from_slice::<Box<RawValue>>(body);
     if is_json {
-        return parsed()
-            .map(Data::Json)
-            .map_err(|error| invalid_attribute("data", "JSON, as the content type says", error.to_string()));
+        return parsed().map(Data::Json).map_err(|error| {
+            invalid_attribute("data", "JSON, as the content type says", error.to_string())
+        });
     }
-    // The specification treats data without a content type as JSON, so it is used as such if it is valid.
+    // The specification treats data without a content type as JSON, so it is used as such if it is
+    // valid.
     if let (true, Ok(json)) = (media_type.is_empty(), parsed()) {
         return Ok(Data::Json(json));
     }
     match std::str::from_utf8(body) {
         Ok(text) if media_type.starts_with("text/") => {
-            let json =
-                serde_json::value::to_raw_value(text).map_err(|error| Error::Json { problem: error.to_string() })?;
+            let json = serde_json::value::to_raw_value(text).map_err(|error| Error::Json {
+                problem: error.to_string(),
+            })?;
             Ok(Data::Json(json))
         }
         _ => Ok(Data::Base64(STANDARD.encode(body))),

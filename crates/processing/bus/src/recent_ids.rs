@@ -24,7 +24,12 @@ pub struct RecentIds {
 
 impl RecentIds {
     pub const fn new(limits: Limits) -> Self {
-        Self { limits, at: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }
+        Self {
+            limits,
+            at: BTreeMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+        }
     }
 
     /// Combines id and source, because an id is unique only within its source.
@@ -33,7 +38,9 @@ impl RecentIds {
     }
 
     pub fn contains(&self, identity: &str, now: i64) -> bool {
-        self.at.get(identity).is_some_and(|at| now.saturating_sub(*at) <= self.limits.window_ms)
+        self.at
+            .get(identity)
+            .is_some_and(|at| now.saturating_sub(*at) <= self.limits.window_ms)
     }
 
     /// Remembers an event that was accepted at `at`, and removes those that exceed the limits.
@@ -61,7 +68,11 @@ mod tests {
     use super::*;
 
     fn seen(window_ms: i64, ids: usize, bytes: usize) -> RecentIds {
-        RecentIds::new(Limits { window_ms, ids, bytes })
+        RecentIds::new(Limits {
+            window_ms,
+            ids,
+            bytes,
+        })
     }
 
     #[test]
@@ -79,11 +90,21 @@ mod tests {
     #[test]
     fn the_oldest_ids_are_evicted_at_the_limits() {
         let mut many = seen(100, 2, 1_000);
-        ["a", "b", "c"].into_iter().for_each(|id| many.insert(id.into(), 0));
-        assert_eq!(["a", "b", "c"].map(|id| many.contains(id, 0)), [false, true, true]);
+        ["a", "b", "c"]
+            .into_iter()
+            .for_each(|id| many.insert(id.into(), 0));
+        assert_eq!(
+            ["a", "b", "c"].map(|id| many.contains(id, 0)),
+            [false, true, true]
+        );
         let mut long = seen(100, 10, 5);
-        ["aaa", "bb", "c"].into_iter().for_each(|id| long.insert(id.into(), 0));
-        assert_eq!((long.contains("aaa", 0), long.contains("bb", 0), long.bytes), (false, true, 3));
+        ["aaa", "bb", "c"]
+            .into_iter()
+            .for_each(|id| long.insert(id.into(), 0));
+        assert_eq!(
+            (long.contains("aaa", 0), long.contains("bb", 0), long.bytes),
+            (false, true, 3)
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Schedule of the stored events of one partition. Their records are in the retry topic, so each event needs little
-//! memory here.
+//! Schedule of the stored events of one partition. Their records are in the retry topic, so each
+//! event needs little memory here.
 //!
 //! ```text
 //! push -> (behind earlier events of its subject) -> waits until it is due -> start -> retry | finish
@@ -10,8 +10,8 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-/// Maximum number of stored events of one partition. Beyond it, the rule reads no further until some are delivered or
-/// given up.
+/// Maximum number of stored events of one partition. Beyond it, the rule reads no further until
+/// some are delivered or given up.
 const EVENTS_MAX: usize = 100_000;
 
 /// Stored events that are neither delivered nor given up. Times are those of the monotonic clock.
@@ -81,12 +81,17 @@ impl RetryQueue {
         self.events.insert(event.offset, event.clone());
     }
 
-    /// Removes a started event that was delivered or given up. The next event of its subject is due at once.
+    /// Removes a started event that was delivered or given up. The next event of its subject is due
+    /// at once.
     pub fn finish(&mut self, event: &StoredEvent, now: Duration) {
         self.in_flight -= 1;
         self.events.remove(&event.offset);
-        let Some(subject) = &event.subject else { return };
-        let Some(offsets) = self.subjects.get_mut(subject) else { return };
+        let Some(subject) = &event.subject else {
+            return;
+        };
+        let Some(offsets) = self.subjects.get_mut(subject) else {
+            return;
+        };
         offsets.remove(&event.offset);
         match offsets.first() {
             Some(next) => drop(self.due.insert((now, *next))),
@@ -96,7 +101,10 @@ impl RetryQueue {
 
     /// Makes all waiting events due, because the endpoint is available again.
     pub fn wake(&mut self, now: Duration) {
-        self.due = std::mem::take(&mut self.due).into_iter().map(|(at, offset)| (at.min(now), offset)).collect();
+        self.due = std::mem::take(&mut self.due)
+            .into_iter()
+            .map(|(at, offset)| (at.min(now), offset))
+            .collect();
     }
 }
 
@@ -109,11 +117,19 @@ mod tests {
 
     fn event(offset: i64, subject: &'static str) -> StoredEvent {
         let subject = (!subject.is_empty()).then(|| Bytes::from_static(subject.as_bytes()));
-        StoredEvent { offset, at: Offset(0), subject, received: TimestampMs(0), attempts: 1 }
+        StoredEvent {
+            offset,
+            at: Offset(0),
+            subject,
+            received: TimestampMs(0),
+            attempts: 1,
+        }
     }
 
     fn started(queue: &mut RetryQueue, now: Duration) -> Vec<i64> {
-        std::iter::from_fn(|| queue.start(now, 8)).map(|event| event.offset).collect()
+        std::iter::from_fn(|| queue.start(now, 8))
+            .map(|event| event.offset)
+            .collect()
     }
 
     #[test]
@@ -122,24 +138,40 @@ mod tests {
         [event(1, "a"), event(2, "a"), event(3, ""), event(4, "")]
             .into_iter()
             .for_each(|event| queue.push(event, S(5)));
-        assert_eq!((started(&mut queue, S(4)), queue.next_due()), (vec![], Some(S(5))));
+        assert_eq!(
+            (started(&mut queue, S(4)), queue.next_due()),
+            (vec![], Some(S(5)))
+        );
         assert_eq!(started(&mut queue, S(5)), [1, 3, 4]);
         queue.retry(&event(1, "a"), S(9));
         queue.finish(&event(3, ""), S(6));
-        assert_eq!(started(&mut queue, S(8)), [0; 0], "the second event waits for the first one");
+        assert_eq!(
+            started(&mut queue, S(8)),
+            [0; 0],
+            "the second event waits for the first one"
+        );
         assert_eq!(started(&mut queue, S(9)), [1]);
         queue.finish(&event(1, "a"), S(9));
         assert_eq!(started(&mut queue, S(9)), [2]);
-        assert!(queue.holds(Some(&"a".into())) && !queue.holds(Some(&"b".into())) && !queue.holds(None));
+        assert!(
+            queue.holds(Some(&"a".into())) && !queue.holds(Some(&"b".into())) && !queue.holds(None)
+        );
         queue.finish(&event(2, "a"), S(9));
         queue.finish(&event(4, ""), S(9));
-        assert!(queue.is_empty() && queue.subjects.is_empty() && queue.due.is_empty() && queue.in_flight == 0);
+        assert!(
+            queue.is_empty()
+                && queue.subjects.is_empty()
+                && queue.due.is_empty()
+                && queue.in_flight == 0
+        );
     }
 
     #[test]
     fn an_available_endpoint_gets_all_events_at_once() {
         let mut queue = RetryQueue::default();
-        [event(1, ""), event(2, "")].into_iter().for_each(|event| queue.push(event, S(600)));
+        [event(1, ""), event(2, "")]
+            .into_iter()
+            .for_each(|event| queue.push(event, S(600)));
         queue.wake(S(7));
         assert_eq!(started(&mut queue, S(7)), [1, 2]);
     }

@@ -1,5 +1,6 @@
-//! Internal compacted topic with the events that HTTP targets did not accept at first. Retries last for hours, so these
-//! events must survive restarts, and must not keep the rule from committing its progress.
+//! Internal compacted topic with the events that HTTP targets did not accept at first. Retries last
+//! for hours, so these events must survive restarts, and must not keep the rule from committing its
+//! progress.
 //!
 //! ```text
 //! key "<rule>/<topic id>-<partition>/<offset>"            the event's record; deleted once it is delivered or given up
@@ -74,81 +75,162 @@ impl RulePartition {
 
 impl RetryTopic {
     pub fn new(runtime: Runtime, topics: Arc<dyn Topics>) -> Self {
-        Self { runtime, topics, index: Mutex::default() }
+        Self {
+            runtime,
+            topics,
+            index: Mutex::default(),
+        }
     }
 
     /// Returns the stored events of an input partition, in the order of their offsets.
     pub async fn load(&self, owner: &RulePartition) -> Result<Vec<StoredEvent>, Error> {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
-        Ok(index.events.get(&owner.0).into_iter().flat_map(|events| events.values().cloned()).collect())
+        Ok(index
+            .events
+            .get(&owner.0)
+            .into_iter()
+            .flat_map(|events| events.values().cloned())
+            .collect())
     }
 
     /// Returns the number of stored events of a rule that belong to none of these owners.
-    pub async fn count_outside(&self, rule: &str, owners: &[RulePartition]) -> Result<usize, Error> {
+    pub async fn count_outside(
+        &self,
+        rule: &str,
+        owners: &[RulePartition],
+    ) -> Result<usize, Error> {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
         let prefix = format!("{rule}/");
-        let is_outside = |owner: &str| owner.starts_with(&prefix) && owners.iter().all(|one| one.0 != owner);
-        Ok(index.events.iter().filter(|(owner, _)| is_outside(owner)).map(|(_, events)| events.len()).sum())
+        let is_outside =
+            |owner: &str| owner.starts_with(&prefix) && owners.iter().all(|one| one.0 != owner);
+        Ok(index
+            .events
+            .iter()
+            .filter(|(owner, _)| is_outside(owner))
+            .map(|(_, events)| events.len())
+            .sum())
     }
 
     /// Stores events. Storing an event again replaces it.
-    pub async fn store(&self, owner: &RulePartition, events: &[(Event, u32)]) -> Result<Vec<StoredEvent>, Error> {
+    pub async fn store(
+        &self,
+        owner: &RulePartition,
+        events: &[(Event, u32)],
+    ) -> Result<Vec<StoredEvent>, Error> {
         let partition = self.partition().await?;
-        let (mut stored, mut records) = (Vec::with_capacity(events.len()), Columns::default());
+        let mut stored = Vec::with_capacity(events.len());
+        let mut records = Columns::default();
         let mut first = 0;
         for (place, (event, attempts)) in events.iter().enumerate() {
             self.push(&mut records, owner, event, *attempts);
             let is_last = place + 1 == events.len();
-            if is_last || records.payload_bytes() >= APPEND_BYTES || records.len() >= APPEND_RECORDS {
-                let base = self.topics.append(partition, &std::mem::take(&mut records)).await?;
+            if is_last || records.payload_bytes() >= APPEND_BYTES || records.len() >= APPEND_RECORDS
+            {
+                let base = self
+                    .topics
+                    .append(partition, &std::mem::take(&mut records))
+                    .await?;
                 // Each event has two records: itself and its number of attempts.
-                stored.extend(events[first..=place].iter().zip(0i64..).map(|((event, attempts), at)| StoredEvent {
-                    offset: event.offset,
-                    at: base + 2 * at,
-                    subject: event.subject.clone(),
-                    received: event.received,
-                    attempts: *attempts,
-                }));
+                stored.extend(events[first..=place].iter().zip(0i64..).map(
+                    |((event, attempts), at)| StoredEvent {
+                        offset: event.offset,
+                        at: base + 2 * at,
+                        subject: event.subject.clone(),
+                        received: event.received,
+                        attempts: *attempts,
+                    },
+                ));
                 first = place + 1;
             }
         }
         Ok(stored)
     }
 
-    fn push(&self, records: &mut Columns, RulePartition(owner): &RulePartition, event: &Event, attempts: u32) {
-        let (record, received) = (&event.record, event.received.0.to_string());
-        let own =
-            [(RECEIVED, Some(received.as_bytes())), (SUBJECT, event.subject.as_deref()), (KEY, record.keys.get(0))];
-        let headers = own.into_iter().filter(|(_, value)| value.is_some()).chain(record.headers.get(0));
+    fn push(
+        &self,
+        records: &mut Columns,
+        RulePartition(owner): &RulePartition,
+        event: &Event,
+        attempts: u32,
+    ) {
+        let record = &event.record;
+        let received = event.received.0.to_string();
+        let own = [
+            (RECEIVED, Some(received.as_bytes())),
+            (SUBJECT, event.subject.as_deref()),
+            (KEY, record.keys.get(0)),
+        ];
+        let headers = own
+            .into_iter()
+            .filter(|(_, value)| value.is_some())
+            .chain(record.headers.get(0));
         let key = format!("{owner}/{}", event.offset);
-        records.push(self.runtime.clock.now().0, Some(key.as_bytes()), record.values.get(0), headers);
+        records.push(
+            self.runtime.clock.now().0,
+            Some(key.as_bytes()),
+            record.values.get(0),
+            headers,
+        );
         self.push_attempts(records, &key, attempts);
     }
 
     fn push_attempts(&self, records: &mut Columns, key: &str, attempts: u32) {
-        let (key, value) = (format!("{key}{ATTEMPTS}"), attempts.to_string());
-        records.push(self.runtime.clock.now().0, Some(key.as_bytes()), Some(value.as_bytes()), []);
+        let key = format!("{key}{ATTEMPTS}");
+        let value = attempts.to_string();
+        records.push(
+            self.runtime.clock.now().0,
+            Some(key.as_bytes()),
+            Some(value.as_bytes()),
+            [],
+        );
     }
 
     /// Stores the number of attempts of a stored event.
-    pub async fn count(&self, owner: &RulePartition, offset: i64, attempts: u32) -> Result<(), Error> {
+    pub async fn count(
+        &self,
+        owner: &RulePartition,
+        offset: i64,
+        attempts: u32,
+    ) -> Result<(), Error> {
         let mut records = Columns::default();
         self.push_attempts(&mut records, &format!("{}/{offset}", owner.0), attempts);
-        self.topics.append(self.partition().await?, &records).await.map(|_| ())
+        self.topics
+            .append(self.partition().await?, &records)
+            .await
+            .map(|_| ())
     }
 
-    /// Returns the record of a stored event as it is in the input partition, or `None` if the topic has lost it.
+    /// Returns the record of a stored event as it is in the input partition, or `None` if the topic
+    /// has lost it.
     pub async fn read(&self, stored: &StoredEvent) -> Result<Option<Columns>, Error> {
-        let fetched = self.topics.read(self.partition().await?, stored.at, 1).await?;
+        let fetched = self
+            .topics
+            .read(self.partition().await?, stored.at, 1)
+            .await?;
         let mut records = Columns::default();
         for batch in batches(fetched)? {
-            records.append_batch(&batch, stored.at, &Limits::default()).map_err(unreadable)?;
+            records
+                .append_batch(&batch, stored.at, &Limits::default())
+                .map_err(unreadable)?;
         }
-        let Some(at) = records.offsets.iter().position(|offset| *offset == stored.at.0) else { return Ok(None) };
-        let key = records.headers.get(at).find(|(name, _)| *name == KEY).and_then(|(_, key)| key);
-        let headers = records.headers.get(at).filter(|(name, _)| !OWN_HEADERS.contains(name));
+        let Some(at) = records
+            .offsets
+            .iter()
+            .position(|offset| *offset == stored.at.0)
+        else {
+            return Ok(None);
+        };
+        let key = records
+            .headers
+            .get(at)
+            .find(|(name, _)| *name == KEY)
+            .and_then(|(_, key)| key);
+        let headers = records
+            .headers
+            .get(at)
+            .filter(|(name, _)| !OWN_HEADERS.contains(name));
         let mut record = Columns::default();
         record.push(records.timestamps[at], key, records.values.get(at), headers);
         record.offsets = vec![stored.offset];
@@ -157,7 +239,13 @@ impl RetryTopic {
 
     /// Deletes stored events of an input partition.
     pub async fn remove(&self, owner: &RulePartition, offsets: &[i64]) -> Result<(), Error> {
-        self.delete(offsets.iter().map(|offset| format!("{}/{offset}", owner.0)).collect()).await
+        self.delete(
+            offsets
+                .iter()
+                .map(|offset| format!("{}/{offset}", owner.0))
+                .collect(),
+        )
+        .await
     }
 
     /// Deletes all stored events of a rule.
@@ -165,19 +253,27 @@ impl RetryTopic {
         let mut index = self.index.lock().await;
         self.catch_up(&mut index).await?;
         let prefix = format!("{rule}/");
-        let owned = index.events.iter().filter(|(owner, _)| owner.starts_with(&prefix));
-        let keys = owned.flat_map(|(owner, events)| events.keys().map(move |offset| format!("{owner}/{offset}")));
+        let owned = index
+            .events
+            .iter()
+            .filter(|(owner, _)| owner.starts_with(&prefix));
+        let keys = owned.flat_map(|(owner, events)| {
+            events.keys().map(move |offset| format!("{owner}/{offset}"))
+        });
         self.delete(keys.collect()).await
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), Error> {
         for keys in keys.chunks(APPEND_RECORDS) {
-            let (mut records, now) = (Columns::default(), self.runtime.clock.now().0);
+            let mut records = Columns::default();
+            let now = self.runtime.clock.now().0;
             for key in keys {
                 records.push(now, Some(key.as_bytes()), None, []);
                 records.push(now, Some(format!("{key}{ATTEMPTS}").as_bytes()), None, []);
             }
-            self.topics.append(self.partition().await?, &records).await?;
+            self.topics
+                .append(self.partition().await?, &records)
+                .await?;
         }
         Ok(())
     }
@@ -188,34 +284,64 @@ impl RetryTopic {
             Some(topic) => topic,
             None => self.create().await?,
         };
-        let none = || Error::new(ErrorKind::Internal, format!("{RETRY_TOPIC} has no partition"));
+        let none = || {
+            Error::new(
+                ErrorKind::Internal,
+                format!("{RETRY_TOPIC} has no partition"),
+            )
+        };
         topic.topic_partitions().next().ok_or_else(none)
     }
 
     async fn create(&self) -> Result<TopicView, Error> {
         // Events may come from topics with larger records than the default limit.
-        let configs = [("cleanup.policy", "compact".to_owned()), ("max.message.bytes", i32::MAX.to_string())];
-        let configs = configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        let configs = [
+            ("cleanup.policy", "compact".to_owned()),
+            ("max.message.bytes", i32::MAX.to_string()),
+        ];
+        let configs = configs
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
         match self.topics.create(RETRY_TOPIC, 1, &configs).await {
-            Err(error) if error.kind == ErrorKind::Conflict => self.topics.topic(RETRY_TOPIC).ok_or(error),
+            Err(error) if error.kind == ErrorKind::Conflict => {
+                self.topics.topic(RETRY_TOPIC).ok_or(error)
+            }
             created => created,
         }
     }
 
-    /// Reads the new records of the topic into the index. Does nothing while the topic does not exist.
+    /// Reads the new records of the topic into the index. Does nothing while the topic does not
+    /// exist.
     async fn catch_up(&self, index: &mut Index) -> Result<(), Error> {
-        let partition = self.topics.topic(RETRY_TOPIC).and_then(|topic| topic.topic_partitions().next());
+        let partition = self
+            .topics
+            .topic(RETRY_TOPIC)
+            .and_then(|topic| topic.topic_partitions().next());
         if index.partition != partition {
-            *index = Index { partition, ..Index::default() };
+            *index = Index {
+                partition,
+                ..Index::default()
+            };
         }
-        let Some(partition) = partition else { return Ok(()) };
-        index.read_to = index.read_to.max(self.topics.bounds(partition).await?.log_start);
+        let Some(partition) = partition else {
+            return Ok(());
+        };
+        index.read_to = index
+            .read_to
+            .max(self.topics.bounds(partition).await?.log_start);
         loop {
-            let (before, fetched) = (index.read_to, self.topics.read(partition, index.read_to, READ_BYTES_MAX).await?);
+            let before = index.read_to;
+            let fetched = self
+                .topics
+                .read(partition, index.read_to, READ_BYTES_MAX)
+                .await?;
             for batch in batches(fetched)? {
                 let mut records = Columns::default();
                 if !batch.is_control() {
-                    records.append_batch(&batch, index.read_to, &Limits::default()).map_err(unreadable)?;
+                    records
+                        .append_batch(&batch, index.read_to, &Limits::default())
+                        .map_err(unreadable)?;
                 }
                 (0..records.len()).for_each(|at| index.replay(&records, at));
                 index.read_to = index.read_to.max(batch.next_offset());
@@ -230,9 +356,15 @@ impl RetryTopic {
 impl Index {
     fn replay(&mut self, records: &Columns, at: usize) {
         let key = String::from_utf8_lossy(records.keys.get(at).unwrap_or_default());
-        let (key, is_attempts) = key.strip_suffix(ATTEMPTS).map_or((&*key, false), |key| (key, true));
-        let Some((owner, offset)) = key.rsplit_once('/') else { return };
-        let Ok(offset) = offset.parse::<i64>() else { return };
+        let (key, is_attempts) = key
+            .strip_suffix(ATTEMPTS)
+            .map_or((&*key, false), |key| (key, true));
+        let Some((owner, offset)) = key.rsplit_once('/') else {
+            return;
+        };
+        let Ok(offset) = offset.parse::<i64>() else {
+            return;
+        };
         let events = self.events.entry(owner.to_owned()).or_default();
         let value = records.values.get(at);
         let number = |bytes: Option<&[u8]>| std::str::from_utf8(bytes?).ok()?.parse::<i64>().ok();
@@ -241,16 +373,33 @@ impl Index {
             (true, None) => {}
             (true, Some(_)) => {
                 if let Some(stored) = events.get_mut(&offset) {
-                    stored.attempts = number(value).and_then(|count| count.try_into().ok()).unwrap_or(stored.attempts);
+                    stored.attempts = number(value)
+                        .and_then(|count| count.try_into().ok())
+                        .unwrap_or(stored.attempts);
                 }
             }
             (false, Some(_)) => {
-                let header =
-                    |name| records.headers.get(at).find(|(found, _)| *found == name).and_then(|(_, value)| value);
-                let received = TimestampMs(number(header(RECEIVED)).unwrap_or(records.timestamps[at]));
+                let header = |name| {
+                    records
+                        .headers
+                        .get(at)
+                        .find(|(found, _)| *found == name)
+                        .and_then(|(_, value)| value)
+                };
+                let received =
+                    TimestampMs(number(header(RECEIVED)).unwrap_or(records.timestamps[at]));
                 let subject = header(SUBJECT).map(bytes::Bytes::copy_from_slice);
                 let at = Offset(records.offsets[at]);
-                events.insert(offset, StoredEvent { offset, at, subject, received, attempts: 0 });
+                events.insert(
+                    offset,
+                    StoredEvent {
+                        offset,
+                        at,
+                        subject,
+                        received,
+                        attempts: 0,
+                    },
+                );
             }
         }
         if events.is_empty() {
@@ -260,10 +409,17 @@ impl Index {
 }
 
 fn batches(fetched: Fetched) -> Result<Vec<Batch>, Error> {
-    let batches = fetched.batches.into_iter().map(split).collect::<Result<Vec<_>, _>>();
+    let batches = fetched
+        .batches
+        .into_iter()
+        .map(split)
+        .collect::<Result<Vec<_>, _>>();
     Ok(batches.map_err(unreadable)?.concat())
 }
 
 fn unreadable(error: millstream_record::Error) -> Error {
-    Error::new(ErrorKind::Corrupt, format!("{RETRY_TOPIC} can't be read: {error}"))
+    Error::new(
+        ErrorKind::Corrupt,
+        format!("{RETRY_TOPIC} can't be read: {error}"),
+    )
 }

@@ -11,8 +11,8 @@ use millstream_pattern::{Event, Matcher};
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind, Operator, Plan,
-    TopicView, Topics,
+    Deployment, DeploymentKey, DeploymentKind, Error as TaskError, ErrorPolicy, Guarantee, Kind,
+    Operator, Plan, TopicView, Topics,
 };
 use serde_json::Value;
 use std::sync::Arc;
@@ -36,21 +36,32 @@ impl Rules {
     #[must_use]
     pub fn new(runtime: Runtime, topics: Arc<dyn Topics>, environment: Environment) -> Self {
         let retries = Arc::new(RetryTopic::new(runtime.clone(), topics.clone()));
-        Self { runtime, topics, retries, environment }
+        Self {
+            runtime,
+            topics,
+            retries,
+            environment,
+        }
     }
 
     /// Resolves the secrets of an endpoint.
     fn resolved(&self, rule: &str, http: &Http) -> Result<(Http, Secrets), TaskError> {
         let named = serde_json::to_value(http).map_err(|error| unreadable(rule, &error))?;
         let (resolved, secrets) = secret::resolve(&named, &[], &self.environment)?;
-        let http: Http = serde_json::from_value(resolved).map_err(|error| unreadable(rule, &error))?;
-        http.check(rule).map_err(|error| TaskError::new(error.kind(), secrets.mask_in(&error.to_string())))?;
+        let http: Http =
+            serde_json::from_value(resolved).map_err(|error| unreadable(rule, &error))?;
+        http.check(rule)
+            .map_err(|error| TaskError::new(error.kind(), secrets.mask_in(&error.to_string())))?;
         Ok((http, secrets))
     }
 }
 
 fn unreadable(rule: &str, error: &serde_json::Error) -> TaskError {
-    Error::Spec { rule: rule.to_owned(), problem: error.to_string() }.into()
+    Error::Spec {
+        rule: rule.to_owned(),
+        problem: error.to_string(),
+    }
+    .into()
 }
 
 #[async_trait]
@@ -61,17 +72,25 @@ impl Kind for Rules {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), TaskError> {
         let checked = RuleSpec::of(deployment)?;
-        let (rule, input) = (&deployment.key.name, self.topics.topic(&checked.spec.input.topic()));
+        let rule = &deployment.key.name;
+        let input = self.topics.topic(&checked.spec.input.topic());
         if let (Input::Bus(bus), None) = (&checked.spec.input, &input) {
             return Err(Error::NoBus { bus: bus.clone() }.into());
         }
-        // The progress of the rule is past its stored events, and only an HTTP target of their partition retries them.
+        // The progress of the rule is past its stored events, and only an HTTP target of their
+        // partition retries them.
         let retried = input.filter(|_| matches!(checked.spec.target, Target::Http(_)));
         let partitions = retried.iter().flat_map(TopicView::topic_partitions);
-        let owners: Vec<RulePartition> = partitions.map(|partition| RulePartition::new(rule, partition)).collect();
+        let owners: Vec<RulePartition> = partitions
+            .map(|partition| RulePartition::new(rule, partition))
+            .collect();
         match self.retries.count_outside(rule, &owners).await? {
             0 => Ok(()),
-            events => Err(Error::Undelivered { rule: rule.clone(), events }.into()),
+            events => Err(Error::Undelivered {
+                rule: rule.clone(),
+                events,
+            }
+            .into()),
         }
     }
 
@@ -82,13 +101,24 @@ impl Kind for Rules {
             Target::Topic(topic) => (vec![topic.clone()], None),
             Target::Http(http) => {
                 let http = self.resolved(&deployment.key.name, http)?;
-                let delivery = Delivery::new(self.runtime.clone(), http, content_type(&checked), spec.retry)?;
+                let delivery = Delivery::new(
+                    self.runtime.clone(),
+                    http,
+                    content_type(&checked),
+                    spec.retry,
+                )?;
                 (Vec::new(), Some(delivery))
             }
         };
         // An HTTP delivery cannot be rolled back.
-        let guarantee = if outputs.is_empty() { Guarantee::AtLeastOnce } else { Guarantee::ExactlyOnce };
-        let (rule, retries, name) = (checked.clone(), self.retries.clone(), deployment.key.name.clone());
+        let guarantee = if outputs.is_empty() {
+            Guarantee::AtLeastOnce
+        } else {
+            Guarantee::ExactlyOnce
+        };
+        let rule = checked.clone();
+        let retries = self.retries.clone();
+        let name = deployment.key.name.clone();
         let runtime = self.runtime.clone();
         Ok(Plan {
             inputs: vec![spec.input.topic()],
@@ -139,6 +169,10 @@ pub fn test(event: &Value, rules: &[(String, Value)]) -> Result<Vec<bool>, Error
         patterns.push(RuleSpec::checked(name, spec)?.pattern);
     }
     let event = Event::parse(event.to_string().as_bytes()).map_err(Error::unreadable)?;
-    let matched = Matcher::new(patterns).matches_event(&event).map_err(Error::unreadable)?;
-    Ok((0..rules.len()).map(|rule| matched.binary_search(&rule).is_ok()).collect())
+    let matched = Matcher::new(patterns)
+        .matches_event(&event)
+        .map_err(Error::unreadable)?;
+    Ok((0..rules.len())
+        .map(|rule| matched.binary_search(&rule).is_ok())
+        .collect())
 }

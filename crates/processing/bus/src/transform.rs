@@ -4,8 +4,8 @@
 //! {"paths": {"minutes": "$.data.dep_delay", "flight": "$.data.flight"},
 //!  "template": {"text": "flight <flight> is late", "minutes": "<minutes>"}}
 //! ```
-//! A string that consists only of `<name>` becomes the value with its type, or null if the event has none. Within a
-//! longer string the value becomes text.
+//! A string that consists only of `<name>` becomes the value with its type, or null if the event
+//! has none. Within a longer string the value becomes text.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,20 +46,28 @@ enum Step {
 }
 
 impl Transform {
-    /// Validates the paths and the names in the template. An error consists of the field, the expected and the actual
-    /// content.
+    /// Validates the paths and the names in the template. An error consists of the field, the
+    /// expected and the actual content.
     pub(crate) fn compile(&self) -> Result<Compiled, (String, String, String)> {
         let mut paths = BTreeMap::new();
         for (name, path) in &self.paths {
             let steps = steps(path).ok_or_else(|| {
-                (format!("transform.paths.{name}"), "a path such as $.field.list[0]".to_owned(), format!("{path:?}"))
+                (
+                    format!("transform.paths.{name}"),
+                    "a path such as $.field.list[0]".to_owned(),
+                    format!("{path:?}"),
+                )
             })?;
             paths.insert(name.clone(), steps);
         }
         let step_count: usize = paths.values().map(Vec::len).sum();
         if step_count > STEPS_MAX {
             let expected = format!("at most {STEPS_MAX} field names and indexes in all paths");
-            return Err(("transform.paths".to_owned(), expected, step_count.to_string()));
+            return Err((
+                "transform.paths".to_owned(),
+                expected,
+                step_count.to_string(),
+            ));
         }
         let mut placeholders: Vec<String> = Vec::new();
         visit(&self.template, &mut |text| {
@@ -90,11 +98,18 @@ impl Compiled {
         RESULT_BYTES_MAX.min(self.template_bytes + self.placeholders.len() * event_bytes)
     }
 
-    /// Fills the template with values of the event. They are copied as text, because parsing would round numbers.
+    /// Fills the template with values of the event. They are copied as text, because parsing would
+    /// round numbers.
     pub fn render(&self, event: &RawValue) -> Result<String, String> {
-        let found = self.paths.iter().filter_map(|(name, steps)| Some((name.as_str(), follow(event, steps)?.get())));
+        let found = self
+            .paths
+            .iter()
+            .filter_map(|(name, steps)| Some((name.as_str(), follow(event, steps)?.get())));
         let values: BTreeMap<&str, &str> = found.collect();
-        let filled = self.placeholders.iter().filter_map(|name| values.get(name.as_str()));
+        let filled = self
+            .placeholders
+            .iter()
+            .filter_map(|name| values.get(name.as_str()));
         if self.template_bytes + filled.map(|json| json.len()).sum::<usize>() > RESULT_BYTES_MAX {
             return Err(format!(
                 "the result of the transform has more than {RESULT_BYTES_MAX} bytes: use fewer or smaller values in its template"
@@ -112,18 +127,35 @@ fn fill(template: &Value, values: &BTreeMap<&str, &str>) -> String {
                 return one_line(values.get(name).copied().unwrap_or("null"));
             }
             let piece = |(literal, name): (&str, Option<&str>)| {
-                let json = name.and_then(|name| values.get(name)).copied().unwrap_or_default();
-                format!("{literal}{}", serde_json::from_str::<String>(json).unwrap_or_else(|_| one_line(json)))
+                let json = name
+                    .and_then(|name| values.get(name))
+                    .copied()
+                    .unwrap_or_default();
+                format!(
+                    "{literal}{}",
+                    serde_json::from_str::<String>(json).unwrap_or_else(|_| one_line(json))
+                )
             };
             Value::String(pieces(text).map(piece).collect()).to_string()
         }
         Value::Array(elements) => {
-            format!("[{}]", elements.iter().map(|element| fill(element, values)).collect::<Vec<_>>().join(","))
+            format!(
+                "[{}]",
+                elements
+                    .iter()
+                    .map(|element| fill(element, values))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            )
         }
         Value::Object(fields) => {
-            let field =
-                |(name, field): (&String, &Value)| format!("{}:{}", Value::from(name.as_str()), fill(field, values));
-            format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
+            let field = |(name, field): (&String, &Value)| {
+                format!("{}:{}", Value::from(name.as_str()), fill(field, values))
+            };
+            format!(
+                "{{{}}}",
+                fields.iter().map(field).collect::<Vec<_>>().join(",")
+            )
         }
         other => other.to_string(),
     }
@@ -143,7 +175,8 @@ fn sole_placeholder(text: &str) -> Option<&str> {
     }
 }
 
-/// Splits a string into literals, each with the placeholder after it. A `<` without a name and `>` is literal.
+/// Splits a string into literals, each with the placeholder after it. A `<` without a name and `>`
+/// is literal.
 fn pieces(text: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     let mut rest = text;
     std::iter::from_fn(move || {
@@ -153,8 +186,10 @@ fn pieces(text: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
         let mut from = 0;
         while let Some(open) = rest[from..].find('<').map(|at| from + at) {
             let after = &rest[open + 1..];
-            let len =
-                after.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-')).count();
+            let len = after
+                .bytes()
+                .take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
+                .count();
             if len > 0 && after.as_bytes().get(len) == Some(&b'>') {
                 let piece = (&rest[..open], Some(&after[..len]));
                 rest = &after[len + 1..];
@@ -182,7 +217,9 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     }
     let mut steps = Vec::new();
     for part in rest.strip_prefix('.')?.split('.') {
-        let (field, elements) = part.split_once('[').map_or((part, ""), |(field, elements)| (field, elements));
+        let (field, elements) = part
+            .split_once('[')
+            .map_or((part, ""), |(field, elements)| (field, elements));
         if field.is_empty() || part.contains('[') == elements.is_empty() {
             return None;
         }
@@ -196,8 +233,13 @@ fn steps(path: &str) -> Option<Vec<Step>> {
 
 fn follow<'a>(event: &'a RawValue, steps: &[Step]) -> Option<&'a RawValue> {
     steps.iter().try_fold(event, |value, step| match step {
-        Step::Field(name) => serde_json::from_str::<BTreeMap<String, &RawValue>>(value.get()).ok()?.remove(name),
-        Step::Element(at) => serde_json::from_str::<Vec<&RawValue>>(value.get()).ok()?.get(*at).copied(),
+        Step::Field(name) => serde_json::from_str::<BTreeMap<String, &RawValue>>(value.get())
+            .ok()?
+            .remove(name),
+        Step::Element(at) => serde_json::from_str::<Vec<&RawValue>>(value.get())
+            .ok()?
+            .get(*at)
+            .copied(),
     })
 }
 
@@ -217,9 +259,15 @@ mod tests {
 
     #[test]
     fn long_numbers_keep_their_digits() {
-        let event = RawValue::from_string(r#"{"n": 1234567890123456789012.50}"#.to_owned()).unwrap();
-        let compiled = transform(json!({"n": "$.n"}), json!(["<n>", "n=<n>"])).compile().unwrap();
-        assert_eq!(compiled.render(&event).unwrap(), r#"[1234567890123456789012.50,"n=1234567890123456789012.50"]"#);
+        let event =
+            RawValue::from_string(r#"{"n": 1234567890123456789012.50}"#.to_owned()).unwrap();
+        let compiled = transform(json!({"n": "$.n"}), json!(["<n>", "n=<n>"]))
+            .compile()
+            .unwrap();
+        assert_eq!(
+            compiled.render(&event).unwrap(),
+            r#"[1234567890123456789012.50,"n=1234567890123456789012.50"]"#
+        );
     }
 
     #[test]
@@ -232,16 +280,27 @@ mod tests {
             rendered,
             json!({"late": 121.5, "text": "UA<1> to EWR: 121.5 min, a < b !", "list": [[{"to": "EWR"}], null, 7, true], "n": null, "two": "121.5121.5"})
         );
-        let whole = transform(json!({"event": "$"}), json!("<event>")).compile().unwrap();
+        let whole = transform(json!({"event": "$"}), json!("<event>"))
+            .compile()
+            .unwrap();
         assert_eq!(render(&whole, &event), event);
     }
 
     #[test]
     fn wrong_paths_and_unknown_names_are_refused() {
-        for path in ["", "data", "$data", "$.", "$.a[", "$.a[x]", "$.a[]", "$.[0]", "$.a..b"] {
-            assert!(transform(json!({"x": path}), json!("<x>")).compile().is_err(), "{path}");
+        for path in [
+            "", "data", "$data", "$.", "$.a[", "$.a[x]", "$.a[]", "$.[0]", "$.a..b",
+        ] {
+            assert!(
+                transform(json!({"x": path}), json!("<x>"))
+                    .compile()
+                    .is_err(),
+                "{path}"
+            );
         }
-        let (field, expected, found) = transform(json!({"x": "$.a"}), json!([{"b": "<y>"}])).compile().unwrap_err();
+        let (field, expected, found) = transform(json!({"x": "$.a"}), json!([{"b": "<y>"}]))
+            .compile()
+            .unwrap_err();
         assert_eq!(
             (field.as_str(), expected.as_str(), found.as_str()),
             ("transform.template", "names that paths has (x)", "<y>")

@@ -11,7 +11,8 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Direction of a connector. It follows from the trait that its type implements: [`Source`] or [`Sink`].
+/// Direction of a connector. It follows from the trait that its type implements: [`Source`] or
+/// [`Sink`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
@@ -43,11 +44,11 @@ pub struct About {
     pub summary: &'static str,
     /// Set if the connector supports exactly one topic.
     pub one_topic: bool,
-    /// Set if the connector reaches anything besides its topics, such as files or the network. Only administrators can
-    /// deploy such a connector.
+    /// Set if the connector reaches anything besides its topics, such as files or the network. Only
+    /// administrators can deploy such a connector.
     pub needs_admin: bool,
-    /// Top-level settings whose texts are secret. The API shows them as `***`, and messages never contain them. Do not
-    /// list URLs and `headers`: their secret parts are always masked.
+    /// Top-level settings whose texts are secret. The API shows them as `***`, and messages never
+    /// contain them. Do not list URLs and `headers`: their secret parts are always masked.
     pub secret_fields: &'static [&'static str],
 }
 
@@ -109,17 +110,19 @@ pub struct SinkContext {
     pub policy: ErrorPolicy,
 }
 
-/// The part that sources and sinks have in common: a type's description of itself. The rest of the node knows nothing
-/// else about a type.
+/// The part that sources and sinks have in common: a type's description of itself. The rest of the
+/// node knows nothing else about a type.
 pub trait Connector: Send + Sync + 'static {
-    /// Settings of the connector. They use serde with `deny_unknown_fields`, and every field is documented.
+    /// Settings of the connector. They use serde with `deny_unknown_fields`, and every field is
+    /// documented.
     type Settings: DeserializeOwned + JsonSchema + Send + Sync + 'static;
 
     /// Returns the properties of the type.
     fn about(&self) -> About;
 
-    /// Returns every file and folder on the node that a connector with these settings uses, without I/O. The host
-    /// refuses to deploy or start the connector unless all of them are below `connector.folders`.
+    /// Returns every file and folder on the node that a connector with these settings uses, without
+    /// I/O. The host refuses to deploy or start the connector unless all of them are below
+    /// `connector.folders`.
     fn local_paths(&self, settings: &Self::Settings) -> Vec<LocalPath>;
 
     /// Validates what the JSON Schema of the settings cannot express, without I/O.
@@ -150,14 +153,23 @@ pub trait Source: Connector {
     ///
     /// # Errors
     /// The stored position is invalid.
-    fn worker(&self, settings: &Arc<Self::Settings>, context: SourceContext) -> Result<Box<dyn SourceWorker>, Error>;
+    fn worker(
+        &self,
+        settings: &Arc<Self::Settings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error>;
 }
 
-/// A connector type that delivers the topics of its spec to an external system. Each partition has one task.
+/// A connector type that delivers the topics of its spec to an external system. Each partition has
+/// one task.
 pub trait Sink: Connector {
     /// Creates the operator of one partition, which has no outputs.
     ///
     /// # Errors
     /// The settings cannot work.
-    fn worker(&self, settings: &Arc<Self::Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error>;
+    fn worker(
+        &self,
+        settings: &Arc<Self::Settings>,
+        context: SinkContext,
+    ) -> Result<Box<dyn Operator>, Error>;
 }

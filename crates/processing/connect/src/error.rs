@@ -44,7 +44,10 @@ impl Error {
     /// Creates an [`Error::External`].
     #[must_use]
     pub fn external(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self::External { kind, message: message.into() }
+        Self::External {
+            kind,
+            message: message.into(),
+        }
     }
 
     /// Masks secrets in the values and messages.
@@ -58,7 +61,10 @@ impl Error {
                 };
                 Self::Spec(problems.into_iter().map(masked).collect())
             }
-            Self::External { kind, message } => Self::External { kind, message: secrets.mask_in(&message) },
+            Self::External { kind, message } => Self::External {
+                kind,
+                message: secrets.mask_in(&message),
+            },
             Self::UnknownType { .. } | Self::OneTopic { .. } => self,
         }
     }
@@ -80,5 +86,9 @@ impl From<Error> for millstream_task::Error {
 }
 
 fn list(problems: &[Problem]) -> String {
-    problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    problems
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join("; ")
 }

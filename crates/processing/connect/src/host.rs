@@ -11,7 +11,9 @@ use async_trait::async_trait;
 use masked::MaskedOperator;
 use millstream_runtime::Runtime;
 use millstream_task::secret::{self, Environment, Secrets};
-use millstream_task::{Deployment, DeploymentKind, Guarantee, Kind, Plan, SourcePlan, Topics, Work};
+use millstream_task::{
+    Deployment, DeploymentKind, Guarantee, Kind, Plan, SourcePlan, Topics, Work,
+};
 use millstream_types::{ErrorKind, TopicPartition};
 use serde_json::Value;
 use std::sync::Arc;
@@ -44,8 +46,12 @@ impl Kind for ConnectorHost {
         if !self.folders.are_enforced() {
             return Ok(());
         }
-        // Only the variables in paths must be set already. The others may be set before the connector starts.
-        let mut paths = self.types.get(&spec.kind)?.local_paths(&Value::Object(spec.settings))?;
+        // Only the variables in paths must be set already. The others may be set before the
+        // connector starts.
+        let mut paths = self
+            .types
+            .get(&spec.kind)?
+            .local_paths(&Value::Object(spec.settings))?;
         for LocalPath { path, .. } in &mut paths {
             if let (Value::String(resolved), _) =
                 secret::resolve(&path.to_string_lossy().into(), &[], &self.environment)?
@@ -58,7 +64,10 @@ impl Kind for ConnectorHost {
 
     fn claim(&self, deployment: &Deployment) -> Option<String> {
         let spec: Spec = serde_json::from_value(deployment.spec.clone()).ok()?;
-        self.types.get(&spec.kind).ok()?.claim(&Value::Object(spec.settings))
+        self.types
+            .get(&spec.kind)
+            .ok()?
+            .claim(&Value::Object(spec.settings))
     }
 
     fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
@@ -69,7 +78,10 @@ impl Kind for ConnectorHost {
         match self.work(deployment).await? {
             Work::Operator(plan) => Ok(plan),
             Work::Source(_) | Work::Stateful(_) => {
-                let message = format!("connector {:?} is a source, which reads no topic", deployment.key.name);
+                let message = format!(
+                    "connector {:?} is a source, which reads no topic",
+                    deployment.key.name
+                );
                 Err(millstream_task::Error::new(ErrorKind::Invalid, message))
             }
         }
@@ -79,14 +91,26 @@ impl Kind for ConnectorHost {
         let spec = self.types.check(&deployment.spec)?;
         let known = self.types.get(&spec.kind)?;
         let written = Value::Object(spec.settings.clone());
-        let (settings, secrets) = secret::resolve(&written, known.about().secret_fields, &self.environment)?;
-        let paths = known.local_paths(&settings).map_err(|error| error.mask_secrets(&secrets))?;
+        let (settings, secrets) =
+            secret::resolve(&written, known.about().secret_fields, &self.environment)?;
+        let paths = known
+            .local_paths(&settings)
+            .map_err(|error| error.mask_secrets(&secrets))?;
         self.check_paths(deployment, &paths).await?;
         let connector = deployment.key.name.clone();
-        Ok(match known.worker_factory(&settings).map_err(|error| error.mask_secrets(&secrets))? {
-            WorkerFactory::Source { tasks, create } => Work::Source(self.source_plan(connector, spec, tasks, create)),
-            WorkerFactory::Sink(create) => Work::Operator(self.sink_plan(connector, &spec, create, secrets)),
-        })
+        Ok(
+            match known
+                .worker_factory(&settings)
+                .map_err(|error| error.mask_secrets(&secrets))?
+            {
+                WorkerFactory::Source { tasks, create } => {
+                    Work::Source(self.source_plan(connector, spec, tasks, create))
+                }
+                WorkerFactory::Sink(create) => {
+                    Work::Operator(self.sink_plan(connector, &spec, create, secrets))
+                }
+            },
+        )
     }
 }
 
@@ -96,7 +120,9 @@ impl ConnectorHost {
             if self.folders.allows(path).await {
                 continue;
             }
-            let written = field.split('.').fold(&deployment.spec["settings"], |value, name| &value[name]);
+            let written = field
+                .split('.')
+                .fold(&deployment.spec["settings"], |value, name| &value[name]);
             let message = format!(
                 "connector {:?}: settings.{field} is {written}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
                 deployment.key.name, self.folders.folders
@@ -107,10 +133,17 @@ impl ConnectorHost {
         Ok(())
     }
 
-    fn source_plan(&self, connector: String, spec: Spec, tasks: Vec<String>, create: SourceFactory) -> SourcePlan {
+    fn source_plan(
+        &self,
+        connector: String,
+        spec: Spec,
+        tasks: Vec<String>,
+        create: SourceFactory,
+    ) -> SourcePlan {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
-        let (topics, policy) = (spec.topics, spec.on_error);
+        let topics = spec.topics;
+        let policy = spec.on_error;
         SourcePlan {
             outputs: topics.clone(),
             partitions: spec.partitions,
@@ -131,8 +164,16 @@ impl ConnectorHost {
         }
     }
 
-    fn sink_plan(&self, connector: String, spec: &Spec, create: SinkFactory, secrets: Secrets) -> Plan {
-        let (runtime, topics, policy) = (self.runtime.clone(), self.topics.clone(), spec.on_error);
+    fn sink_plan(
+        &self,
+        connector: String,
+        spec: &Spec,
+        create: SinkFactory,
+        secrets: Secrets,
+    ) -> Plan {
+        let runtime = self.runtime.clone();
+        let topics = self.topics.clone();
+        let policy = spec.on_error;
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -144,10 +185,15 @@ impl ConnectorHost {
             start_at: spec.from,
             batch_bytes_max: SINK_BATCH_BYTES_MAX,
             operator: Box::new(move |partition: TopicPartition| {
-                let topic = topics.topics().into_iter().find(|topic| topic.id == partition.topic).ok_or_else(|| {
-                    let message = format!("the topic of partition {partition} does not exist any more");
-                    millstream_task::Error::new(ErrorKind::NotFound, message)
-                })?;
+                let topic = topics
+                    .topics()
+                    .into_iter()
+                    .find(|topic| topic.id == partition.topic)
+                    .ok_or_else(|| {
+                        let message =
+                            format!("the topic of partition {partition} does not exist any more");
+                        millstream_task::Error::new(ErrorKind::NotFound, message)
+                    })?;
                 let context = SinkContext {
                     runtime: runtime.clone(),
                     connector: connector.clone(),
@@ -156,7 +202,10 @@ impl ConnectorHost {
                     partition: partition.partition.0,
                     policy,
                 };
-                Ok(Box::new(MaskedOperator { inner: create(context)?, secrets: secrets.clone() }))
+                Ok(Box::new(MaskedOperator {
+                    inner: create(context)?,
+                    secrets: secrets.clone(),
+                }))
             }),
         }
     }

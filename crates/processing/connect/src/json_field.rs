@@ -4,8 +4,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// Returns a field of the event that was parsed from `json`: a string without quotes, and `None` for null. A number
-/// keeps its digits, because rounding would give different ids the same key.
+/// Returns a field of the event that was parsed from `json`: a string without quotes, and `None`
+/// for null. A number keeps its digits, because rounding would give different ids the same key.
 #[must_use]
 pub fn field_text(event: &Value, json: &[u8], name: &str) -> Option<String> {
     match event.get(name)? {

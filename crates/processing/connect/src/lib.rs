@@ -1,12 +1,13 @@
 //! Connector host, and the traits that connectors implement.
 //!
-//! A connector is a deployment that exchanges records with an external system: a [`Source`] writes them to the log, a
-//! [`Sink`] reads them from the log. The task runtime provides lifecycle, retries, error policy and status. This crate
-//! owns the connector types, the validation of their settings, and the conversion of stored specs to tasks. It contains
-//! no connectors.
+//! A connector is a deployment that exchanges records with an external system: a [`Source`] writes
+//! them to the log, a [`Sink`] reads them from the log. The task runtime provides lifecycle,
+//! retries, error policy and status. This crate owns the connector types, the validation of their
+//! settings, and the conversion of stored specs to tasks. It contains no connectors.
 //!
-//! A type describes itself through [`Connector`]. Permissions, `connector.folders` and the masking of secrets follow
-//! from that description, so a new type needs only a line in the node's list of [`ConnectorTypes`].
+//! A type describes itself through [`Connector`]. Permissions, `connector.folders` and the masking
+//! of secrets follow from that description, so a new type needs only a line in the node's list of
+//! [`ConnectorTypes`].
 #![warn(missing_docs)]
 
 mod connector;
@@ -18,7 +19,9 @@ mod spec;
 pub mod testing;
 mod types;
 
-pub use connector::{About, Connector, ConnectorType, Direction, LocalPath, Sink, SinkContext, Source, SourceContext};
+pub use connector::{
+    About, Connector, ConnectorType, Direction, LocalPath, Sink, SinkContext, Source, SourceContext,
+};
 pub use error::Error;
 pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
@@ -28,6 +31,6 @@ pub use types::{ConnectorTypes, Resources};
 
 pub use millstream_task::secret::{Environment, SECRET_PREFIX, drop_partial_word};
 pub use millstream_task::{
-    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, RejectedRecord, Report, SourceBatch, SourceFailure,
-    SourceOutput, SourceWorker,
+    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, RejectedRecord, Report,
+    SourceBatch, SourceFailure, SourceOutput, SourceWorker,
 };

@@ -1,4 +1,5 @@
-//! Validation problems of a spec: field, value and expected value. Validation reports all problems at once.
+//! Validation problems of a spec: field, value and expected value. Validation reports all problems
+//! at once.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -27,8 +28,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Validates a value against a JSON Schema and then with serde. If the schema's message is unclear, as for a choice
-/// between variants, the message of `parse` replaces it.
+/// Validates a value against a JSON Schema and then with serde. If the schema's message is unclear,
+/// as for a choice between variants, the message of `parse` replaces it.
 pub(crate) fn check(
     at: &str,
     schema: &Value,
@@ -38,7 +39,11 @@ pub(crate) fn check(
     let validator = match jsonschema::validator_for(schema) {
         Ok(validator) => validator,
         Err(error) => {
-            return vec![Problem { field: at.to_owned(), value: None, expected: format!("a valid schema ({error})") }];
+            return vec![Problem {
+                field: at.to_owned(),
+                value: None,
+                expected: format!("a valid schema ({error})"),
+            }];
         }
     };
     let mut problems: Vec<Problem> = Vec::new();
@@ -78,15 +83,26 @@ pub(crate) fn check(
     problems
 }
 
-/// Returns the values of an enum with documented variants, which the schema represents as a choice between constants.
+/// Returns the values of an enum with documented variants, which the schema represents as a choice
+/// between constants.
 fn constants(variants: Option<&Value>) -> Option<Vec<&str>> {
-    variants?.as_array()?.iter().map(|variant| variant.get("const").and_then(Value::as_str)).collect()
+    variants?
+        .as_array()?
+        .iter()
+        .map(|variant| variant.get("const").and_then(Value::as_str))
+        .collect()
 }
 
 fn problem(field: String, schema: &Value, error: &jsonschema::ValidationError<'_>) -> Problem {
-    let (value, message, schema_path) = (error.instance(), error.to_string(), error.schema_path().as_str());
+    let value = error.instance();
+    let message = error.to_string();
+    let schema_path = error.schema_path().as_str();
     let wanted = schema.pointer(schema_path);
-    let text = |wanted: Option<&Value>| wanted.map(|wanted| wanted.to_string().replace('"', "")).unwrap_or_default();
+    let text = |wanted: Option<&Value>| {
+        wanted
+            .map(|wanted| wanted.to_string().replace('"', ""))
+            .unwrap_or_default()
+    };
     let expected = match error.kind().keyword() {
         "type" => format!("a value of type {}", text(wanted)),
         "enum" => format!("one of {}", text(wanted)),
@@ -96,7 +112,9 @@ fn problem(field: String, schema: &Value, error: &jsonschema::ValidationError<'_
             return unknown_fields(field, schema, error);
         }
         "required" => {
-            let missing = message.trim_end_matches(" is a required property").trim_matches('"');
+            let missing = message
+                .trim_end_matches(" is a required property")
+                .trim_matches('"');
             return Problem {
                 field: child_path(&field, missing),
                 value: None,
@@ -105,17 +123,36 @@ fn problem(field: String, schema: &Value, error: &jsonschema::ValidationError<'_
         }
         _ => message,
     };
-    Problem { field, value: Some(abbreviate(value)), expected }
+    Problem {
+        field,
+        value: Some(abbreviate(value)),
+        expected,
+    }
 }
 
-fn unknown_fields(field: String, schema: &Value, error: &jsonschema::ValidationError<'_>) -> Problem {
-    let (value, schema_path) = (error.instance(), error.schema_path().as_str());
-    let parent = schema_path.rsplit_once('/').map_or("", |(parent, _)| parent);
-    let known = schema.pointer(&format!("{parent}/properties")).and_then(Value::as_object);
+fn unknown_fields(
+    field: String,
+    schema: &Value,
+    error: &jsonschema::ValidationError<'_>,
+) -> Problem {
+    let value = error.instance();
+    let schema_path = error.schema_path().as_str();
+    let parent = schema_path
+        .rsplit_once('/')
+        .map_or("", |(parent, _)| parent);
+    let known = schema
+        .pointer(&format!("{parent}/properties"))
+        .and_then(Value::as_object);
     let Some(known) = known else {
-        return Problem { field, value: Some(abbreviate(value)), expected: error.to_string() };
+        return Problem {
+            field,
+            value: Some(abbreviate(value)),
+            expected: error.to_string(),
+        };
     };
-    let unknown = value.as_object().and_then(|object| object.keys().find(|name| !known.contains_key(*name)));
+    let unknown = value
+        .as_object()
+        .and_then(|object| object.keys().find(|name| !known.contains_key(*name)));
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
     let given = unknown.and_then(|name| value.get(name)).map(abbreviate);
     Problem {
@@ -128,11 +165,19 @@ fn unknown_fields(field: String, schema: &Value, error: &jsonschema::ValidationE
 /// Joins `settings` and `/fields/0` to `settings.fields.0`.
 fn field_path(at: &str, pointer: &str) -> String {
     let rest = pointer.replace('/', ".");
-    if at.is_empty() { rest.trim_start_matches('.').to_owned() } else { format!("{at}{rest}") }
+    if at.is_empty() {
+        rest.trim_start_matches('.').to_owned()
+    } else {
+        format!("{at}{rest}")
+    }
 }
 
 fn child_path(field: &str, name: &str) -> String {
-    if field.is_empty() { name.to_owned() } else { format!("{field}.{name}") }
+    if field.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{field}.{name}")
+    }
 }
 
 fn abbreviate(value: &Value) -> String {

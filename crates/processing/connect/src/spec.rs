@@ -20,8 +20,8 @@ pub struct Spec {
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 10_000))]
     pub partitions: i32,
-    /// Handling of records that cannot be processed: "fail" stops the connector, "skip" counts and skips the record,
-    /// "dead-letter" writes it to the dead-letter topic with its cause.
+    /// Handling of records that cannot be processed: "fail" stops the connector, "skip" counts and
+    /// skips the record, "dead-letter" writes it to the dead-letter topic with its cause.
     #[serde(default, alias = "errors")]
     pub on_error: ErrorPolicy,
     /// Topic for dead letters. The default is the connector's name followed by "-dead-letters".
@@ -56,7 +56,10 @@ impl Spec {
     /// Returns the dead-letter topic if the error policy needs one.
     #[must_use]
     pub fn dead_letters(&self, connector: &str) -> Option<String> {
-        (self.on_error == ErrorPolicy::DeadLetter)
-            .then(|| self.dead_letter_topic.clone().unwrap_or_else(|| format!("{connector}-dead-letters")))
+        (self.on_error == ErrorPolicy::DeadLetter).then(|| {
+            self.dead_letter_topic
+                .clone()
+                .unwrap_or_else(|| format!("{connector}-dead-letters"))
+        })
     }
 }

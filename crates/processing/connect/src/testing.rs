@@ -1,16 +1,24 @@
-//! Test harness for connector types: a task host with the connector host, over in-memory topics and deployments.
+//! Test harness for connector types: a task host with the connector host, over in-memory topics and
+//! deployments.
 //!
-//! A [`TestNode`] keeps its topics and deployments when its host stops, so a second [`TestNode::start`] is a restart.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a failure here is a failure of the test")]
+//! A [`TestNode`] keeps its topics and deployments when its host stops, so a second
+//! [`TestNode::start`] is a restart.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a failure here is a failure of the test"
+)]
 
 use crate::{
-    About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Source, SourceContext,
-    SourceWorker,
+    About, AllowedFolders, Connector, ConnectorHost, ConnectorTypes, Error, LocalPath, Source,
+    SourceContext, SourceWorker,
 };
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
-use millstream_task::{Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics};
+use millstream_task::{
+    Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics,
+};
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
 use serde_json::Value;
@@ -61,7 +69,10 @@ impl TestNode {
     /// Creates a node with a simulated clock and disk, for tests with `start_paused = true`.
     #[must_use]
     pub fn simulated(types: ConnectorTypes) -> Self {
-        Self { runtime: || Runtime::simulated(1, Arc::new(SimDisk::new())), ..Self::new(types) }
+        Self {
+            runtime: || Runtime::simulated(1, Arc::new(SimDisk::new())),
+            ..Self::new(types)
+        }
     }
 
     /// Starts a task host, which runs the stored connectors.
@@ -75,24 +86,42 @@ impl TestNode {
             topics: self.topics.clone(),
             types: self.types.clone(),
             environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
-            folders: AllowedFolders { folders: self.folders.clone(), has_users: Arc::new(move || has_users) },
+            folders: AllowedFolders {
+                folders: self.folders.clone(),
+                has_users: Arc::new(move || has_users),
+            },
         };
-        let ports = Ports { runtime, topics: self.topics.clone(), store: self.store.clone(), metrics: Metrics::new() };
+        let ports = Ports {
+            runtime,
+            topics: self.topics.clone(),
+            store: self.store.clone(),
+            metrics: Metrics::new(),
+        };
         let host = Host::new(ports, self.config.clone());
         host.register(Arc::new(connectors));
         host.start();
         host
     }
 
-    /// Appends one batch of timestamps and values, all with the key `k`, to [`TOPIC`]. Creates the topic if it is missing.
+    /// Appends one batch of timestamps and values, all with the key `k`, to [`TOPIC`]. Creates the
+    /// topic if it is missing.
     pub async fn produce(&self, records: &[(i64, &[u8])]) {
         let topic = match self.topics.topic(TOPIC) {
             Some(topic) => topic,
-            None => self.topics.create(TOPIC, 1, &BTreeMap::new()).await.unwrap(),
+            None => self
+                .topics
+                .create(TOPIC, 1, &BTreeMap::new())
+                .await
+                .unwrap(),
         };
         let mut columns = Columns::default();
-        records.iter().for_each(|(time, value)| columns.push(*time, Some(b"k"), Some(value), []));
-        self.topics.append(TopicPartition::new(topic.id, PartitionIndex(0)), &columns).await.unwrap();
+        records
+            .iter()
+            .for_each(|(time, value)| columns.push(*time, Some(b"k"), Some(value), []));
+        self.topics
+            .append(TopicPartition::new(topic.id, PartitionIndex(0)), &columns)
+            .await
+            .unwrap();
     }
 
     /// Returns the values in partition 0 of [`TOPIC`] as text.
@@ -105,18 +134,24 @@ impl TestNode {
     #[must_use]
     pub fn values_of(&self, topic: &str) -> Vec<String> {
         let records = self.topics.records(topic, 0);
-        records.values.iter().map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()).collect()
+        records
+            .values
+            .iter()
+            .map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap())
+            .collect()
     }
 
     /// Returns the offset that the connector [`key`] has committed for partition 0 of [`TOPIC`].
     #[must_use]
     pub fn committed(&self) -> Option<i64> {
-        self.topics.committed_offset(&key().group(), TOPIC, 0).map(|offset| offset.0)
+        self.topics
+            .committed_offset(&key().group(), TOPIC, 0)
+            .map(|offset| offset.0)
     }
 }
 
-/// A source type that only describes itself, for tests of code that uses descriptions. It accepts any settings and
-/// cannot run.
+/// A source type that only describes itself, for tests of code that uses descriptions. It accepts
+/// any settings and cannot run.
 pub struct FakeSource(pub About);
 
 impl Connector for FakeSource {
@@ -133,20 +168,28 @@ impl Connector for FakeSource {
 
 impl Source for FakeSource {
     fn worker(&self, _: &Arc<Value>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
-        Err(Error::external(ErrorKind::Invalid, "a fake source cannot run"))
+        Err(Error::external(
+            ErrorKind::Invalid,
+            "a fake source cannot run",
+        ))
     }
 }
 
 /// Returns the key of the connector under test. Its name is `c`.
 #[must_use]
 pub fn key() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Connector, name: "c".into() }
+    DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name: "c".into(),
+    }
 }
 
 /// Returns the JSON object `base` with the fields of `overrides`.
 #[must_use]
 pub fn merged(mut base: Value, overrides: Value) -> Value {
-    base.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+    base.as_object_mut()
+        .unwrap()
+        .extend(overrides.as_object().unwrap().clone());
     base
 }
 
@@ -158,11 +201,17 @@ pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    panic!("timed out after {:?}: {description}", POLL_INTERVAL * POLLS_MAX);
+    panic!(
+        "timed out after {:?}: {description}",
+        POLL_INTERVAL * POLLS_MAX
+    );
 }
 
 /// Waits until the connector [`key`] has a state, and returns its status.
 pub async fn until_state(host: &Host, state: State) -> DeploymentStatus {
-    until(state.as_str(), || host.deployment_status(&key()).unwrap().state == state).await;
+    until(state.as_str(), || {
+        host.deployment_status(&key()).unwrap().state == state
+    })
+    .await;
     host.deployment_status(&key()).unwrap()
 }

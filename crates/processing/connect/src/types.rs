@@ -36,7 +36,8 @@ impl ConnectorTypes {
     /// One of the type's `secret_fields` is not among its settings.
     #[must_use]
     pub fn with_source<S: Source>(mut self, source: S) -> Self {
-        self.types.insert(source.about().name, Arc::new(Registered::source(source)));
+        self.types
+            .insert(source.about().name, Arc::new(Registered::source(source)));
         self
     }
 
@@ -46,7 +47,8 @@ impl ConnectorTypes {
     /// One of the type's `secret_fields` is not among its settings.
     #[must_use]
     pub fn with_sink<S: Sink>(mut self, sink: S) -> Self {
-        self.types.insert(sink.about().name, Arc::new(Registered::sink(sink)));
+        self.types
+            .insert(sink.about().name, Arc::new(Registered::sink(sink)));
         self
     }
 
@@ -68,20 +70,34 @@ impl ConnectorTypes {
         self.types.get(name).map(|known| known.direction())
     }
 
-    /// Returns the resources of a spec, which need not be valid. A spec of an unknown type cannot run; it counts as a
-    /// source that needs an administrator.
+    /// Returns the resources of a spec, which need not be valid. A spec of an unknown type cannot
+    /// run; it counts as a source that needs an administrator.
     #[must_use]
     pub fn resources(&self, spec: &Value) -> Resources {
         let topics = &spec["topics"];
-        let topics = topics.as_array().map_or(std::slice::from_ref(topics), Vec::as_slice);
-        let topics =
-            topics.iter().filter_map(Value::as_str).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        let topics = topics
+            .as_array()
+            .map_or(std::slice::from_ref(topics), Vec::as_slice);
+        let topics = topics
+            .iter()
+            .filter_map(Value::as_str)
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect();
         let known = self.type_of(spec);
-        let needs_admin =
-            known.is_none_or(|known| known.about().needs_admin) || secret::has_reference(&spec.to_string());
+        let needs_admin = known.is_none_or(|known| known.about().needs_admin)
+            || secret::has_reference(&spec.to_string());
         match known.map(ErasedType::direction) {
-            Some(Direction::Sink) => Resources { reads: topics, writes: Vec::new(), needs_admin },
-            Some(Direction::Source) | None => Resources { reads: Vec::new(), writes: topics, needs_admin },
+            Some(Direction::Sink) => Resources {
+                reads: topics,
+                writes: Vec::new(),
+                needs_admin,
+            },
+            Some(Direction::Source) | None => Resources {
+                reads: Vec::new(),
+                writes: topics,
+                needs_admin,
+            },
         }
     }
 
@@ -90,11 +106,13 @@ impl ConnectorTypes {
     /// # Errors
     /// All invalid fields.
     pub fn check(&self, spec: &Value) -> Result<Spec, Error> {
-        self.parse(spec).map_err(|error| error.mask_secrets(&self.secrets_in(spec)))
+        self.parse(spec)
+            .map_err(|error| error.mask_secrets(&self.secrets_in(spec)))
     }
 
     pub(crate) fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
-        self.type_of(spec).map_or(&[], |known| known.about().secret_fields)
+        self.type_of(spec)
+            .map_or(&[], |known| known.about().secret_fields)
     }
 
     /// Returns the secrets that are written directly into a spec.
@@ -105,7 +123,10 @@ impl ConnectorTypes {
     pub(crate) fn get(&self, name: &str) -> Result<&dyn ErasedType, Error> {
         self.types.get(name).map(Arc::as_ref).ok_or_else(|| {
             let known: Vec<&str> = self.types.keys().copied().collect();
-            Error::UnknownType { name: name.to_owned(), known: known.join(", ") }
+            Error::UnknownType {
+                name: name.to_owned(),
+                known: known.join(", "),
+            }
         })
     }
 
@@ -114,23 +135,45 @@ impl ConnectorTypes {
     }
 
     fn parse(&self, spec: &Value) -> Result<Spec, Error> {
-        let known = spec["type"].as_str().map(|name| self.get(name)).transpose()?;
-        let parse = |value: &Value| serde_json::from_value::<Spec>(value.clone()).err().map(|error| error.to_string());
+        let known = spec["type"]
+            .as_str()
+            .map(|name| self.get(name))
+            .transpose()?;
+        let parse = |value: &Value| {
+            serde_json::from_value::<Spec>(value.clone())
+                .err()
+                .map(|error| error.to_string())
+        };
         let mut problems = problem::check("", Spec::schema(), spec, parse);
-        let settings = spec.get("settings").cloned().unwrap_or_else(|| Value::Object(serde_json::Map::new()));
-        problems
-            .extend(known.filter(|_| settings.is_object()).map(|known| known.problems(&settings)).unwrap_or_default());
+        let settings = spec
+            .get("settings")
+            .cloned()
+            .unwrap_or_else(|| Value::Object(serde_json::Map::new()));
+        problems.extend(
+            known
+                .filter(|_| settings.is_object())
+                .map(|known| known.problems(&settings))
+                .unwrap_or_default(),
+        );
         if !problems.is_empty() {
             return Err(Error::Spec(problems));
         }
         let parsed: Spec = serde_json::from_value(spec.clone()).map_err(|error| {
-            Error::Spec(vec![Problem { field: "spec".to_owned(), value: None, expected: error.to_string() }])
+            Error::Spec(vec![Problem {
+                field: "spec".to_owned(),
+                value: None,
+                expected: error.to_string(),
+            }])
         })?;
         let known = self.get(&parsed.kind)?;
         let about = known.about();
         if about.one_topic && parsed.topics.len() != 1 {
             let name = about.name.to_owned();
-            return Err(Error::OneTopic { name, direction: known.direction(), count: parsed.topics.len() });
+            return Err(Error::OneTopic {
+                name,
+                direction: known.direction(),
+                count: parsed.topics.len(),
+            });
         }
         known.check(&settings)?;
         Ok(parsed)

@@ -1,4 +1,5 @@
-//! Tests of the registry: errors for invalid specs, conversion of valid specs, and both directions on the task host.
+//! Tests of the registry: errors for invalid specs, conversion of valid specs, and both directions
+//! on the task host.
 
 #![cfg(test)]
 
@@ -8,8 +9,8 @@ mod description;
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};
 use millstream_connect::{
-    About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome, Resources, Sink, SinkContext,
-    Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
+    About, Connector, ConnectorTypes, Error, LocalPath, Operator, OperatorError, Outcome,
+    Resources, Sink, SinkContext, Source, SourceBatch, SourceContext, SourceOutput, SourceWorker,
 };
 use millstream_record::Columns;
 use millstream_task::{DeploymentKey, DeploymentKind, State};
@@ -70,7 +71,11 @@ impl Connector for Echo {
 }
 
 impl Source for Echo {
-    fn worker(&self, settings: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        _: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error> {
         Ok(Box::new(EchoWorker(settings.clone())))
     }
 }
@@ -79,7 +84,11 @@ impl Source for Echo {
 impl SourceWorker for EchoWorker {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
         let mut output = SourceOutput::default();
-        (0..self.0.count).for_each(|_| output.records.push(-1, None, Some(self.0.text.as_bytes()), []));
+        (0..self.0.count).for_each(|_| {
+            output
+                .records
+                .push(-1, None, Some(self.0.text.as_bytes()), [])
+        });
         Ok(SourceBatch {
             outputs: vec![output],
             position: Some(json!(self.0.count)),
@@ -115,28 +124,39 @@ impl Connector for RecordingSink {
 
 impl Sink for RecordingSink {
     fn worker(&self, _: &Arc<Settings>, context: SinkContext) -> Result<Box<dyn Operator>, Error> {
-        Ok(Box::new(RecordingWorker(self.clone(), format!("{}-{}", context.topic, context.partition))))
+        Ok(Box::new(RecordingWorker(
+            self.clone(),
+            format!("{}-{}", context.topic, context.partition),
+        )))
     }
 }
 
 #[async_trait]
 impl Operator for RecordingWorker {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
-        let heard = input
-            .values
-            .iter()
-            .map(|value| format!("{}: {}", self.1, String::from_utf8_lossy(value.unwrap_or_default())));
+        let heard = input.values.iter().map(|value| {
+            format!(
+                "{}: {}",
+                self.1,
+                String::from_utf8_lossy(value.unwrap_or_default())
+            )
+        });
         self.0.0.lock().extend(heard);
         Ok(Outcome::default())
     }
 }
 
 fn connectors(ear: &RecordingSink) -> ConnectorTypes {
-    ConnectorTypes::default().with_source(Echo).with_sink(ear.clone())
+    ConnectorTypes::default()
+        .with_source(Echo)
+        .with_sink(ear.clone())
 }
 
 fn error_message(spec: Value) -> String {
-    connectors(&RecordingSink::default()).check(&spec).unwrap_err().to_string()
+    connectors(&RecordingSink::default())
+        .check(&spec)
+        .unwrap_err()
+        .to_string()
 }
 
 #[test]
@@ -150,7 +170,10 @@ fn invalid_fields_are_reported_with_value_and_expectation() {
             json!({"type": "echo", "topics": ["t"], "settings": {"count": 0}}),
             "settings.count is 0: expected at least 1",
         ),
-        (json!({"type": "echo", "topics": ["t"], "settings": {}}), "settings.count: expected a value; it is required"),
+        (
+            json!({"type": "echo", "topics": ["t"], "settings": {}}),
+            "settings.count: expected a value; it is required",
+        ),
         (
             json!({"type": "echo", "topics": ["t"], "settings": {"count": 1, "cuont": 2}}),
             "settings.cuont is 2: expected no such field; the fields are count, mood, text",
@@ -167,7 +190,10 @@ fn invalid_fields_are_reported_with_value_and_expectation() {
             json!({"type": "ehco", "topics": ["t"]}),
             "connector type \"ehco\" does not exist; the types are ear, echo: `millstream connector types` describes them",
         ),
-        (json!({"topics": ["t"]}), "type: expected a value; it is required"),
+        (
+            json!({"topics": ["t"]}),
+            "type: expected a value; it is required",
+        ),
         (
             json!({"type": "echo", "topics": "t", "errors": "explode", "settings": {"count": true}}),
             "errors is \"explode\": expected one of [fail,skip,dead-letter]; topics is \"t\": expected a value of type array; settings.count is true: expected a value of type integer",
@@ -181,16 +207,36 @@ fn invalid_fields_are_reported_with_value_and_expectation() {
 #[test]
 fn types_are_listed_with_the_schema_and_docs_of_their_settings() {
     let types = connectors(&RecordingSink::default()).list();
-    assert_eq!(types.iter().map(|known| known.name.as_str()).collect::<Vec<_>>(), ["ear", "echo"]);
-    assert_eq!(types[1].settings.pointer("/properties/count/description"), Some(&json!("How many.")));
-    assert_eq!(types[1].settings.pointer("/additionalProperties"), Some(&json!(false)));
+    assert_eq!(
+        types
+            .iter()
+            .map(|known| known.name.as_str())
+            .collect::<Vec<_>>(),
+        ["ear", "echo"]
+    );
+    assert_eq!(
+        types[1].settings.pointer("/properties/count/description"),
+        Some(&json!("How many."))
+    );
+    assert_eq!(
+        types[1].settings.pointer("/additionalProperties"),
+        Some(&json!(false))
+    );
 }
 
 #[test]
 fn resources_follow_from_the_type() {
     let types = connectors(&RecordingSink::default());
-    let source = |needs_admin| Resources { reads: vec![], writes: vec!["t".to_owned()], needs_admin };
-    let sink = Resources { reads: vec!["t".to_owned()], writes: vec![], needs_admin: true };
+    let source = |needs_admin| Resources {
+        reads: vec![],
+        writes: vec!["t".to_owned()],
+        needs_admin,
+    };
+    let sink = Resources {
+        reads: vec!["t".to_owned()],
+        writes: vec![],
+        needs_admin: true,
+    };
     for (kind, text, expected) in [
         ("echo", "", source(false)),
         ("echo", "${env:MILLSTREAM_SECRET_WORD}", source(true)),
@@ -208,15 +254,39 @@ async fn a_source_and_a_sink_run_in_the_task_host() {
     let mut node = TestNode::simulated(connectors(&ear));
     node.environment.insert("MILLSTREAM_SECRET_WORD", "hush");
     let host = node.start();
-    let key = |name: &str| DeploymentKey { kind: DeploymentKind::Connector, name: name.into() };
+    let key = |name: &str| DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name: name.into(),
+    };
     let settings = json!({"count": 2, "text": "say ${env:MILLSTREAM_SECRET_WORD}"});
-    host.deploy(key("in"), json!({"type": "echo", "topics": ["t"], "settings": settings})).await.unwrap();
-    host.deploy(key("out"), json!({"type": "ear", "topics": ["t"], "settings": {"count": 1}})).await.unwrap();
+    host.deploy(
+        key("in"),
+        json!({"type": "echo", "topics": ["t"], "settings": settings}),
+    )
+    .await
+    .unwrap();
+    host.deploy(
+        key("out"),
+        json!({"type": "ear", "topics": ["t"], "settings": {"count": 1}}),
+    )
+    .await
+    .unwrap();
     until("the sink has both records", || ear.0.lock().len() == 2).await;
     assert_eq!(*ear.0.lock(), ["t-0: say hush", "t-0: say hush"]);
-    assert_eq!(host.deployment_status(&key("in")).unwrap().state, State::Finished);
-    assert!(!serde_json::to_string(&host.deployments()).unwrap().contains("hush"), "a secret is not stored");
-    let error = host.deploy(key("bad"), json!({"type": "echo", "topics": []})).await.unwrap_err();
+    assert_eq!(
+        host.deployment_status(&key("in")).unwrap().state,
+        State::Finished
+    );
+    assert!(
+        !serde_json::to_string(&host.deployments())
+            .unwrap()
+            .contains("hush"),
+        "a secret is not stored"
+    );
+    let error = host
+        .deploy(key("bad"), json!({"type": "echo", "topics": []}))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind, ErrorKind::Invalid);
     assert!(host.stop().await);
 }

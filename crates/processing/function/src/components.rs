@@ -1,5 +1,5 @@
-//! Component store: components by hash, in chunks of an internal topic, so that every node that replicates the topic
-//! has them.
+//! Component store: components by hash, in chunks of an internal topic, so that every node that
+//! replicates the topic has them.
 
 mod memory;
 mod topic;
@@ -18,7 +18,7 @@ pub trait ComponentStore: Send + Sync + 'static {
     /// Stores a component. Does nothing if it is already stored.
     async fn put(&self, component: Bytes) -> Result<ComponentHash, Error>;
 
-    /// Returns the component with that hash after verifying it. Fails with `NotFound` if there is none and with
-    /// `Corrupt` if it is damaged.
+    /// Returns the component with that hash after verifying it. Fails with `NotFound` if there is
+    /// none and with `Corrupt` if it is damaged.
     async fn get(&self, hash: ComponentHash) -> Result<Bytes, Error>;
 }

@@ -16,7 +16,12 @@ pub enum Error {
     },
     /// A field of the spec has an invalid value.
     #[error("function {function}: {field} is {found}; expected {expected}")]
-    Field { function: String, field: &'static str, found: String, expected: String },
+    Field {
+        function: String,
+        field: &'static str,
+        found: String,
+        expected: String,
+    },
     /// The same topic is an input and an output.
     #[error(
         "function {function}: topic \"{topic}\" is both its input and its {role}, so it would read its own output forever. Write to another topic"
@@ -39,7 +44,11 @@ pub enum Error {
     },
     /// The input topic's schema cannot be used for validation.
     #[error("function {function}: the schema of topic \"{topic}\" can't be used: {reason}")]
-    BadSchema { function: String, topic: String, reason: String },
+    BadSchema {
+        function: String,
+        topic: String,
+        reason: String,
+    },
     /// The component is not stored.
     #[error(
         "component {hash} does not exist; upload it first (PUT /v1/components), as `millstream function deploy` does"
@@ -93,7 +102,9 @@ impl Error {
             | Self::BadSchema { .. }
             | Self::File { .. }
             | Self::Build { .. } => ErrorKind::Invalid,
-            Self::NoSchema { .. } | Self::NoComponent { .. } | Self::Tool { .. } => ErrorKind::NotFound,
+            Self::NoSchema { .. } | Self::NoComponent { .. } | Self::Tool { .. } => {
+                ErrorKind::NotFound
+            }
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Wasm(error) => error.kind(),
             Self::Log(error) => error.kind,

@@ -1,9 +1,10 @@
 //! Functions: deployments of Wasm components that transform records, run as tasks.
 //!
-//! [`Functions`] is their [`millstream_task::Kind`]. It validates a [`FunctionSpec`] at deploy, compiles the component
-//! in the background and gives each task its own instance. A [`ComponentStore`] (an internal topic) stores components
-//! by hash, and [`Logs`] holds the last log lines of functions in memory. [`project`] creates, builds and tests
-//! functions on a developer's machine without a node.
+//! [`Functions`] is their [`millstream_task::Kind`]. It validates a [`FunctionSpec`] at deploy,
+//! compiles the component in the background and gives each task its own instance. A
+//! [`ComponentStore`] (an internal topic) stores components by hash, and [`Logs`] holds the last
+//! log lines of functions in memory. [`project`] creates, builds and tests functions on a
+//! developer's machine without a node.
 
 mod components;
 mod error;

@@ -42,13 +42,20 @@ struct Ring {
 impl Logs {
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { rings: Arc::default(), clock }
+        Self {
+            rings: Arc::default(),
+            clock,
+        }
     }
 
     /// Returns a function's last lines, oldest first.
     #[must_use]
     pub fn lines(&self, function: &str) -> Vec<LogLine> {
-        self.rings.lock().get(function).map(|ring| ring.lines.iter().cloned().collect()).unwrap_or_default()
+        self.rings
+            .lock()
+            .get(function)
+            .map(|ring| ring.lines.iter().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// Deletes the lines of all functions for which `exists` returns false.
@@ -62,8 +69,18 @@ impl Logs {
     }
 
     /// Returns the log sink of one task.
-    pub(crate) fn sink(&self, function: &str, topic: &str, partition: PartitionIndex) -> Arc<dyn LogSink> {
-        Arc::new(Sink { logs: self.clone(), function: function.to_owned(), topic: topic.to_owned(), partition })
+    pub(crate) fn sink(
+        &self,
+        function: &str,
+        topic: &str,
+        partition: PartitionIndex,
+    ) -> Arc<dyn LogSink> {
+        Arc::new(Sink {
+            logs: self.clone(),
+            function: function.to_owned(),
+            topic: topic.to_owned(),
+            partition,
+        })
     }
 
     fn push(&self, function: &str, line: LogLine) {
@@ -72,7 +89,9 @@ impl Logs {
         ring.bytes += line.message.len();
         ring.lines.push_back(line);
         while ring.lines.len() > LINES_MAX || ring.bytes > BYTES_MAX {
-            let Some(oldest) = ring.lines.pop_front() else { break };
+            let Some(oldest) = ring.lines.pop_front() else {
+                break;
+            };
             ring.bytes -= oldest.message.len();
         }
     }

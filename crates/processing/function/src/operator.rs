@@ -47,7 +47,8 @@ impl Drop for Gauges {
 }
 
 impl FunctionOperator {
-    /// Creates an operator for an instance. With a validator, invalid values fail before they reach the guest.
+    /// Creates an operator for an instance. With a validator, invalid values fail before they reach
+    /// the guest.
     pub fn new(
         function: &str,
         (instance, secrets): (Instance, Secrets),
@@ -60,15 +61,24 @@ impl FunctionOperator {
             memory: metrics.gauge(&catalogue::GUEST_MEMORY, &[function]),
             reported_bytes: 0,
         };
-        Self { instance, secrets, validator, gauges }
+        Self {
+            instance,
+            secrets,
+            validator,
+            gauges,
+        }
     }
 
     async fn run(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let processed = self.instance.process(input).await;
         self.gauges.update(&self.instance);
-        let mut outcome =
-            processed.map_err(|error| OperatorError::new(error.kind(), self.secrets.mask_in(&error.to_string())))?;
-        outcome.failures.iter_mut().for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
+        let mut outcome = processed.map_err(|error| {
+            OperatorError::new(error.kind(), self.secrets.mask_in(&error.to_string()))
+        })?;
+        outcome
+            .failures
+            .iter_mut()
+            .for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
         Ok(outcome)
     }
 }
@@ -79,15 +89,24 @@ impl Operator for FunctionOperator {
         let Some(validator) = &self.validator else {
             return self.run(input).await;
         };
-        let (mut fitting, mut places, mut mismatches) = (Columns::default(), Vec::new(), Vec::new());
+        let mut fitting = Columns::default();
+        let mut places = Vec::new();
+        let mut mismatches = Vec::new();
         for index in 0..input.len() {
             let place = u32::try_from(index).unwrap_or(u32::MAX);
-            match input.values.get(index).map_or(Ok(()), |value| validator.check(value)) {
+            match input
+                .values
+                .get(index)
+                .map_or(Ok(()), |value| validator.check(value))
+            {
                 Ok(()) => {
                     fitting.push_from(input, index);
                     places.push(place);
                 }
-                Err(error) => mismatches.push(Failure { input: place, message: error.to_string() }),
+                Err(error) => mismatches.push(Failure {
+                    input: place,
+                    message: error.to_string(),
+                }),
             }
         }
         if mismatches.is_empty() {
@@ -95,8 +114,15 @@ impl Operator for FunctionOperator {
         }
         let mut outcome = self.run(&fitting).await?;
         let place = |at: &mut u32| *at = places.get(*at as usize).copied().unwrap_or(*at);
-        outcome.outputs.iter_mut().flat_map(|output| &mut output.inputs).for_each(place);
-        outcome.failures.iter_mut().for_each(|failure| place(&mut failure.input));
+        outcome
+            .outputs
+            .iter_mut()
+            .flat_map(|output| &mut output.inputs)
+            .for_each(place);
+        outcome
+            .failures
+            .iter_mut()
+            .for_each(|failure| place(&mut failure.input));
         outcome.failures.extend(mismatches);
         outcome.failures.sort_by_key(|failure| failure.input);
         Ok(outcome)

@@ -1,4 +1,5 @@
-//! Tools for function authors: create a project, build it to a component, and test it on records without a node.
+//! Tools for function authors: create a project, build it to a component, and test it on records
+//! without a node.
 
 mod build;
 mod javascript;

@@ -18,7 +18,8 @@ pub struct FunctionSpec {
     pub component: String,
     /// Input topics. Each partition of each topic gets one task.
     pub inputs: Vec<String>,
-    /// Output topics, in the order of the indexes that the function uses. Missing topics are created.
+    /// Output topics, in the order of the indexes that the function uses. Missing topics are
+    /// created.
     #[serde(default)]
     pub outputs: Vec<String>,
     /// Settings for the function's `configure`, a JSON object.
@@ -43,8 +44,8 @@ pub struct FunctionSpec {
     /// Resource limits of each instance.
     #[serde(default)]
     pub limits: LimitsSpec,
-    /// Validate input values against their topic's schema. Invalid values are handled by `on_error` and never reach the
-    /// function.
+    /// Validate input values against their topic's schema. Invalid values are handled by `on_error`
+    /// and never reach the function.
     #[serde(default)]
     pub check_input_schema: bool,
 }
@@ -63,7 +64,11 @@ pub struct LimitsSpec {
 
 impl Default for LimitsSpec {
     fn default() -> Self {
-        Self { memory_bytes: 64 << 20, cpu_ms: 2_000, batch_bytes: 1 << 20 }
+        Self {
+            memory_bytes: 64 << 20,
+            cpu_ms: 2_000,
+            batch_bytes: 1 << 20,
+        }
     }
 }
 
@@ -72,14 +77,18 @@ fn no_settings() -> serde_json::Value {
 }
 
 impl FunctionSpec {
-    /// Parses and validates the spec of a deployment, as far as possible without the log and the component.
+    /// Parses and validates the spec of a deployment, as far as possible without the log and the
+    /// component.
     ///
     /// # Errors
     /// `Invalid` with the field, its value and the expected value.
     pub fn of(deployment: &Deployment, engine: EngineLimits) -> Result<Self, Error> {
         let function = &deployment.key.name;
-        let spec: Self = serde_json::from_value(deployment.spec.clone())
-            .map_err(|error| Error::Spec { function: function.clone(), reason: error.to_string() })?;
+        let spec: Self =
+            serde_json::from_value(deployment.spec.clone()).map_err(|error| Error::Spec {
+                function: function.clone(),
+                reason: error.to_string(),
+            })?;
         spec.check(function, engine)?;
         Ok(spec)
     }
@@ -94,7 +103,11 @@ impl FunctionSpec {
         self.hash(function)?;
         for (name, topics, least) in [("inputs", &self.inputs, 1), ("outputs", &self.outputs, 0)] {
             if topics.len() < least || topics.len() > TOPICS_MAX {
-                return Err(field(name, format!("{} topics", topics.len()), &format!("{least} to {TOPICS_MAX}")));
+                return Err(field(
+                    name,
+                    format!("{} topics", topics.len()),
+                    &format!("{least} to {TOPICS_MAX}"),
+                ));
             }
             if let Some(topic) = topics.iter().find(|topic| !is_valid_topic_name(topic)) {
                 return Err(field(
@@ -104,31 +117,63 @@ impl FunctionSpec {
                 ));
             }
         }
-        if let Some(topic) =
-            self.inputs.iter().enumerate().find_map(|(at, topic)| self.inputs[..at].contains(topic).then_some(topic))
+        if let Some(topic) = self
+            .inputs
+            .iter()
+            .enumerate()
+            .find_map(|(at, topic)| self.inputs[..at].contains(topic).then_some(topic))
         {
-            return Err(field("inputs", format!("\"{topic}\" twice"), "each topic once"));
+            return Err(field(
+                "inputs",
+                format!("\"{topic}\" twice"),
+                "each topic once",
+            ));
         }
         if !self.settings.is_object() {
-            return Err(field("settings", self.settings.to_string(), "a JSON object"));
+            return Err(field(
+                "settings",
+                self.settings.to_string(),
+                "a JSON object",
+            ));
         }
         if secret::has_reference(&self.settings.to_string()) {
             let expected = "the value itself: a function cannot read the node's environment, and would get this text";
-            return Err(field("settings", "a reference to a variable (${env:...})".into(), expected));
+            return Err(field(
+                "settings",
+                "a reference to a variable (${env:...})".into(),
+                expected,
+            ));
         }
         self.check_topics(function)?;
         self.check_ranges(function, engine)
     }
 
     fn check_ranges(&self, function: &str, engine: EngineLimits) -> Result<(), Error> {
-        let LimitsSpec { memory_bytes, cpu_ms, batch_bytes } = self.limits;
+        let LimitsSpec {
+            memory_bytes,
+            cpu_ms,
+            batch_bytes,
+        } = self.limits;
         let ranges = [
-            ("commit_interval_ms", self.commit_interval_ms.unwrap_or(1), 1, 60_000),
-            ("limits.memory_bytes", memory_bytes, 1 << 20, engine.memory_bytes_max as u64),
+            (
+                "commit_interval_ms",
+                self.commit_interval_ms.unwrap_or(1),
+                1,
+                60_000,
+            ),
+            (
+                "limits.memory_bytes",
+                memory_bytes,
+                1 << 20,
+                engine.memory_bytes_max as u64,
+            ),
             ("limits.cpu_ms", cpu_ms, 1, 600_000),
             ("limits.batch_bytes", batch_bytes, 1 << 10, 64 << 20),
         ];
-        match ranges.into_iter().find(|(_, found, least, most)| !(least..=most).contains(&found)) {
+        match ranges
+            .into_iter()
+            .find(|(_, found, least, most)| !(least..=most).contains(&found))
+        {
             Some((name, found, least, most)) => Err(Error::Field {
                 function: function.to_owned(),
                 field: name,
@@ -148,23 +193,36 @@ impl FunctionSpec {
         };
         match (&self.dead_letter_topic, self.on_error) {
             (None, ErrorPolicy::DeadLetter) => {
-                return Err(field("missing".into(), "a topic, because on_error is dead-letter"));
+                return Err(field(
+                    "missing".into(),
+                    "a topic, because on_error is dead-letter",
+                ));
             }
             (Some(topic), ErrorPolicy::DeadLetter) if !is_valid_topic_name(topic) => {
                 return Err(field(format!("\"{topic}\""), "a topic's name"));
             }
             (Some(topic), ErrorPolicy::Fail | ErrorPolicy::Skip) => {
-                return Err(field(format!("\"{topic}\""), "nothing, unless on_error is dead-letter"));
+                return Err(field(
+                    format!("\"{topic}\""),
+                    "nothing, unless on_error is dead-letter",
+                ));
             }
             _ => {}
         }
-        let written = self
-            .outputs
-            .iter()
-            .map(|topic| (topic, "output"))
-            .chain(self.dead_letter_topic.iter().map(|topic| (topic, "dead-letter topic")));
-        match written.into_iter().find(|(topic, _)| self.inputs.contains(topic)) {
-            Some((topic, role)) => Err(Error::Loop { function: function.to_owned(), topic: topic.clone(), role }),
+        let written = self.outputs.iter().map(|topic| (topic, "output")).chain(
+            self.dead_letter_topic
+                .iter()
+                .map(|topic| (topic, "dead-letter topic")),
+        );
+        match written
+            .into_iter()
+            .find(|(topic, _)| self.inputs.contains(topic))
+        {
+            Some((topic, role)) => Err(Error::Loop {
+                function: function.to_owned(),
+                topic: topic.clone(),
+                role,
+            }),
             None => Ok(()),
         }
     }
@@ -178,7 +236,8 @@ impl FunctionSpec {
             function: function.to_owned(),
             field: "component",
             found: format!("\"{}\"", self.component),
-            expected: "a component's hash: the 64 hexadecimal digits that its upload returns".into(),
+            expected: "a component's hash: the 64 hexadecimal digits that its upload returns"
+                .into(),
         })
     }
 
@@ -195,6 +254,8 @@ impl FunctionSpec {
 
 /// Returns whether Kafka accepts this topic name.
 fn is_valid_topic_name(topic: &str) -> bool {
-    let characters = topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    let characters = topic
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     characters && (1..=249).contains(&topic.len()) && topic != "." && topic != ".."
 }

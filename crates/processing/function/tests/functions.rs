@@ -6,7 +6,9 @@ use millstream_record::{Columns, Outcome};
 use millstream_runtime::Runtime;
 use millstream_schema::{MemorySchemas, SchemaType};
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
-use millstream_task::{Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics};
+use millstream_task::{
+    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State, Topics,
+};
 use millstream_telemetry::{Metrics, catalogue};
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
 use millstream_wasm::{ComponentHash, Engine, EngineLimits};
@@ -17,7 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn component(path: &str) -> Bytes {
-    Bytes::from(std::fs::read(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../functions").join(path)).unwrap())
+    Bytes::from(
+        std::fs::read(
+            PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+                .join("../../../functions")
+                .join(path),
+        )
+        .unwrap(),
+    )
 }
 
 struct Node {
@@ -31,11 +40,15 @@ struct Node {
 
 impl Node {
     fn start() -> Self {
-        Self::with(EngineLimits { instances_max: 16, ..EngineLimits::default() })
+        Self::with(EngineLimits {
+            instances_max: 16,
+            ..EngineLimits::default()
+        })
     }
 
     fn with(limits: EngineLimits) -> Self {
-        // With a cache only the upload compiles, so that no deadline of a test includes a compilation.
+        // With a cache only the upload compiles, so that no deadline of a test includes a
+        // compilation.
         let cache = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("compiled-functions");
         let runtime = Runtime::real();
         let topics = Arc::new(MemoryTopics::new());
@@ -60,38 +73,68 @@ impl Node {
         let host = Host::new(tasks, Config::default());
         host.register(functions.clone());
         host.start();
-        Self { topics, functions, schemas, logs, metrics, host }
+        Self {
+            topics,
+            functions,
+            schemas,
+            logs,
+            metrics,
+            host,
+        }
     }
 
     async fn topic(&self, name: &str, partitions: i32) {
-        self.topics.create(name, partitions, &BTreeMap::new()).await.unwrap();
+        self.topics
+            .create(name, partitions, &BTreeMap::new())
+            .await
+            .unwrap();
     }
 
     async fn produce(&self, topic: &str, partition: i32, values: &[&str]) {
         let mut records = Columns::default();
-        values.iter().for_each(|value| records.push(1, Some(b"k"), Some(value.as_bytes()), []));
+        values
+            .iter()
+            .for_each(|value| records.push(1, Some(b"k"), Some(value.as_bytes()), []));
         let id = self.topics.topic(topic).unwrap().id;
-        self.topics.append(TopicPartition::new(id, PartitionIndex(partition)), &records).await.unwrap();
+        self.topics
+            .append(TopicPartition::new(id, PartitionIndex(partition)), &records)
+            .await
+            .unwrap();
     }
 
     fn values(&self, topic: &str) -> Vec<String> {
         let partitions = self.topics.topic(topic).map_or(0, |topic| topic.partitions);
-        let text = |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
+        let text =
+            |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
         (0..partitions)
-            .flat_map(|partition| self.topics.records(topic, partition).values.iter().map(text).collect::<Vec<_>>())
+            .flat_map(|partition| {
+                self.topics
+                    .records(topic, partition)
+                    .values
+                    .iter()
+                    .map(text)
+                    .collect::<Vec<_>>()
+            })
             .collect()
     }
 
     async fn upload(&self, path: &str) -> String {
-        self.functions.upload(component(path)).await.unwrap().to_string()
+        self.functions
+            .upload(component(path))
+            .await
+            .unwrap()
+            .to_string()
     }
 
-    /// Waits until that generation of "f" is running. Before that, the previous one may still process records.
+    /// Waits until that generation of "f" is running. Before that, the previous one may still
+    /// process records.
     async fn runs(&self, generation: u32) {
         let runs = || {
             let status = self.host.deployment_status(&key("f"));
             status.is_some_and(|status| {
-                status.generation == generation && status.state == State::Running && !status.tasks.is_empty()
+                status.generation == generation
+                    && status.state == State::Running
+                    && !status.tasks.is_empty()
             })
         };
         until("the generation runs", runs).await;
@@ -105,13 +148,19 @@ impl Node {
 }
 
 fn key(name: &str) -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Function, name: name.into() }
+    DeploymentKey {
+        kind: DeploymentKind::Function,
+        name: name.into(),
+    }
 }
 
 async fn until(what: &str, so: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while !so() {
-        assert!(tokio::time::Instant::now() < deadline, "timed out after 60 s: {what}");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "timed out after 60 s: {what}"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -124,15 +173,29 @@ fn event(id: u32, amount: &str) -> String {
 async fn a_function_transforms_every_partition_of_its_input() {
     let node = Node::start();
     node.topic("events", 3).await;
-    let spec =
-        json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
+    let spec = json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
     node.host.deploy(key("filter"), spec).await.unwrap();
     for partition in 0..3 {
-        node.produce("events", partition, &[&event(1, "499.99"), &event(2, "500.00"), &event(3, "700.5")]).await;
+        node.produce(
+            "events",
+            partition,
+            &[&event(1, "499.99"), &event(2, "500.00"), &event(3, "700.5")],
+        )
+        .await;
     }
     until("six records are out", || node.values("large").len() == 6).await;
-    assert!(node.values("large").iter().all(|value| value.contains("\"fee\":")));
-    until("its memory is shown", || node.metrics.gauge(&catalogue::GUEST_MEMORY, &["filter"]).value() > 0).await;
+    assert!(
+        node.values("large")
+            .iter()
+            .all(|value| value.contains("\"fee\":"))
+    );
+    until("its memory is shown", || {
+        node.metrics
+            .gauge(&catalogue::GUEST_MEMORY, &["filter"])
+            .value()
+            > 0
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,12 +204,18 @@ async fn a_new_generation_resumes_where_the_last_one_stopped() {
     node.topic("events", 1).await;
     let hostile = node.upload("hostile/hostile.wasm").await;
     let filter = node.upload("filter/filter.wasm").await;
-    let spec = |component: &str| json!({"component": component, "inputs": ["events"], "outputs": ["out"]});
+    let spec =
+        |component: &str| json!({"component": component, "inputs": ["events"], "outputs": ["out"]});
     node.host.deploy(key("f"), spec(&hostile)).await.unwrap();
     node.produce("events", 0, &["first"]).await;
-    until("the first generation keeps it", || node.values("out") == ["first"]).await;
+    until("the first generation keeps it", || {
+        node.values("out") == ["first"]
+    })
+    .await;
     until("its progress is committed", || {
-        node.topics.committed_offset("millstream-function-f", "events", 0).is_some_and(|offset| offset.0 == 1)
+        node.topics
+            .committed_offset("millstream-function-f", "events", 0)
+            .is_some_and(|offset| offset.0 == 1)
     })
     .await;
     node.host.deploy(key("f"), spec(&filter)).await.unwrap();
@@ -157,7 +226,12 @@ async fn a_new_generation_resumes_where_the_last_one_stopped() {
     node.host.rollback(&key("f"), None).await.unwrap();
     node.runs(3).await;
     node.produce("events", 0, &["third"]).await;
-    until("the first one is back", || node.values("out").last().is_some_and(|last| last == "third")).await;
+    until("the first one is back", || {
+        node.values("out")
+            .last()
+            .is_some_and(|last| last == "third")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,15 +243,22 @@ async fn failed_records_go_to_the_dead_letter_topic_with_their_reason() {
         "on_error": "dead-letter", "dead_letter_topic": "events-dead",
     });
     node.host.deploy(key("f"), spec).await.unwrap();
-    node.produce("events", 0, &[&event(1, "501"), "no json", &event(3, "502")]).await;
+    node.produce(
+        "events",
+        0,
+        &[&event(1, "501"), "no json", &event(3, "502")],
+    )
+    .await;
     until("both good ones are out", || node.values("large").len() == 2).await;
-    until("the bad one is a dead letter", || node.values("events-dead") == ["no json"]).await;
+    until("the bad one is a dead letter", || {
+        node.values("events-dead") == ["no json"]
+    })
+    .await;
     let letters = node.topics.records("events-dead", 0);
     assert!(
-        letters
-            .headers
-            .get(0)
-            .any(|(_, value)| String::from_utf8_lossy(value.unwrap_or_default()).contains("not JSON"))
+        letters.headers.get(0).any(
+            |(_, value)| String::from_utf8_lossy(value.unwrap_or_default()).contains("not JSON")
+        )
     );
 }
 
@@ -190,8 +271,12 @@ async fn bisection_isolates_the_record_that_traps() {
         "settings": {"deed": "trap-on-seven"}, "on_error": "skip",
     });
     node.host.deploy(key("f"), spec).await.unwrap();
-    node.produce("events", 0, &["five", "six", "seven", "eight"]).await;
-    until("all but one are kept", || node.values("out") == ["five", "six", "eight"]).await;
+    node.produce("events", 0, &["five", "six", "seven", "eight"])
+        .await;
+    until("all but one are kept", || {
+        node.values("out") == ["five", "six", "eight"]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,15 +284,28 @@ async fn values_that_do_not_fit_their_schema_never_reach_the_guest() {
     let node = Node::start();
     node.topic("events", 1).await;
     let schema = r#"{"type":"object","properties":{"id":{"type":"integer"},"amount":{"type":"number"}},"required":["id","amount"]}"#;
-    node.schemas.register("events-value", SchemaType::Json, schema, &[]).unwrap();
+    node.schemas
+        .register("events-value", SchemaType::Json, schema, &[])
+        .unwrap();
     let spec = json!({
         "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
         "on_error": "dead-letter", "dead_letter_topic": "dead", "check_input_schema": true,
     });
     node.host.deploy(key("f"), spec).await.unwrap();
-    node.produce("events", 0, &[&event(1, "1"), r#"{"id":"x","amount":1}"#, &event(3, "3")]).await;
-    until("the fitting ones are kept", || node.values("out") == [event(1, "1"), event(3, "3")]).await;
-    until("the misfit is a dead letter", || node.values("dead") == [r#"{"id":"x","amount":1}"#]).await;
+    node.produce(
+        "events",
+        0,
+        &[&event(1, "1"), r#"{"id":"x","amount":1}"#, &event(3, "3")],
+    )
+    .await;
+    until("the fitting ones are kept", || {
+        node.values("out") == [event(1, "1"), event(3, "3")]
+    })
+    .await;
+    until("the misfit is a dead letter", || {
+        node.values("dead") == [r#"{"id":"x","amount":1}"#]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,7 +337,11 @@ async fn a_refused_first_deploy_leaves_no_log_lines() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_with_large_outputs_take_turns() {
-    let node = Node::with(EngineLimits { instances_max: 16, calls_max: 1, ..EngineLimits::default() });
+    let node = Node::with(EngineLimits {
+        instances_max: 16,
+        calls_max: 1,
+        ..EngineLimits::default()
+    });
     node.topic("events", 2).await;
     let spec = json!({
         "component": node.upload("hostile/hostile.wasm").await, "inputs": ["events"], "outputs": ["out"],
@@ -248,8 +350,15 @@ async fn partitions_with_large_outputs_take_turns() {
     node.host.deploy(key("f"), spec).await.unwrap();
     for (partition, count) in (0..2).zip(1..) {
         node.produce("events", partition, &["one"]).await;
-        until("the output is written", || node.host.deployment_status(&key("f")).unwrap().counts.records_in == count)
-            .await;
+        until("the output is written", || {
+            node.host
+                .deployment_status(&key("f"))
+                .unwrap()
+                .counts
+                .records_in
+                == count
+        })
+        .await;
     }
 }
 
@@ -262,7 +371,10 @@ async fn function_logs_can_be_read() {
     node.produce("events", 0, &["one"]).await;
     until("it runs", || node.values("out") == ["one"]).await;
     let lines = node.logs.lines("f");
-    let said: Vec<_> = lines.iter().map(|line| (line.topic.as_str(), line.message.as_str())).collect();
+    let said: Vec<_> = lines
+        .iter()
+        .map(|line| (line.topic.as_str(), line.message.as_str()))
+        .collect();
     assert_eq!(said, [("events", "printed 1"), ("events", "complained")]);
     assert!(node.logs.lines("nobody").is_empty());
 }
@@ -310,8 +422,16 @@ async fn an_invalid_deploy_is_refused_with_a_reason() {
             ErrorKind::Invalid,
             "cannot read the node's environment",
         ),
-        (json!({"component": "abc", "inputs": ["a"], "outputs": ["b"]}), ErrorKind::Invalid, "64 hexadecimal digits"),
-        (json!({"component": absent, "inputs": ["a"], "outputs": ["b"]}), ErrorKind::NotFound, "upload it first"),
+        (
+            json!({"component": "abc", "inputs": ["a"], "outputs": ["b"]}),
+            ErrorKind::Invalid,
+            "64 hexadecimal digits",
+        ),
+        (
+            json!({"component": absent, "inputs": ["a"], "outputs": ["b"]}),
+            ErrorKind::NotFound,
+            "upload it first",
+        ),
         (
             json!({"component": filter, "inputs": ["a"], "outputs": ["b"], "limits": {"memory_bytes": 1u64 << 40}}),
             ErrorKind::Invalid,
@@ -329,16 +449,27 @@ async fn an_invalid_deploy_is_refused_with_a_reason() {
         ),
     ] {
         let (found, message) = node.refusal(spec.clone()).await;
-        assert!(found == kind && message.contains(words), "{spec}: {found:?} {message}");
+        assert!(
+            found == kind && message.contains(words),
+            "{spec}: {found:?} {message}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_component_is_not_stored() {
     let node = Node::start();
-    let error = node.functions.upload(Bytes::from_static(b"hello")).await.unwrap_err();
+    let error = node
+        .functions
+        .upload(Bytes::from_static(b"hello"))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
-    assert!(node.topics.topic(millstream_function::COMPONENTS_TOPIC).is_none());
+    assert!(
+        node.topics
+            .topic(millstream_function::COMPONENTS_TOPIC)
+            .is_none()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,19 +481,39 @@ async fn a_hostile_function_stops_alone() {
     let spin = json!({"component": hostile, "inputs": ["events"], "outputs": ["spun"], "settings": {"deed": "loop"}, "limits": {"cpu_ms": 100}});
     node.host.deploy(key("spin"), spin).await.unwrap();
     node.host
-        .deploy(key("filter"), json!({"component": filter, "inputs": ["events"], "outputs": ["large"]}))
+        .deploy(
+            key("filter"),
+            json!({"component": filter, "inputs": ["events"], "outputs": ["large"]}),
+        )
         .await
         .unwrap();
     node.produce("events", 0, &[&event(1, "900")]).await;
-    until("the healthy one answers", || node.values("large").len() == 1).await;
-    until("the hostile one stops", || {
-        node.host.deployment_status(&key("spin")).is_some_and(|status| status.state == State::Failed)
+    until("the healthy one answers", || {
+        node.values("large").len() == 1
     })
     .await;
-    let error = node.host.deployment_status(&key("spin")).unwrap().error.unwrap();
-    assert!(error.message.contains("spin") && error.message.contains("CPU time"), "{}", error.message);
+    until("the hostile one stops", || {
+        node.host
+            .deployment_status(&key("spin"))
+            .is_some_and(|status| status.state == State::Failed)
+    })
+    .await;
+    let error = node
+        .host
+        .deployment_status(&key("spin"))
+        .unwrap()
+        .error
+        .unwrap();
+    assert!(
+        error.message.contains("spin") && error.message.contains("CPU time"),
+        "{}",
+        error.message
+    );
     node.produce("events", 0, &[&event(2, "901")]).await;
-    until("the healthy one goes on", || node.values("large").len() == 2).await;
+    until("the healthy one goes on", || {
+        node.values("large").len() == 2
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -370,13 +521,31 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
     let topics = Arc::new(MemoryTopics::new());
     topics.set_append_bytes_max(1 << 20);
     let store = TopicComponents::new(topics.clone());
-    let large = Bytes::from((0..3_000_000u32).map(|at| at.to_le_bytes()[1] ^ at.to_le_bytes()[0]).collect::<Vec<u8>>());
+    let large = Bytes::from(
+        (0..3_000_000u32)
+            .map(|at| at.to_le_bytes()[1] ^ at.to_le_bytes()[0])
+            .collect::<Vec<u8>>(),
+    );
     let hash = store.put(large.clone()).await.unwrap();
-    let written = topics.records(millstream_function::COMPONENTS_TOPIC, 0).len();
+    let written = topics
+        .records(millstream_function::COMPONENTS_TOPIC, 0)
+        .len();
     assert_eq!(written, 6);
     assert_eq!(store.put(large.clone()).await.unwrap(), hash);
-    assert_eq!(topics.records(millstream_function::COMPONENTS_TOPIC, 0).len(), written, "it is there already");
-    assert_eq!(TopicComponents::new(topics.clone()).get(hash).await.unwrap(), large);
+    assert_eq!(
+        topics
+            .records(millstream_function::COMPONENTS_TOPIC, 0)
+            .len(),
+        written,
+        "it is there already"
+    );
+    assert_eq!(
+        TopicComponents::new(topics.clone())
+            .get(hash)
+            .await
+            .unwrap(),
+        large
+    );
     let error = store.get(ComponentHash::of(b"other")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
 }
@@ -385,11 +554,15 @@ async fn components_are_chunked_verified_and_found_by_another_reader() {
 async fn an_upload_recreates_a_lost_topic() {
     let topics = Arc::new(MemoryTopics::new());
     let store = TopicComponents::new(topics.clone());
-    let (one, two) = (Bytes::from_static(b"one"), Bytes::from_static(b"two"));
+    let one = Bytes::from_static(b"one");
+    let two = Bytes::from_static(b"two");
     let hash = store.put(one.clone()).await.unwrap();
     store.put(two.clone()).await.unwrap();
     topics.delete_topic(millstream_function::COMPONENTS_TOPIC);
-    assert_eq!(store.get(hash).await.unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(
+        store.get(hash).await.unwrap_err().kind(),
+        ErrorKind::NotFound
+    );
     assert_eq!(store.put(one.clone()).await.unwrap(), hash);
     assert_eq!(store.get(hash).await.unwrap(), one);
     // Records can also disappear from a topic that still exists.
@@ -403,14 +576,23 @@ async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
     let topics = Arc::new(MemoryTopics::new());
     let store = TopicComponents::new(topics.clone());
     store.put(Bytes::from_static(b"first")).await.unwrap();
-    let partition = topics.topic(millstream_function::COMPONENTS_TOPIC).unwrap().topic_partitions().next().unwrap();
-    let (torn, lie) = (ComponentHash::of(b"torn"), ComponentHash::of(b"truth"));
+    let partition = topics
+        .topic(millstream_function::COMPONENTS_TOPIC)
+        .unwrap()
+        .topic_partitions()
+        .next()
+        .unwrap();
+    let torn = ComponentHash::of(b"torn");
+    let lie = ComponentHash::of(b"truth");
     let mut records = Columns::default();
     records.push(0, Some(format!("{torn}/0/2").as_bytes()), Some(b"to"), []);
     records.push(0, Some(format!("{lie}/0/1").as_bytes()), Some(b"a lie"), []);
     records.push(0, Some(b"not a key"), Some(b"?"), []);
     topics.append(partition, &records).await.unwrap();
-    assert_eq!(store.get(torn).await.unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(
+        store.get(torn).await.unwrap_err().kind(),
+        ErrorKind::NotFound
+    );
     assert_eq!(store.get(lie).await.unwrap_err().kind(), ErrorKind::Corrupt);
     assert_eq!(store.put(Bytes::from_static(b"torn")).await.unwrap(), torn);
     assert_eq!(store.get(torn).await.unwrap(), Bytes::from_static(b"torn"));
@@ -418,8 +600,20 @@ async fn a_partial_upload_is_absent_and_a_mismatch_is_corrupt() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothing() {
-    let roomy = EngineLimits { instances_max: 16, ..EngineLimits::default() };
-    for limits in [EngineLimits { memory_bytes_total: 14 << 20, ..roomy }, EngineLimits { instances_max: 2, ..roomy }] {
+    let roomy = EngineLimits {
+        instances_max: 16,
+        ..EngineLimits::default()
+    };
+    for limits in [
+        EngineLimits {
+            memory_bytes_total: 14 << 20,
+            ..roomy
+        },
+        EngineLimits {
+            instances_max: 2,
+            ..roomy
+        },
+    ] {
         let node = Node::with(limits);
         node.topic("events", 3).await;
         // Each instance keeps more than 5 MiB after its first batch.
@@ -431,7 +625,10 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
         let status = || node.host.deployment_status(&key("f")).unwrap();
         for (partition, count) in (0..3).zip(1..) {
             node.produce("events", partition, &["one"]).await;
-            until("the record is processed", || status().counts.records_in >= count).await;
+            until("the record is processed", || {
+                status().counts.records_in >= count
+            })
+            .await;
         }
         assert_eq!(status().counts.records_failed, 0);
         assert_eq!(status().last_error.unwrap().kind, ErrorKind::Exhausted);
@@ -441,17 +638,36 @@ async fn functions_take_turns_when_memory_or_instances_are_short_and_lose_nothin
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
     let node = Node::start();
-    let spec =
-        json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
+    let spec = json!({"component": node.upload("filter/filter.wasm").await, "inputs": ["events"], "outputs": ["large"]});
     let state = DeploymentState::Running;
-    let draft = Deployment { key: key("f"), generation: 1, restarts: 0, state, spec, history: Vec::new() };
+    let draft = Deployment {
+        key: key("f"),
+        generation: 1,
+        restarts: 0,
+        state,
+        spec,
+        history: Vec::new(),
+    };
     let mut records = Columns::default();
     for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {
         records.push(1, None, Some(value.as_bytes()), []);
     }
-    let (outcomes, _) = node.functions.dry_run(&draft, "events", &records).await.unwrap();
-    let written = |outcome: &Outcome| outcome.outputs.iter().map(|output| output.records.len()).sum::<usize>();
-    let counts: Vec<_> = outcomes.iter().map(|outcome| (written(outcome), outcome.failures.len())).collect();
+    let (outcomes, _) = node
+        .functions
+        .dry_run(&draft, "events", &records)
+        .await
+        .unwrap();
+    let written = |outcome: &Outcome| {
+        outcome
+            .outputs
+            .iter()
+            .map(|output| output.records.len())
+            .sum::<usize>()
+    };
+    let counts: Vec<_> = outcomes
+        .iter()
+        .map(|outcome| (written(outcome), outcome.failures.len()))
+        .collect();
     assert_eq!(counts, [(1, 0), (0, 1), (0, 0)]);
     assert!(node.topics.topic("large").is_none());
 }

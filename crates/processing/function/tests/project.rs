@@ -6,7 +6,9 @@ use millstream_runtime::Runtime;
 use std::path::{Path, PathBuf};
 
 fn cache() -> PathBuf {
-    std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from).join(".cache/millstream")
+    std::env::var_os("HOME")
+        .map_or_else(std::env::temp_dir, PathBuf::from)
+        .join(".cache/millstream")
 }
 
 fn sample(folder: &Path) -> Vec<Bytes> {
@@ -42,9 +44,17 @@ async fn from_folder_to_answer(language: Language) {
         "{report:?}"
     );
     let report = test(&runtime, trial(r#"{"min": 100}"#)).await.unwrap();
-    assert!(matches!(&report.rows[0], TrialRow::Written { input: 0, .. }), "{report:?}");
-    let refused = test(&runtime, trial(r#"{"min": "much"}"#)).await.unwrap_err();
-    assert!(refused.to_string().contains("expected a number"), "{refused}");
+    assert!(
+        matches!(&report.rows[0], TrialRow::Written { input: 0, .. }),
+        "{report:?}"
+    );
+    let refused = test(&runtime, trial(r#"{"min": "much"}"#))
+        .await
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("expected a number"),
+        "{refused}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,8 +101,15 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     let component = Bytes::from(std::fs::read(&built.path).unwrap());
     let exact = r#"{"id":9007199254740993,"a":[-18446744073709551615,0.30000000000000004],"s":"\"9007199254740993"}"#;
-    let values = ["zero \u{e9}", "one", "two", exact].map(|value| Bytes::from_static(value.as_bytes())).into();
-    let trial = Trial { component, settings: "{}".into(), values, cache: None };
+    let values = ["zero \u{e9}", "one", "two", exact]
+        .map(|value| Bytes::from_static(value.as_bytes()))
+        .into();
+    let trial = Trial {
+        component,
+        settings: "{}".into(),
+        values,
+        cache: None,
+    };
     let report = test(&Runtime::real(), trial).await.unwrap();
     let written = |input, topic, value: Option<&str>| TrialRow::Written {
         input,
@@ -108,26 +125,46 @@ async fn typescript_builds_and_writes_every_kind_of_output() {
         value: Some("snow \u{2603} \u{1f600}".into()),
         headers: vec![("h".into(), Some("1".into())), ("h".into(), None)],
     };
-    let failed = TrialRow::Failed { input: 2, message: "not th\u{ef}s one".into() };
-    let [kept, first, second, third] =
-        [(0, 1, Some("zero \u{e9}")), (1, 0, Some("caf\u{e9}")), (1, 0, Some("hi")), (1, 0, None)]
-            .map(|(a, b, c)| written(a, b, c));
-    let (again, last, exact) =
-        (written(0, 2, Some("zero \u{e9}")), written(1, 0, Some("one")), written(3, 0, Some(exact)));
-    assert_eq!(report.rows, [kept, routed, again, first, second, third, last, failed, exact]);
+    let failed = TrialRow::Failed {
+        input: 2,
+        message: "not th\u{ef}s one".into(),
+    };
+    let [kept, first, second, third] = [
+        (0, 1, Some("zero \u{e9}")),
+        (1, 0, Some("caf\u{e9}")),
+        (1, 0, Some("hi")),
+        (1, 0, None),
+    ]
+    .map(|(a, b, c)| written(a, b, c));
+    let again = written(0, 2, Some("zero \u{e9}"));
+    let last = written(1, 0, Some("one"));
+    let exact = written(3, 0, Some(exact));
+    assert_eq!(
+        report.rows,
+        [
+            kept, routed, again, first, second, third, last, failed, exact
+        ]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_traps_fails_alone() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../functions/hostile/hostile.wasm");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../functions/hostile/hostile.wasm");
     let trial = Trial {
         component: std::fs::read(path).unwrap().into(),
         settings: r#"{"deed": "trap-on-seven"}"#.into(),
-        values: ["one", "two", "seven", "eight"].map(|value| Bytes::from_static(value.as_bytes())).into(),
+        values: ["one", "two", "seven", "eight"]
+            .map(|value| Bytes::from_static(value.as_bytes()))
+            .into(),
         cache: None,
     };
     let report = test(&Runtime::real(), trial).await.unwrap();
-    let failed: Vec<bool> = report.rows.iter().map(|row| matches!(row, TrialRow::Failed { .. })).collect();
+    let failed: Vec<bool> = report
+        .rows
+        .iter()
+        .map(|row| matches!(row, TrialRow::Failed { .. }))
+        .collect();
     assert_eq!(failed, [false, false, true, false], "{report:?}");
     assert!(
         matches!(&report.rows[2], TrialRow::Failed { input: 2, message } if message.contains("seven")),
@@ -140,12 +177,21 @@ fn a_folder_in_use_and_a_bad_name_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("precious"), "").unwrap();
     let taken = scaffold(folder.path(), Language::Rust, "f").unwrap_err();
-    assert!(taken.to_string().contains("the folder is not empty"), "{taken}");
+    assert!(
+        taken.to_string().contains("the folder is not empty"),
+        "{taken}"
+    );
     for name in ["", "My Function", "../x", "1st"] {
-        assert!(scaffold(&folder.path().join("new"), Language::Rust, name).is_err(), "{name}");
+        assert!(
+            scaffold(&folder.path().join("new"), Language::Rust, name).is_err(),
+            "{name}"
+        );
     }
     let nothing = build(&folder.path().join("nowhere"), folder.path()).unwrap_err();
-    assert!(nothing.to_string().contains("millstream function new"), "{nothing}");
+    assert!(
+        nothing.to_string().contains("millstream function new"),
+        "{nothing}"
+    );
 }
 
 #[test]
@@ -155,10 +201,17 @@ fn compiler_errors_are_reported() {
     scaffold(&project, Language::Rust, "broken").unwrap();
     std::fs::write(project.join("src/lib.rs"), "fn broken( {}").unwrap();
     // The build replaces the SDK of another version.
-    std::fs::write(project.join("sdk/Cargo.toml"), "[package]\nname = \"millstream\"\nversion = \"1.0.0\"\n").unwrap();
+    std::fs::write(
+        project.join("sdk/Cargo.toml"),
+        "[package]\nname = \"millstream\"\nversion = \"1.0.0\"\n",
+    )
+    .unwrap();
     std::fs::write(project.join("sdk/src/output.rs"), "outdated").unwrap();
     let error = build(&project, &cache()).unwrap_err();
-    assert!(error.to_string().contains("src/lib.rs:1") && !error.to_string().contains("outdated"), "{error}");
+    assert!(
+        error.to_string().contains("src/lib.rs:1") && !error.to_string().contains("outdated"),
+        "{error}"
+    );
 }
 
 /// Each record contains the body of `process`, so that one build runs all cases.
@@ -171,40 +224,103 @@ export async function process(record: any, out: any) {
 
 /// Function body with the value that it writes, or with the start of its error message.
 const CASES: [(&str, Result<&str, &str>); 29] = [
-    ("return Promise.resolve(7).then((it) => out.json(it))", Ok("7")),
-    ("Promise.resolve('later').then((it) => out.value(it))", Ok("later")),
-    ("out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)", Ok("true")),
-    ("out.json(Math.random() !== Math.random() && crypto.randomUUID().length === 36)", Ok("true")),
-    ("out.value(new TextDecoder().decode(new TextEncoder().encode('h\u{e9}')))", Ok("h\u{e9}")),
-    ("console.log('%s has', 'ada', { amount: [1, 2n] }); out.json(structuredClone({ a: [1] }))", Ok("{\"a\":[1]}")),
+    (
+        "return Promise.resolve(7).then((it) => out.json(it))",
+        Ok("7"),
+    ),
+    (
+        "Promise.resolve('later').then((it) => out.value(it))",
+        Ok("later"),
+    ),
+    (
+        "out.json(Math.abs(Date.now() - began) < 60000 && began > 1.7e12)",
+        Ok("true"),
+    ),
+    (
+        "out.json(Math.random() !== Math.random() && crypto.randomUUID().length === 36)",
+        Ok("true"),
+    ),
+    (
+        "out.value(new TextDecoder().decode(new TextEncoder().encode('h\u{e9}')))",
+        Ok("h\u{e9}"),
+    ),
+    (
+        "console.log('%s has', 'ada', { amount: [1, 2n] }); out.json(structuredClone({ a: [1] }))",
+        Ok("{\"a\":[1]}"),
+    ),
     (
         "const it = structuredClone({ view: new DataView(new ArrayBuffer(8), 2, 4), error: new RangeError('far', { cause: 5 }) }); \
          out.json([it.view.byteOffset, it.view.byteLength, it.error instanceof RangeError, it.error.message, it.error.cause])",
         Ok("[2,4,true,\"far\",5]"),
     ),
-    ("return { user: 'ada' }", Err("process returned a value ({user: \"ada\"}), which goes nowhere: say")),
-    ("return Promise.resolve(5)", Err("process returned a value (5), which goes nowhere")),
-    ("return (function* () {})()", Err("process returned a generator, which nothing runs")),
-    ("return new Promise(() => {})", Err("it waits for something that never comes: a function has no timers")),
-    ("Promise.reject(new Error('nobody looks'))", Err("nobody looks")),
-    ("fetch('http://localhost')", Err("fetch is not defined: a function has no network")),
+    (
+        "return { user: 'ada' }",
+        Err("process returned a value ({user: \"ada\"}), which goes nowhere: say"),
+    ),
+    (
+        "return Promise.resolve(5)",
+        Err("process returned a value (5), which goes nowhere"),
+    ),
+    (
+        "return (function* () {})()",
+        Err("process returned a generator, which nothing runs"),
+    ),
+    (
+        "return new Promise(() => {})",
+        Err("it waits for something that never comes: a function has no timers"),
+    ),
+    (
+        "Promise.reject(new Error('nobody looks'))",
+        Err("nobody looks"),
+    ),
+    (
+        "fetch('http://localhost')",
+        Err("fetch is not defined: a function has no network"),
+    ),
     (
         "out.value((1.5).toLocaleString('de'))",
         Err("toLocaleString can't follow a locale or options: functions have no Intl"),
     ),
     ("globalThis.before = record; out.json(1)", Ok("1")),
     ("out.json(record.index - before.index)", Ok("1")),
-    ("out.json({ id: 9007199254740993n, text: 'a\"b' })", Ok("{\"id\":9007199254740993,\"text\":\"a\\\"b\"}")),
-    ("out.row({ user: 'ada' })", Err("out.row got the field \"user\"; expected an object with some of topic")),
+    (
+        "out.json({ id: 9007199254740993n, text: 'a\"b' })",
+        Ok("{\"id\":9007199254740993,\"text\":\"a\\\"b\"}"),
+    ),
+    (
+        "out.row({ user: 'ada' })",
+        Err("out.row got the field \"user\"; expected an object with some of topic"),
+    ),
     ("out.row('text')", Err("out.row got text; expected")),
-    ("out.row({ headers: ['name', 'value'] })", Err("a header is name; expected a pair")),
-    ("out.row({ timestamp: null })", Err("the timestamp is null; expected whole milliseconds")),
-    ("out.row({ timestamp: Date.parse('never') })", Err("the timestamp is NaN")),
-    ("out.json({}, 1)", Err("out.value and out.json take one argument")),
-    ("out.json({ user: Promise.resolve(1) })", Err("a Promise has no JSON form: await it first")),
+    (
+        "out.row({ headers: ['name', 'value'] })",
+        Err("a header is name; expected a pair"),
+    ),
+    (
+        "out.row({ timestamp: null })",
+        Err("the timestamp is null; expected whole milliseconds"),
+    ),
+    (
+        "out.row({ timestamp: Date.parse('never') })",
+        Err("the timestamp is NaN"),
+    ),
+    (
+        "out.json({}, 1)",
+        Err("out.value and out.json take one argument"),
+    ),
+    (
+        "out.json({ user: Promise.resolve(1) })",
+        Err("a Promise has no JSON form: await it first"),
+    ),
     ("out.json([record])", Err("a record has no JSON form")),
-    ("out.json(record.value)", Err("out.json got a Uint8Array, which has no JSON form")),
-    ("out.json(structuredClone(JSON.parse('{\"__proto__\":1}')))", Ok("{\"__proto__\":1}")),
+    (
+        "out.json(record.value)",
+        Err("out.json got a Uint8Array, which has no JSON form"),
+    ),
+    (
+        "out.json(structuredClone(JSON.parse('{\"__proto__\":1}')))",
+        Ok("{\"__proto__\":1}"),
+    ),
     ("out.json(new Map([[1, 2]]))", Err("out.json got a Map")),
     ("throw { code: 5 }", Err("{code: 5}")),
 ];
@@ -218,19 +334,36 @@ async fn javascript_features_work_or_fail_with_a_reason() {
     std::fs::write(project.join("src/index.ts"), BODIES).unwrap();
     let built = build(&project, &cache()).unwrap_or_else(|error| panic!("{error}"));
     let component = Bytes::from(std::fs::read(&built.path).unwrap());
-    let values = CASES.iter().map(|(body, _)| Bytes::from_static(body.as_bytes())).collect();
-    let trial = Trial { component, settings: "{}".into(), values, cache: None };
+    let values = CASES
+        .iter()
+        .map(|(body, _)| Bytes::from_static(body.as_bytes()))
+        .collect();
+    let trial = Trial {
+        component,
+        settings: "{}".into(),
+        values,
+        cache: None,
+    };
     let report = test(&Runtime::real(), trial).await.unwrap();
     for ((body, expected), row) in CASES.iter().zip(&report.rows) {
         match (expected, row) {
-            (Ok(expected), TrialRow::Written { value: Some(value), .. }) => assert_eq!(value, expected, "{body}"),
+            (
+                Ok(expected),
+                TrialRow::Written {
+                    value: Some(value), ..
+                },
+            ) => assert_eq!(value, expected, "{body}"),
             (Err(expected), TrialRow::Failed { message, .. }) => {
                 assert!(message.starts_with(expected), "{body}: {message}")
             }
             _ => panic!("{body}: {row:?}"),
         }
     }
-    let lines: Vec<&str> = report.log.iter().map(|line| line.message.as_str()).collect();
+    let lines: Vec<&str> = report
+        .log
+        .iter()
+        .map(|line| line.message.as_str())
+        .collect();
     assert_eq!(lines, ["ada has {amount: [1, 2n]}"]);
 }
 
@@ -245,5 +378,8 @@ fn a_missing_package_is_reported_with_a_hint() {
     )
     .unwrap();
     let error = build(&project, &cache()).unwrap_err().to_string();
-    assert!(error.contains("\"no-such-dates\"") && error.contains("npm install NAME"), "{error}");
+    assert!(
+        error.contains("\"no-such-dates\"") && error.contains("npm install NAME"),
+        "{error}"
+    );
 }

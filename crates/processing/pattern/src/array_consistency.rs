@@ -1,16 +1,18 @@
-//! Matches values in arrays of objects: all values that a match uses from one array must come from the same element.
+//! Matches values in arrays of objects: all values that a match uses from one array must come from
+//! the same element.
 //!
-//! The fields of a `Alternative` (one alternative of a pattern) are evaluated in order. Each step has a set of choices of array
-//! elements, and keeps those that are compatible with a passing value. An element is removed from a choice when no
-//! later field has values in its array, so a step usually has at most about as many choices as the event has elements.
+//! The fields of a `Alternative` (one alternative of a pattern) are evaluated in order. Each step
+//! has a set of choices of array elements, and keeps those that are compatible with a passing
+//! value. An element is removed from a choice when no later field has values in its array, so a
+//! step usually has at most about as many choices as the event has elements.
 
 use crate::budget::{Budget, Cost, ENTRY_STEPS};
 use crate::error::Error;
 use crate::test::{Scalar, Test};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of choices per step. Only an event with several arrays under one path (`{"a.b": [...], "a": {"b":
-/// [...]}}`) can exceed it.
+/// Maximum number of choices per step. Only an event with several arrays under one path
+/// (`{"a.b": [...], "a": {"b": [...]}}`) can exceed it.
 const CHOICES_MAX: usize = 200_000;
 
 /// One element of one array of an event.
@@ -37,11 +39,22 @@ impl Leaf<'_> {
 /// Array elements from which a match has used values, sorted by array.
 type Choice = Vec<Element>;
 
-/// Returns whether each field has a value that passes one of its tests, using a single element of each array.
-pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>], budget: &Budget) -> Result<bool, Error> {
+/// Returns whether each field has a value that passes one of its tests, using a single element of
+/// each array.
+pub fn match_fields(
+    fields: &[(usize, Vec<Test>)],
+    leaves: &[Vec<Leaf<'_>>],
+    budget: &Budget,
+) -> Result<bool, Error> {
     for (field, tests) in fields {
-        let (leaves, cost) = (&leaves[*field], tests.iter().map(Cost::of).sum::<Cost>());
-        budget.spend(leaves.iter().map(|leaf| cost.steps_for(leaf.value) + leaf.steps()).sum())?;
+        let leaves = &leaves[*field];
+        let cost = tests.iter().map(Cost::of).sum::<Cost>();
+        budget.spend(
+            leaves
+                .iter()
+                .map(|leaf| cost.steps_for(leaf.value) + leaf.steps())
+                .sum(),
+        )?;
         if !tests.contains(&Test::Absent) && !leaves.iter().any(|leaf| accepts(tests, leaf)) {
             return Ok(false);
         }
@@ -51,7 +64,9 @@ pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>], bud
     for (at, (field, tests)) in fields.iter().enumerate() {
         let leaves = &leaves[*field];
         let accepted = Elements::of(leaves.iter().filter(|leaf| accepts(tests, leaf)));
-        let present = tests.contains(&Test::Absent).then(|| Elements::of(leaves.iter()));
+        let present = tests
+            .contains(&Test::Absent)
+            .then(|| Elements::of(leaves.iter()));
         let mut next = BTreeSet::new();
         let mut keep = |mut choice: Choice| {
             choice.retain(|element| last.get(&element.array).is_some_and(|last| *last > at));
@@ -59,13 +74,22 @@ pub fn match_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>], bud
             next.len() <= CHOICES_MAX
         };
         for choice in &choices {
-            let is_absent = present.as_ref().is_some_and(|present| present.join(choice, budget, &mut |_| false));
+            let is_absent = present
+                .as_ref()
+                .is_some_and(|present| present.join(choice, budget, &mut |_| false));
             let is_followed = (!is_absent || keep(choice.clone()))
-                && accepted.join(choice, budget, &mut |elements| keep(merged(choice, elements)));
+                && accepted.join(choice, budget, &mut |elements| {
+                    keep(merged(choice, elements))
+                });
             budget.check()?;
             if !is_followed {
                 let unit = "combinations of elements of arrays under one path";
-                return Err(Error::TooLarge { what: "event", found: CHOICES_MAX + 1, limit: CHOICES_MAX, unit });
+                return Err(Error::TooLarge {
+                    what: "event",
+                    found: CHOICES_MAX + 1,
+                    limit: CHOICES_MAX,
+                    unit,
+                });
             }
         }
         choices = next;
@@ -81,7 +105,12 @@ fn accepts(tests: &[Test], leaf: &Leaf<'_>) -> bool {
 fn last_fields(fields: &[(usize, Vec<Test>)], leaves: &[Vec<Leaf<'_>>]) -> BTreeMap<u32, usize> {
     let mut last = BTreeMap::new();
     for (at, (field, _)) in fields.iter().enumerate() {
-        last.extend(leaves[*field].iter().flat_map(|leaf| &leaf.within).map(|element| (element.array, at)));
+        last.extend(
+            leaves[*field]
+                .iter()
+                .flat_map(|leaf| &leaf.within)
+                .map(|element| (element.array, at)),
+        );
     }
     last
 }
@@ -93,7 +122,8 @@ fn merged(choice: &[Element], more: &[Element]) -> Choice {
     all
 }
 
-/// Element lists as a trie, in which the lists that are compatible with a choice are found without visiting the others.
+/// Element lists as a trie, in which the lists that are compatible with a choice are found without
+/// visiting the others.
 #[derive(Default)]
 struct Elements {
     /// Set if a list ends here.
@@ -108,16 +138,27 @@ impl Elements {
         for leaf in leaves {
             let mut node = &mut root;
             for element in &leaf.within {
-                node = node.next.entry(element.array).or_default().entry(element.at).or_default();
+                node = node
+                    .next
+                    .entry(element.array)
+                    .or_default()
+                    .entry(element.at)
+                    .or_default();
             }
             node.is_end = true;
         }
         root
     }
 
-    /// Calls `found` with each list that is compatible with the choice, which means that it contains no other element
-    /// of an array in the choice. Stops and returns false when `found` returns false or the budget is used up.
-    fn join(&self, choice: &[Element], budget: &Budget, found: &mut impl FnMut(&[Element]) -> bool) -> bool {
+    /// Calls `found` with each list that is compatible with the choice, which means that it
+    /// contains no other element of an array in the choice. Stops and returns false when `found`
+    /// returns false or the budget is used up.
+    fn join(
+        &self,
+        choice: &[Element],
+        budget: &Budget,
+        found: &mut impl FnMut(&[Element]) -> bool,
+    ) -> bool {
         self.join_after(&mut Vec::new(), choice, budget, found)
     }
 
@@ -133,10 +174,16 @@ impl Elements {
             return false;
         }
         for (array, elements) in &self.next {
-            let chosen = choice.iter().find(|element| element.array == *array).map(|element| element.at);
+            let chosen = choice
+                .iter()
+                .find(|element| element.array == *array)
+                .map(|element| element.at);
             let range = chosen.map_or(0..=u32::MAX, |at| at..=at);
             for (at, next) in elements.range(range) {
-                so_far.push(Element { array: *array, at: *at });
+                so_far.push(Element {
+                    array: *array,
+                    at: *at,
+                });
                 let goes_on = next.join_after(so_far, choice, budget, found);
                 so_far.pop();
                 if !goes_on {

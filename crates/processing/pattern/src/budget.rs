@@ -1,5 +1,6 @@
-//! Limits the work of compiling a pattern and of matching an event. The size limits alone do not: alternatives, tests
-//! and array elements multiply. Work is counted in steps and not in time, so the result is the same on every machine.
+//! Limits the work of compiling a pattern and of matching an event. The size limits alone do not:
+//! alternatives, tests and array elements multiply. Work is counted in steps and not in time, so
+//! the result is the same on every machine.
 
 use crate::error::Error;
 use crate::test::{Scalar, Test, Text};
@@ -24,21 +25,36 @@ pub struct Budget {
 
 impl Budget {
     pub const fn for_compiling() -> Self {
-        Self { left: Cell::new(COMPILE_STEPS_MAX), exceeded: Error::CostlyPattern { limit: COMPILE_STEPS_MAX } }
+        Self {
+            left: Cell::new(COMPILE_STEPS_MAX),
+            exceeded: Error::CostlyPattern {
+                limit: COMPILE_STEPS_MAX,
+            },
+        }
     }
 
     pub const fn for_matching() -> Self {
-        Self { left: Cell::new(MATCH_STEPS_MAX), exceeded: Error::CostlyMatch { limit: MATCH_STEPS_MAX } }
+        Self {
+            left: Cell::new(MATCH_STEPS_MAX),
+            exceeded: Error::CostlyMatch {
+                limit: MATCH_STEPS_MAX,
+            },
+        }
     }
 
-    /// Takes `steps` from the budget and returns whether enough were left. Once it returns false, all results are invalid and [`Self::check`] fails.
+    /// Takes `steps` from the budget and returns whether enough were left. Once it returns false,
+    /// all results are invalid and [`Self::check`] fails.
     pub fn take(&self, steps: usize) -> bool {
         self.left.set(self.left.get().saturating_sub(steps));
         self.left.get() > 0
     }
 
     pub fn spend(&self, steps: usize) -> Result<(), Error> {
-        if self.take(steps) { Ok(()) } else { Err(self.exceeded.clone()) }
+        if self.take(steps) {
+            Ok(())
+        } else {
+            Err(self.exceeded.clone())
+        }
     }
 
     pub fn check(&self) -> Result<(), Error> {
@@ -62,28 +78,41 @@ impl Cost {
             Test::NotAny(scalars) => scalars.iter().map(bytes).map(Self::of_bytes).sum(),
             Test::Text(text) => Self::of_text(text),
             Test::NotText(texts) => texts.iter().map(Self::of_text).sum(),
-            Test::Address(_) | Test::InCidr(_) => Self { steps: ENTRY_STEPS, scans: 1 },
+            Test::Address(_) | Test::InCidr(_) => Self {
+                steps: ENTRY_STEPS,
+                scans: 1,
+            },
             Test::InRange(_) | Test::Exists | Test::Absent => Self::of_bytes(0),
         }
     }
 
     pub fn steps_for(self, value: &Scalar) -> usize {
         // A search takes longer per byte than a comparison.
-        self.steps.saturating_add(self.scans.saturating_mul(bytes(value) / (STEP_BYTES / 4)))
+        self.steps
+            .saturating_add(self.scans.saturating_mul(bytes(value) / (STEP_BYTES / 4)))
     }
 
     fn of_text(text: &Text) -> Self {
         match text {
             Text::Prefix(text) | Text::Suffix(text) => Self::of_bytes(text.len()),
-            Text::PrefixIgnoringCase(text) | Text::SuffixIgnoringCase(text) | Text::EqualsIgnoringCase(text) => {
-                Self { steps: 1 + text.bytes(), scans: 0 }
-            }
-            Text::Wildcard(wildcard) => Self { steps: wildcard.bytes(), scans: 1 },
+            Text::PrefixIgnoringCase(text)
+            | Text::SuffixIgnoringCase(text)
+            | Text::EqualsIgnoringCase(text) => Self {
+                steps: 1 + text.bytes(),
+                scans: 0,
+            },
+            Text::Wildcard(wildcard) => Self {
+                steps: wildcard.bytes(),
+                scans: 1,
+            },
         }
     }
 
     const fn of_bytes(bytes: usize) -> Self {
-        Self { steps: 1 + bytes / STEP_BYTES, scans: 0 }
+        Self {
+            steps: 1 + bytes / STEP_BYTES,
+            scans: 0,
+        }
     }
 }
 
@@ -91,7 +120,10 @@ impl Add for Cost {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self { steps: self.steps + other.steps, scans: self.scans + other.scans }
+        Self {
+            steps: self.steps + other.steps,
+            scans: self.scans + other.scans,
+        }
     }
 }
 
@@ -102,5 +134,9 @@ impl Sum for Cost {
 }
 
 fn bytes(value: &Scalar) -> usize {
-    if let Scalar::Text(text) = value { text.len() } else { 0 }
+    if let Scalar::Text(text) = value {
+        text.len()
+    } else {
+        0
+    }
 }

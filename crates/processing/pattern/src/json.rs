@@ -4,12 +4,15 @@ use crate::error::Error;
 use crate::number::Number;
 use crate::pattern::{EVENT_BYTES_MAX, check_size};
 use crate::test::Scalar;
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor,
+};
 use serde_json::{Map, Value};
 use std::fmt;
 use std::marker::PhantomData;
 
-/// A parsed event. The bus accepts only events that this parser accepts, so rules can read every event on a bus.
+/// A parsed event. The bus accepts only events that this parser accepts, so rules can read every
+/// event on a bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event(pub(crate) Node);
 
@@ -25,20 +28,25 @@ impl Event {
     /// Parses an event.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], and [`Error::Json`] for invalid JSON, more than 127 nested levels, half a surrogate pair
-    /// (`\ud800`) or a number beyond 64-bit floats.
+    /// [`Error::TooLarge`], and [`Error::Json`] for invalid JSON, more than 127 nested levels, half
+    /// a surrogate pair (`\ud800`) or a number beyond 64-bit floats.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         check_size("event", bytes.len(), EVENT_BYTES_MAX)?;
         match serde_json::from_slice(bytes) {
             Ok(node) => Ok(Self(node)),
-            Err(error) => Err(Error::Json { what: "event", problem: error.to_string() }),
+            Err(error) => Err(Error::Json {
+                what: "event",
+                problem: error.to_string(),
+            }),
         }
     }
 
     /// Returns the text of a top-level field.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {
-        let Node::Object(fields) = &self.0 else { return None };
+        let Node::Object(fields) = &self.0 else {
+            return None;
+        };
         match fields.iter().find(|(known, _)| known == name) {
             Some((_, Node::Scalar(Scalar::Text(text)))) => Some(text),
             _ => None,
@@ -46,7 +54,8 @@ impl Event {
     }
 }
 
-/// Deserializes a JSON value and refuses objects with a repeated field, of which only the last value would remain.
+/// Deserializes a JSON value and refuses objects with a repeated field, of which only the last
+/// value would remain.
 ///
 /// # Errors
 /// An error of the deserializer, or one with the name of the repeated field.
@@ -167,7 +176,9 @@ impl<'de, F: JsonTarget> Visitor<'de> for Reader<F> {
         while let Some(name) = map.next_key()? {
             fields.push((name, map.next_value_seed(Self::default())?));
         }
-        F::object(fields).map_err(|name| A::Error::custom(format!("the field {name:?} appears twice in one object")))
+        F::object(fields).map_err(|name| {
+            A::Error::custom(format!("the field {name:?} appears twice in one object"))
+        })
     }
 }
 

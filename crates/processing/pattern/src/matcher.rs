@@ -1,9 +1,9 @@
-//! Matches an event against many patterns at once: every test is indexed by its field and value, and the event's values
-//! are looked up.
+//! Matches an event against many patterns at once: every test is indexed by its field and value,
+//! and the event's values are looked up.
 //!
-//! A pattern is a list of alternatives, each a conjunction of conditions on fields. An alternative is a candidate if the
-//! event's values satisfy all conditions that need a value. If values come from different elements of arrays, the
-//! candidates' patterns are evaluated individually.
+//! A pattern is a list of alternatives, each a conjunction of conditions on fields. An alternative
+//! is a candidate if the event's values satisfy all conditions that need a value. If values come
+//! from different elements of arrays, the candidates' patterns are evaluated individually.
 
 mod index;
 
@@ -55,7 +55,10 @@ impl Matcher {
     pub fn new(patterns: Vec<Pattern>) -> Self {
         let mut matcher = Self::default();
         for (rule, pattern) in patterns.iter().enumerate() {
-            pattern.alternatives.iter().for_each(|alternative| matcher.add(rule, pattern, alternative));
+            pattern
+                .alternatives
+                .iter()
+                .for_each(|alternative| matcher.add(rule, pattern, alternative));
         }
         matcher.indexes.iter_mut().for_each(Index::seal);
         matcher.patterns = patterns;
@@ -63,19 +66,27 @@ impl Matcher {
     }
 
     fn add(&mut self, rule: usize, pattern: &Pattern, alternative: &Alternative) {
-        let (optional, needed): (Vec<_>, Vec<_>) =
-            alternative.fields.iter().partition(|(_, tests)| tests.contains(&Test::Absent));
+        let (optional, needed): (Vec<_>, Vec<_>) = alternative
+            .fields
+            .iter()
+            .partition(|(_, tests)| tests.contains(&Test::Absent));
         let mut fields = Vec::with_capacity(alternative.fields.len());
         for (number, (field, tests)) in needed.iter().chain(&optional).enumerate() {
             let field = self.steps.field(pattern.path(*field));
             self.indexes.resize_with(self.steps.len(), Index::default);
-            tests.iter().for_each(|test| self.indexes[field].add((self.alternatives.len(), number), test));
+            tests
+                .iter()
+                .for_each(|test| self.indexes[field].add((self.alternatives.len(), number), test));
             fields.push(field);
         }
         if needed.is_empty() {
             self.free.push(self.alternatives.len());
         }
-        self.alternatives.push(Conjunction { rule, needed: needed.len(), optional: fields.split_off(needed.len()) });
+        self.alternatives.push(Conjunction {
+            rule,
+            needed: needed.len(),
+            optional: fields.split_off(needed.len()),
+        });
     }
 
     /// Returns the matching rules in order.
@@ -89,24 +100,34 @@ impl Matcher {
     /// Returns the matching rules of a parsed event in order.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and [`Error::CostlyMatch`].
+    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and
+    /// [`Error::CostlyMatch`].
     pub fn matches_event(&self, event: &Event) -> Result<Vec<usize>, Error> {
         let budget = Budget::for_matching();
-        let Some(hits) = self.look_up(event, &budget) else { return Ok(Vec::new()) };
+        let Some(hits) = self.look_up(event, &budget) else {
+            return Ok(Vec::new());
+        };
         budget.check()?;
-        let mut counts: BTreeMap<usize, usize> = self.free.iter().map(|alternative| (*alternative, 0)).collect();
+        let mut counts: BTreeMap<usize, usize> = self
+            .free
+            .iter()
+            .map(|alternative| (*alternative, 0))
+            .collect();
         for (alternative, number) in &hits.satisfied {
             if *number < self.alternatives[*alternative].needed {
                 *counts.entry(*alternative).or_default() += 1;
             }
         }
-        let candidates =
-            counts.into_iter().filter(|(alternative, count)| self.alternatives[*alternative].needed == *count);
-        let (mut rules, mut evaluated) = (BTreeSet::new(), BTreeSet::new());
+        let candidates = counts
+            .into_iter()
+            .filter(|(alternative, count)| self.alternatives[*alternative].needed == *count);
+        let mut rules = BTreeSet::new();
+        let mut evaluated = BTreeSet::new();
         for (alternative, _) in candidates {
             let conjunction = &self.alternatives[alternative];
             let is_match = if hits.is_from_arrays {
-                evaluated.insert(conjunction.rule) && self.patterns[conjunction.rule].matches_within(event, &budget)?
+                evaluated.insert(conjunction.rule)
+                    && self.patterns[conjunction.rule].matches_within(event, &budget)?
             } else {
                 let mut optional = conjunction.optional.iter().zip(conjunction.needed..);
                 optional.all(|(field, number)| {
@@ -120,7 +141,8 @@ impl Matcher {
         Ok(rules.into_iter().collect())
     }
 
-    /// Returns the conditions that the event's values satisfy, or `None` if the event is not an object.
+    /// Returns the conditions that the event's values satisfy, or `None` if the event is not an
+    /// object.
     fn look_up(&self, event: &Event, budget: &Budget) -> Option<Hits> {
         let mut hits = Hits::default();
         let is_object = self.steps.visit(event, &mut |field, leaf| {

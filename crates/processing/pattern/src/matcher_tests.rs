@@ -1,5 +1,5 @@
-//! Compares the matcher with individual patterns on random patterns and events, and checks how many conditions it
-//! evaluates.
+//! Compares the matcher with individual patterns on random patterns and events, and checks how many
+//! conditions it evaluates.
 
 use super::*;
 use crate::pattern::EVENT_BYTES_MAX;
@@ -59,10 +59,20 @@ fn pattern() -> impl Strategy<Value = Value> {
     let tests = proptest::collection::vec(test(), 1..3).prop_map(Value::from);
     tests.prop_recursive(3, 12, 3, |inner| {
         let fields = proptest::collection::btree_map(name(), inner, 1..3);
-        let object = fields.prop_map(|fields| Value::Object(fields.into_iter().collect())).boxed();
+        let object = fields
+            .prop_map(|fields| Value::Object(fields.into_iter().collect()))
+            .boxed();
         (object.clone(), object, any::<bool>()).prop_map(|(one, two, is_or)| {
-            let is_pattern = |value: &Value| value.as_object().is_some_and(|fields| !fields.contains_key("$or"));
-            if is_or && is_pattern(&one) { json!({"$or": [one, two]}) } else { one }
+            let is_pattern = |value: &Value| {
+                value
+                    .as_object()
+                    .is_some_and(|fields| !fields.contains_key("$or"))
+            };
+            if is_or && is_pattern(&one) {
+                json!({"$or": [one, two]})
+            } else {
+                one
+            }
         })
     })
 }
@@ -93,32 +103,63 @@ fn an_event_finds_its_rule_among_many() {
     });
     let matcher = Matcher::new(patterns.collect());
     let event = |kind: &str, total: i32| json!({"type": kind, "total": total}).to_string();
-    assert_eq!(matcher.matches(event("order.700", 705).as_bytes()).unwrap(), [700]);
-    assert_eq!(matcher.matches(event("order.700", 700).as_bytes()).unwrap(), [] as [usize; 0]);
+    assert_eq!(
+        matcher.matches(event("order.700", 705).as_bytes()).unwrap(),
+        [700]
+    );
+    assert_eq!(
+        matcher.matches(event("order.700", 700).as_bytes()).unwrap(),
+        [] as [usize; 0]
+    );
     // Only possible matches are evaluated: ten ranges and one text, not twenty thousand.
-    let hits = matcher.look_up(&parsed(&json!({"type": "order.700", "total": 705})), &Budget::for_matching()).unwrap();
+    let hits = matcher
+        .look_up(
+            &parsed(&json!({"type": "order.700", "total": 705})),
+            &Budget::for_matching(),
+        )
+        .unwrap();
     assert_eq!(hits.satisfied.len(), 11);
 }
 
 #[test]
 fn an_event_that_is_not_json_or_too_large_is_refused() {
     let matcher = Matcher::default();
-    assert!(matches!(matcher.matches(b"{"), Err(Error::Json { what: "event", .. })));
-    assert!(matches!(matcher.matches(&vec![b' '; EVENT_BYTES_MAX + 1]), Err(Error::TooLarge { what: "event", .. })));
+    assert!(matches!(
+        matcher.matches(b"{"),
+        Err(Error::Json { what: "event", .. })
+    ));
+    assert!(matches!(
+        matcher.matches(&vec![b' '; EVENT_BYTES_MAX + 1]),
+        Err(Error::TooLarge { what: "event", .. })
+    ));
     let deep = "[".repeat(100_000);
-    assert!(matches!(matcher.matches(deep.as_bytes()), Err(Error::Json { .. })));
+    assert!(matches!(
+        matcher.matches(deep.as_bytes()),
+        Err(Error::Json { .. })
+    ));
     assert!(matcher.matches(b"1").unwrap().is_empty());
 }
 
 #[test]
 fn arrays_under_one_path_cost_no_more_than_their_size() {
-    let elements = |name: &str, count: usize| -> Vec<Value> { (0..count).map(|n| json!({name: n, "z": n})).collect() };
-    let pattern = Pattern::from_value(&json!({"a": {"b": {"y": [{"exists": true}], "z": [-1, 19_999]}}})).unwrap();
+    let elements = |name: &str, count: usize| -> Vec<Value> {
+        (0..count).map(|n| json!({name: n, "z": n})).collect()
+    };
+    let pattern =
+        Pattern::from_value(&json!({"a": {"b": {"y": [{"exists": true}], "z": [-1, 19_999]}}}))
+            .unwrap();
     // Each element is a choice, and the last one matches.
-    assert_eq!(pattern.matches(&parsed(&json!({"a": {"b": elements("y", 20_000)}}))), Ok(true));
+    assert_eq!(
+        pattern.matches(&parsed(&json!({"a": {"b": elements("y", 20_000)}}))),
+        Ok(true)
+    );
     // Two arrays under one path create pairs of choices, which have a limit.
-    let of_both =
-        Pattern::from_value(&json!({"a.b": {"x": [{"exists": true}], "y": [{"exists": true}], "z": [-1, 999]}}));
+    let of_both = Pattern::from_value(
+        &json!({"a.b": {"x": [{"exists": true}], "y": [{"exists": true}], "z": [-1, 999]}}),
+    );
     let event = parsed(&json!({"a": {"b": elements("x", 1_000)}, "a.b": elements("y", 1_000)}));
-    assert!(matches!(of_both.unwrap().matches(&event), Err(Error::TooLarge { what: "event", .. })));
+    assert!(matches!(
+        of_both.unwrap().matches(&event),
+        Err(Error::TooLarge { what: "event", .. })
+    ));
 }

@@ -24,7 +24,10 @@ impl Number {
         Self::from_float(number.as_f64().unwrap_or(0.0))
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "a whole float below 2^126 is an exact i128")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "a whole float below 2^126 is an exact i128"
+    )]
     fn from_float(float: f64) -> Self {
         if float.trunc() == float && float.abs() < WHOLE_MAX {
             Self::Integer(float as i128)
@@ -46,12 +49,23 @@ impl Ord for Number {
 }
 
 /// The float is never whole here, unless it is beyond the range of integers.
-#[expect(clippy::cast_possible_truncation, reason = "a float below 2^126 rounds down to an exact i128")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "a float below 2^126 rounds down to an exact i128"
+)]
 fn compare(integer: i128, float: f64) -> Ordering {
     if float.abs() >= WHOLE_MAX {
-        return if float > 0.0 { Ordering::Less } else { Ordering::Greater };
+        return if float > 0.0 {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        };
     }
-    if integer <= float.floor() as i128 { Ordering::Less } else { Ordering::Greater }
+    if integer <= float.floor() as i128 {
+        Ordering::Less
+    } else {
+        Ordering::Greater
+    }
 }
 
 impl PartialOrd for Number {

@@ -1,7 +1,7 @@
 //! Field paths as a tree of steps, and a walk through an event that finds their values.
 //!
-//! Dots separate the steps of a path, in patterns and in events: `{"detail.state": 1}` and `{"detail": {"state": 1}}`
-//! have the same field, as in Event Ruler.
+//! Dots separate the steps of a path, in patterns and in events: `{"detail.state": 1}` and
+//! `{"detail": {"state": 1}}` have the same field, as in Event Ruler.
 
 use crate::array_consistency::{Element, Leaf};
 use crate::json::{Event, Node};
@@ -42,11 +42,18 @@ impl PathTree {
         &self.paths[field]
     }
 
-    /// Calls `found` for each value of each path. Returns false for an event that is not an object, which never
-    /// matches.
+    /// Calls `found` for each value of each path. Returns false for an event that is not an object,
+    /// which never matches.
     pub fn visit<'a>(&self, event: &'a Event, found: &mut impl FnMut(usize, Leaf<'a>)) -> bool {
-        let Node::Object(_) = &event.0 else { return false };
-        Walk { within: Vec::new(), arrays: 0, found }.visit(&self.root, &event.0);
+        let Node::Object(_) = &event.0 else {
+            return false;
+        };
+        Walk {
+            within: Vec::new(),
+            arrays: 0,
+            found,
+        }
+        .visit(&self.root, &event.0);
         true
     }
 }
@@ -63,12 +70,20 @@ impl<'a, F: FnMut(usize, Leaf<'a>)> Walk<'_, F> {
         match node {
             Node::Scalar(value) => {
                 if let Some(field) = step.field {
-                    (self.found)(field, Leaf { value, within: self.within.as_slice().into() });
+                    (self.found)(
+                        field,
+                        Leaf {
+                            value,
+                            within: self.within.as_slice().into(),
+                        },
+                    );
                 }
             }
             Node::Object(fields) => {
                 for (name, value) in fields {
-                    let next = name.split('.').try_fold(step, |step, name| step.next.get(name));
+                    let next = name
+                        .split('.')
+                        .try_fold(step, |step, name| step.next.get(name));
                     if let Some(next) = next {
                         self.visit(next, value);
                     }
@@ -78,7 +93,8 @@ impl<'a, F: FnMut(usize, Leaf<'a>)> Walk<'_, F> {
         }
     }
 
-    /// A scalar element belongs to its array but not to an index in it, so it is compatible with all other elements.
+    /// A scalar element belongs to its array but not to an index in it, so it is compatible with
+    /// all other elements.
     fn visit_array(&mut self, step: &PathNode, elements: &'a [Node]) {
         let array = self.arrays;
         self.arrays += 1;

@@ -17,7 +17,8 @@ pub const EVENT_BYTES_MAX: usize = 1 << 20;
 pub const DEPTH_MAX: usize = 32;
 /// Maximum number of alternatives of a pattern after all its `$or` lists are expanded.
 pub const ALTERNATIVES_MAX: usize = 1_000;
-/// Maximum number of names in the path of a field. Dots nest like objects, and the tree of paths is recursive.
+/// Maximum number of names in the path of a field. Dots nest like objects, and the tree of paths is
+/// recursive.
 const PATH_NAMES_MAX: usize = 128;
 
 /// Keyword for alternatives.
@@ -59,7 +60,8 @@ pub struct Pattern {
     pub(crate) alternatives: Vec<Alternative>,
 }
 
-/// Tests by field: an event satisfies an alternative if each field has a value that passes one of its tests.
+/// Tests by field: an event satisfies an alternative if each field has a value that passes one of
+/// its tests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Alternative {
     /// Fields sorted by path, which is also Event Ruler's order of evaluation.
@@ -73,13 +75,16 @@ impl Pattern {
     /// Parses a pattern from JSON text.
     ///
     /// # Errors
-    /// [`Error::Json`], also for a repeated field in an object; [`Error::TooLarge`]; and [`Error::Pattern`] with the
-    /// position in the pattern and the expected content.
+    /// [`Error::Json`], also for a repeated field in an object; [`Error::TooLarge`]; and
+    /// [`Error::Pattern`] with the position in the pattern and the expected content.
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
         check_size("pattern", text.len(), PATTERN_BYTES_MAX)?;
         let mut reader = Deserializer::from_slice(text);
         let value = distinct(&mut reader).and_then(|value| reader.end().map(|()| value));
-        Self::from_value(&value.map_err(|error| Error::Json { what: "pattern", problem: error.to_string() })?)
+        Self::from_value(&value.map_err(|error| Error::Json {
+            what: "pattern",
+            problem: error.to_string(),
+        })?)
     }
 
     /// Parses a pattern from a JSON value.
@@ -88,26 +93,48 @@ impl Pattern {
     /// See [`Pattern::parse`].
     pub fn from_value(value: &Value) -> Result<Self, Error> {
         let Value::Object(object) = value else {
-            return Err(invalid("$", "an object whose fields are lists of tests, or objects", abbreviate(value)));
+            return Err(invalid(
+                "$",
+                "an object whose fields are lists of tests, or objects",
+                abbreviate(value),
+            ));
         };
         check_size("pattern", value.to_string().len(), PATTERN_BYTES_MAX)?;
         let budget = &Budget::for_compiling();
-        // As in Event Ruler, `$or` is an ordinary field name if its content is not a list of alternatives.
-        let drafts = Grammar { has_or: true, budget }.object(&PatternPath::default(), object, 1).or_else(|error| {
-            Grammar { has_or: false, budget }.object(&PatternPath::default(), object, 1).map_err(|_| error)
+        // As in Event Ruler, `$or` is an ordinary field name if its content is not a list of
+        // alternatives.
+        let drafts = Grammar {
+            has_or: true,
+            budget,
+        }
+        .object(&PatternPath::default(), object, 1)
+        .or_else(|error| {
+            Grammar {
+                has_or: false,
+                budget,
+            }
+            .object(&PatternPath::default(), object, 1)
+            .map_err(|_| error)
         })?;
         let mut steps = PathTree::default();
         let alternative = |draft: Draft| Alternative {
-            fields: draft.into_iter().map(|(path, tests)| (steps.field(&path), tests)).collect(),
+            fields: draft
+                .into_iter()
+                .map(|(path, tests)| (steps.field(&path), tests))
+                .collect(),
         };
         let alternatives = drafts.into_iter().map(alternative).collect();
-        Ok(Self { steps, alternatives })
+        Ok(Self {
+            steps,
+            alternatives,
+        })
     }
 
     /// Returns whether an event matches. For many patterns use a [`crate::Matcher`].
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and [`Error::CostlyMatch`].
+    /// [`Error::TooLarge`] if the event's arrays have too many combinations, and
+    /// [`Error::CostlyMatch`].
     pub fn matches(&self, event: &Event) -> Result<bool, Error> {
         self.matches_within(event, &Budget::for_matching())
     }
@@ -138,7 +165,16 @@ impl Pattern {
 }
 
 pub(crate) fn check_size(what: &'static str, found: usize, limit: usize) -> Result<(), Error> {
-    if found > limit { Err(Error::TooLarge { what, found, limit, unit: "bytes" }) } else { Ok(()) }
+    if found > limit {
+        Err(Error::TooLarge {
+            what,
+            found,
+            limit,
+            unit: "bytes",
+        })
+    } else {
+        Ok(())
+    }
 }
 
 /// Position in a pattern.
@@ -153,21 +189,41 @@ struct PatternPath {
 
 impl PatternPath {
     fn field(&self, name: &str) -> Self {
-        Self { path: joined(&self.path, name), shown: joined(&self.shown, name), is_in_or: self.is_in_or }
+        Self {
+            path: joined(&self.path, name),
+            shown: joined(&self.shown, name),
+            is_in_or: self.is_in_or,
+        }
     }
 
     fn alternative(&self, at: usize) -> Self {
         let shown = joined(&self.shown, &format!("{OR}[{at}]"));
-        Self { path: self.path.clone(), shown, is_in_or: true }
+        Self {
+            path: self.path.clone(),
+            shown,
+            is_in_or: true,
+        }
     }
 
     fn refuse(&self, expected: &str, found: String) -> Error {
-        invalid(if self.shown.is_empty() { "$" } else { &self.shown }, expected, found)
+        invalid(
+            if self.shown.is_empty() {
+                "$"
+            } else {
+                &self.shown
+            },
+            expected,
+            found,
+        )
     }
 }
 
 fn joined(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    if path.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{path}.{name}")
+    }
 }
 
 /// Parser with or without support for `$or`.
@@ -178,10 +234,20 @@ struct Grammar<'a> {
 }
 
 impl Grammar<'_> {
-    fn object(self, place: &PatternPath, object: &Map<String, Value>, depth: usize) -> Result<Vec<Draft>, Error> {
+    fn object(
+        self,
+        place: &PatternPath,
+        object: &Map<String, Value>,
+        depth: usize,
+    ) -> Result<Vec<Draft>, Error> {
         if depth > DEPTH_MAX {
             let unit = "objects within objects";
-            return Err(Error::TooLarge { what: "pattern", found: depth, limit: DEPTH_MAX, unit });
+            return Err(Error::TooLarge {
+                what: "pattern",
+                found: depth,
+                limit: DEPTH_MAX,
+                unit,
+            });
         }
         if object.is_empty() {
             let expected = "at least one field; {\"name\": [{\"exists\": true}]} accepts any event with that field";
@@ -196,31 +262,49 @@ impl Grammar<'_> {
                     self.alternatives(place, alternatives, depth)?
                 }
                 _ if place.is_in_or && RESERVED.contains(&name.as_str()) => {
-                    return Err(within
-                        .refuse("a field: this is the name of a test, and tests belong in lists", abbreviate(value)));
+                    return Err(within.refuse(
+                        "a field: this is the name of a test, and tests belong in lists",
+                        abbreviate(value),
+                    ));
                 }
                 Value::Object(inner) => self.object(&within, inner, depth + 1)?,
                 Value::Array(tests) if !tests.is_empty() => {
                     let parse = |(at, test)| Test::parse(&format!("{}[{at}]", within.shown), test);
-                    let tests = tests.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+                    let tests = tests
+                        .iter()
+                        .enumerate()
+                        .map(parse)
+                        .collect::<Result<_, _>>()?;
                     vec![Draft::from([(within.path.clone(), tests)])]
                 }
-                other => return Err(within.refuse("a list of tests, or an object", abbreviate(other))),
+                other => {
+                    return Err(within.refuse("a list of tests, or an object", abbreviate(other)));
+                }
             };
             all = product(all, &alternatives, &within, self.budget)?;
         }
         Ok(all)
     }
 
-    fn alternatives(self, place: &PatternPath, alternatives: &[Value], depth: usize) -> Result<Vec<Draft>, Error> {
+    fn alternatives(
+        self,
+        place: &PatternPath,
+        alternatives: &[Value],
+        depth: usize,
+    ) -> Result<Vec<Draft>, Error> {
         let within = place.field(OR);
         if alternatives.len() < 2 {
-            return Err(within.refuse("a list of two or more patterns", abbreviate(&Value::from(alternatives))));
+            return Err(within.refuse(
+                "a list of two or more patterns",
+                abbreviate(&Value::from(alternatives)),
+            ));
         }
         let mut all = Vec::new();
         for (at, alternative) in alternatives.iter().enumerate() {
             let within = place.alternative(at);
-            let object = alternative.as_object().ok_or_else(|| within.refuse("a pattern", abbreviate(alternative)))?;
+            let object = alternative
+                .as_object()
+                .ok_or_else(|| within.refuse("a pattern", abbreviate(alternative)))?;
             all.append(&mut self.object(&within, object, depth + 1)?);
             check_alternative_count(all.len())?;
         }
@@ -229,7 +313,12 @@ impl Grammar<'_> {
 }
 
 /// Combines each draft of the first list with each of the second.
-fn product(one: Vec<Draft>, two: &[Draft], place: &PatternPath, budget: &Budget) -> Result<Vec<Draft>, Error> {
+fn product(
+    one: Vec<Draft>,
+    two: &[Draft],
+    place: &PatternPath,
+    budget: &Budget,
+) -> Result<Vec<Draft>, Error> {
     check_alternative_count(one.len().saturating_mul(two.len()))?;
     budget.spend(copy_steps(two) * one.len())?;
     if two.len() > 1 {
@@ -258,14 +347,30 @@ fn copy_steps(drafts: &[Draft]) -> usize {
 }
 
 fn check_path(path: &str) -> Result<(), Error> {
-    let (found, limit, unit) = (path.split('.').count(), PATH_NAMES_MAX, "names in the path of a field");
-    if found > limit { Err(Error::TooLarge { what: "pattern", found, limit, unit }) } else { Ok(()) }
+    let found = path.split('.').count();
+    let limit = PATH_NAMES_MAX;
+    let unit = "names in the path of a field";
+    if found > limit {
+        Err(Error::TooLarge {
+            what: "pattern",
+            found,
+            limit,
+            unit,
+        })
+    } else {
+        Ok(())
+    }
 }
 
 fn check_alternative_count(found: usize) -> Result<(), Error> {
     let unit = "combinations of alternatives";
     if found > ALTERNATIVES_MAX {
-        Err(Error::TooLarge { what: "pattern", found, limit: ALTERNATIVES_MAX, unit })
+        Err(Error::TooLarge {
+            what: "pattern",
+            found,
+            limit: ALTERNATIVES_MAX,
+            unit,
+        })
     } else {
         Ok(())
     }

@@ -23,38 +23,95 @@ const CASES: &[(&str, bool)] = &[
     (r#"{"source": ["aws.ec2"]}"#, true),
     (r#"{"source": ["aws.s3", "aws.ec2"]}"#, true),
     (r#"{"source": ["AWS.EC2"]}"#, false),
-    (r#"{"source": ["aws.ec2"], "detail": {"state": ["terminated"]}}"#, true),
-    (r#"{"source": ["aws.ec2"], "detail": {"state": ["running"]}}"#, false),
+    (
+        r#"{"source": ["aws.ec2"], "detail": {"state": ["terminated"]}}"#,
+        true,
+    ),
+    (
+        r#"{"source": ["aws.ec2"], "detail": {"state": ["running"]}}"#,
+        false,
+    ),
     (r#"{"resources": ["arn:other"]}"#, true),
     (r#"{"resources": [{"prefix": "arn:aws:ec2:"}]}"#, true),
     (r#"{"time": [{"prefix": "2017-10-02"}]}"#, false),
     (r#"{"region": [{"prefix": ""}]}"#, true),
     (r#"{"detail": {"FileName": [{"suffix": ".PNG"}]}}"#, true),
     (r#"{"detail": {"FileName": [{"suffix": ".png"}]}}"#, false),
-    (r#"{"detail": {"FileName": [{"suffix": {"equals-ignore-case": ".png"}}]}}"#, true),
-    (r#"{"detail": {"FileName": [{"prefix": {"equals-ignore-case": "DIR/"}}]}}"#, true),
-    (r#"{"detail-type": [{"equals-ignore-case": "ec2 instance state-change notification"}]}"#, true),
-    (r#"{"detail": {"state": [{"anything-but": "initializing"}]}}"#, true),
-    (r#"{"detail": {"state": [{"anything-but": ["stopped", "terminated"]}]}}"#, false),
+    (
+        r#"{"detail": {"FileName": [{"suffix": {"equals-ignore-case": ".png"}}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"FileName": [{"prefix": {"equals-ignore-case": "DIR/"}}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail-type": [{"equals-ignore-case": "ec2 instance state-change notification"}]}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": "initializing"}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": ["stopped", "terminated"]}]}}"#,
+        false,
+    ),
     (r#"{"detail": {"x-limit": [{"anything-but": 123}]}}"#, true),
-    (r#"{"detail": {"x-limit": [{"anything-but": [100, 301.8]}]}}"#, false),
-    (r#"{"detail": {"state": [{"anything-but": {"prefix": "init"}}]}}"#, true),
-    (r#"{"detail": {"state": [{"anything-but": {"suffix": "ated"}}]}}"#, false),
-    (r#"{"detail": {"state": [{"anything-but": {"suffix": ["x", "ated"]}}]}}"#, false),
-    (r#"{"detail": {"state": [{"anything-but": {"equals-ignore-case": ["TERMINATED"]}}]}}"#, false),
-    (r#"{"detail": {"state": [{"anything-but": {"wildcard": "*min*"}}]}}"#, false),
+    (
+        r#"{"detail": {"x-limit": [{"anything-but": [100, 301.8]}]}}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": {"prefix": "init"}}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": {"suffix": "ated"}}]}}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": {"suffix": ["x", "ated"]}}]}}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": {"equals-ignore-case": ["TERMINATED"]}}]}}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"state": [{"anything-but": {"wildcard": "*min*"}}]}}"#,
+        false,
+    ),
     (r#"{"detail": {"missing": [{"anything-but": "x"}]}}"#, false),
-    (r#"{"detail": {"c-count": [{"numeric": [">", 0, "<=", 500]}]}}"#, true),
+    (
+        r#"{"detail": {"c-count": [{"numeric": [">", 0, "<=", 500]}]}}"#,
+        true,
+    ),
     (r#"{"detail": {"d-count": [{"numeric": ["<", 10]}]}}"#, true),
-    (r#"{"detail": {"x-limit": [{"numeric": ["=", 3.018e2]}]}}"#, true),
-    (r#"{"detail": {"c-count": [{"numeric": [">", 301.8]}]}}"#, false),
+    (
+        r#"{"detail": {"x-limit": [{"numeric": ["=", 3.018e2]}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"c-count": [{"numeric": [">", 301.8]}]}}"#,
+        false,
+    ),
     (r#"{"detail": {"c-count": [301.80]}}"#, true),
     (r#"{"detail": {"d-count": [0.0]}}"#, true),
     (r#"{"detail": {"d-count": ["0"]}}"#, false),
     (r#"{"detail": {"state": [{"numeric": [">", 0]}]}}"#, false),
-    (r#"{"detail": {"source-ip": [{"cidr": "10.0.0.0/24"}]}}"#, true),
-    (r#"{"detail": {"source-ip": [{"cidr": "10.0.1.0/24"}]}}"#, false),
-    (r#"{"detail": {"source-ip": [{"cidr": "0.0.0.0/0"}]}}"#, true),
+    (
+        r#"{"detail": {"source-ip": [{"cidr": "10.0.0.0/24"}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"source-ip": [{"cidr": "10.0.1.0/24"}]}}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"source-ip": [{"cidr": "0.0.0.0/0"}]}}"#,
+        true,
+    ),
     (r#"{"detail": {"source-ip": [{"cidr": "::/0"}]}}"#, false),
     (r#"{"detail": {"state": [{"exists": true}]}}"#, true),
     (r#"{"detail": {"c-count": [{"exists": false}]}}"#, false),
@@ -62,25 +119,52 @@ const CASES: &[(&str, bool)] = &[
     (r#"{"no": {"such": [{"exists": false}]}}"#, true),
     (r#"{"detail": {"none": [{"exists": false}]}}"#, true),
     (r#"{"detail": [{"exists": true}]}"#, false),
-    (r#"{"detail": {"nothing": [{"exists": false}, "x"], "state": ["terminated"]}}"#, true),
+    (
+        r#"{"detail": {"nothing": [{"exists": false}, "x"], "state": ["terminated"]}}"#,
+        true,
+    ),
     (r#"{"detail": {"responseElements": [null]}}"#, true),
-    (r#"{"detail": {"responseElements": [{"exists": true}]}}"#, true),
+    (
+        r#"{"detail": {"responseElements": [{"exists": true}]}}"#,
+        true,
+    ),
     (r#"{"detail": {"empty": [""]}}"#, true),
     (r#"{"detail": {"empty": [null]}}"#, false),
     (r#"{"detail": {"ok": [true]}}"#, true),
     (r#"{"detail": {"ok": ["true", false]}}"#, false),
-    (r#"{"detail": {"FileName": [{"wildcard": "dir/*.PNG"}]}}"#, true),
-    (r#"{"detail": {"FileName": [{"wildcard": "*/other/*"}]}}"#, false),
-    (r#"{"$or": [{"source": ["aws.s3"]}, {"detail": {"c-count": [{"numeric": [">", 300]}]}}]}"#, true),
-    (r#"{"account": ["111122223333"], "$or": [{"source": ["a"]}, {"region": ["b"]}]}"#, false),
-    (r#"{"detail": {"$or": [{"state": ["x"]}, {"ok": [true]}]}}"#, true),
+    (
+        r#"{"detail": {"FileName": [{"wildcard": "dir/*.PNG"}]}}"#,
+        true,
+    ),
+    (
+        r#"{"detail": {"FileName": [{"wildcard": "*/other/*"}]}}"#,
+        false,
+    ),
+    (
+        r#"{"$or": [{"source": ["aws.s3"]}, {"detail": {"c-count": [{"numeric": [">", 300]}]}}]}"#,
+        true,
+    ),
+    (
+        r#"{"account": ["111122223333"], "$or": [{"source": ["a"]}, {"region": ["b"]}]}"#,
+        false,
+    ),
+    (
+        r#"{"detail": {"$or": [{"state": ["x"]}, {"ok": [true]}]}}"#,
+        true,
+    ),
     // A value other than text passes an `anything-but` test for texts.
-    (r#"{"detail": {"responseElements": [{"anything-but": {"prefix": "x"}}]}}"#, true),
+    (
+        r#"{"detail": {"responseElements": [{"anything-but": {"prefix": "x"}}]}}"#,
+        true,
+    ),
     (
         r#"{"detail": {"c-count": [{"anything-but": {"suffix": "x"}}], "ok": [{"anything-but": {"wildcard": "*"}}]}}"#,
         true,
     ),
-    (r#"{"detail": {"d-count": [{"anything-but": {"equals-ignore-case": "0"}}]}}"#, true),
+    (
+        r#"{"detail": {"d-count": [{"anything-but": {"equals-ignore-case": "0"}}]}}"#,
+        true,
+    ),
     // Dots separate the steps of a path.
     (r#"{"detail.state": ["terminated"]}"#, true),
     (r#"{"detail.items": {"sku": ["b"]}}"#, true),
@@ -102,10 +186,20 @@ fn documented_examples_match_as_documented() {
 
 #[test]
 fn a_matcher_of_all_examples_agrees() {
-    let patterns: Vec<Pattern> = CASES.iter().map(|(text, _)| Pattern::parse(text.as_bytes()).unwrap()).collect();
-    let expected: Vec<usize> =
-        CASES.iter().enumerate().filter(|(_, (_, matches))| *matches).map(|(rule, _)| rule).collect();
-    assert_eq!(Matcher::new(patterns).matches(EVENT.as_bytes()).unwrap(), expected);
+    let patterns: Vec<Pattern> = CASES
+        .iter()
+        .map(|(text, _)| Pattern::parse(text.as_bytes()).unwrap())
+        .collect();
+    let expected: Vec<usize> = CASES
+        .iter()
+        .enumerate()
+        .filter(|(_, (_, matches))| *matches)
+        .map(|(rule, _)| rule)
+        .collect();
+    assert_eq!(
+        Matcher::new(patterns).matches(EVENT.as_bytes()).unwrap(),
+        expected
+    );
 }
 
 #[test]
@@ -144,7 +238,11 @@ fn a_grammar_error_names_its_field() {
         ),
     ];
     for (text, expected) in cases {
-        assert_eq!(Pattern::parse(text.as_bytes()).unwrap_err().to_string(), *expected, "{text}");
+        assert_eq!(
+            Pattern::parse(text.as_bytes()).unwrap_err().to_string(),
+            *expected,
+            "{text}"
+        );
     }
     for wrong in [
         "{}",
@@ -171,23 +269,45 @@ fn a_grammar_error_names_its_field() {
 #[test]
 fn limits_hold() {
     let deep = format!("{}[1]{}", r#"{"a":"#.repeat(33), "}".repeat(33));
-    assert!(matches!(Pattern::parse(deep.as_bytes()), Err(Error::TooLarge { unit: "objects within objects", .. })));
+    assert!(matches!(
+        Pattern::parse(deep.as_bytes()),
+        Err(Error::TooLarge {
+            unit: "objects within objects",
+            ..
+        })
+    ));
     let deeper = "[".repeat(100_000);
-    assert!(matches!(Pattern::parse(deeper.as_bytes()), Err(Error::TooLarge { .. })));
+    assert!(matches!(
+        Pattern::parse(deeper.as_bytes()),
+        Err(Error::TooLarge { .. })
+    ));
     let nested = format!("{}1{}", "[".repeat(10_000), "]".repeat(10_000));
-    assert!(matches!(Pattern::parse(nested.as_bytes()), Err(Error::Json { .. })));
-    let wide: Vec<String> =
-        (0..10).map(|field| format!(r#""f{field}": {{"$or": [{{"a": [1]}}, {{"b": [1]}}]}}"#)).collect();
+    assert!(matches!(
+        Pattern::parse(nested.as_bytes()),
+        Err(Error::Json { .. })
+    ));
+    let wide: Vec<String> = (0..10)
+        .map(|field| format!(r#""f{field}": {{"$or": [{{"a": [1]}}, {{"b": [1]}}]}}"#))
+        .collect();
     let error = Pattern::parse(format!("{{{}}}", wide.join(",")).as_bytes()).unwrap_err();
-    assert_eq!(error.to_string(), "the pattern has 1024 combinations of alternatives; at most 1000 are accepted");
+    assert_eq!(
+        error.to_string(),
+        "the pattern has 1024 combinations of alternatives; at most 1000 are accepted"
+    );
 }
 
 #[test]
 fn patterns_that_would_exhaust_memory_or_stack_are_refused() {
     let alternatives: Vec<Value> = (0..1_000).map(|number| json!({"b": [number]})).collect();
     for (pattern, words) in [
-        (json!({"a": vec![1; 10_000], "$or": alternatives}), "steps to compile"),
-        (json!({"a.".repeat(30_000): [1]}), "30001 names in the path of a field"),
+        (
+            json!({"a": vec![1; 10_000], "$or": alternatives}),
+            "steps to compile",
+        ),
+        (
+            json!({"a.".repeat(30_000): [1]}),
+            "30001 names in the path of a field",
+        ),
         (json!({"a": vec![1; 40_000]}), "bytes; at most 65536"),
     ] {
         let error = Pattern::from_value(&pattern).unwrap_err().to_string();
@@ -197,13 +317,24 @@ fn patterns_that_would_exhaust_memory_or_stack_are_refused() {
 
 #[test]
 fn a_costly_match_fails_for_its_event_only() {
-    let wildcards: Vec<Value> = (0..2_000).map(|number| json!({"wildcard": format!("*a{number}*")})).collect();
+    let wildcards: Vec<Value> = (0..2_000)
+        .map(|number| json!({"wildcard": format!("*a{number}*")}))
+        .collect();
     let pattern = Pattern::from_value(&json!({ "a": wildcards })).unwrap();
     let matcher = Matcher::new(vec![pattern.clone()]);
     let event = |value: Value| Event::parse(json!({ "a": value }).to_string().as_bytes()).unwrap();
-    for costly in [event(json!("a".repeat(900_000))), event(json!(vec!["a"; 100_000]))] {
-        assert!(matches!(pattern.matches(&costly), Err(Error::CostlyMatch { .. })));
-        assert!(matches!(matcher.matches_event(&costly), Err(Error::CostlyMatch { .. })));
+    for costly in [
+        event(json!("a".repeat(900_000))),
+        event(json!(vec!["a"; 100_000])),
+    ] {
+        assert!(matches!(
+            pattern.matches(&costly),
+            Err(Error::CostlyMatch { .. })
+        ));
+        assert!(matches!(
+            matcher.matches_event(&costly),
+            Err(Error::CostlyMatch { .. })
+        ));
     }
     assert_eq!(pattern.matches(&event(json!(["b", "a1999"]))), Ok(true));
 }

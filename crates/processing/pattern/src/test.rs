@@ -61,8 +61,13 @@ pub struct Range {
 
 impl Range {
     pub fn contains(&self, number: Number) -> bool {
-        let above = self.low.is_none_or(|(low, included)| number > low || included && number == low);
-        above && self.high.is_none_or(|(high, included)| number < high || included && number == high)
+        let above = self
+            .low
+            .is_none_or(|(low, included)| number > low || included && number == low);
+        above
+            && self
+                .high
+                .is_none_or(|(high, included)| number < high || included && number == high)
     }
 }
 
@@ -76,7 +81,8 @@ pub struct Cidr {
 impl Cidr {
     fn parse(text: &str) -> Option<Self> {
         let (network, bits) = text.split_once('/')?;
-        let (network, bits): (IpAddr, u32) = (address(network)?, bits.parse().ok()?);
+        let network: IpAddr = address(network)?;
+        let bits: u32 = bits.parse().ok()?;
         (bits <= if network.is_ipv4() { 32 } else { 128 }).then_some(Self { network, bits })
     }
 
@@ -87,7 +93,10 @@ impl Cidr {
                 differs.checked_shr(32 - self.bits).unwrap_or(0) == 0
             }
             (IpAddr::V6(network), Some(IpAddr::V6(address))) => {
-                (network.to_bits() ^ address.to_bits()).checked_shr(128 - self.bits).unwrap_or(0) == 0
+                (network.to_bits() ^ address.to_bits())
+                    .checked_shr(128 - self.bits)
+                    .unwrap_or(0)
+                    == 0
             }
             _ => false,
         }
@@ -121,27 +130,45 @@ impl Test {
             (Self::InRange(range), Scalar::Number(number)) => range.contains(*number),
             (Self::InCidr(block), Scalar::Text(text)) => block.contains(text),
             (Self::NotAny(refused), value) => !refused.contains(value),
-            (Self::NotText(refused), Scalar::Text(text)) => !refused.iter().any(|test| test.accepts(text)),
+            (Self::NotText(refused), Scalar::Text(text)) => {
+                !refused.iter().any(|test| test.accepts(text))
+            }
             (Self::Exists | Self::NotText(_), _) => true,
-            (Self::Address(_) | Self::Text(_) | Self::InRange(_) | Self::InCidr(_) | Self::Absent, _) => false,
+            (
+                Self::Address(_)
+                | Self::Text(_)
+                | Self::InRange(_)
+                | Self::InCidr(_)
+                | Self::Absent,
+                _,
+            ) => false,
         }
     }
 
     /// Parses the test at `path`.
     pub fn parse(path: &str, value: &Value) -> Result<Self, Error> {
         if let Some(scalar) = Scalar::of(value) {
-            return Ok(value.as_str().and_then(address).map_or(Self::Equals(scalar), Self::Address));
+            return Ok(value
+                .as_str()
+                .and_then(address)
+                .map_or(Self::Equals(scalar), Self::Address));
         }
         let expected = "a string, a number, true, false, null, or an object with one of prefix, suffix, anything-but, numeric, exists, equals-ignore-case, wildcard, cidr, exactly";
         let refuse = |found: String| Err(invalid(path, expected, found));
-        let Value::Object(object) = value else { return refuse(abbreviate(value)) };
-        let Some((name, argument)) = only(object) else { return refuse(abbreviate(value)) };
+        let Value::Object(object) = value else {
+            return refuse(abbreviate(value));
+        };
+        let Some((name, argument)) = only(object) else {
+            return refuse(abbreviate(value));
+        };
         let within = format!("{path}.{name}");
         match name {
             "prefix" | "suffix" | "equals-ignore-case" | "wildcard" => {
                 Text::parse(&within, name, argument).map(Self::Text)
             }
-            "exactly" if argument.is_string() => Ok(Self::Equals(Scalar::of(argument).unwrap_or(Scalar::Null))),
+            "exactly" if argument.is_string() => {
+                Ok(Self::Equals(Scalar::of(argument).unwrap_or(Scalar::Null)))
+            }
             "exactly" => Err(invalid(&within, "a string", abbreviate(argument))),
             "anything-but" => anything_but(&within, argument),
             "numeric" => numeric(&within, argument).map(Self::InRange),
@@ -152,9 +179,13 @@ impl Test {
             },
             "cidr" => {
                 let block = argument.as_str().and_then(Cidr::parse);
-                block
-                    .map(Self::InCidr)
-                    .ok_or_else(|| invalid(&within, "a block of addresses such as 10.0.0.0/24", abbreviate(argument)))
+                block.map(Self::InCidr).ok_or_else(|| {
+                    invalid(
+                        &within,
+                        "a block of addresses such as 10.0.0.0/24",
+                        abbreviate(argument),
+                    )
+                })
             }
             _ => refuse(abbreviate(value)),
         }
@@ -164,7 +195,10 @@ impl Test {
 impl Text {
     fn parse(path: &str, name: &str, argument: &Value) -> Result<Self, Error> {
         let text = |value: &Value| {
-            value.as_str().map(str::to_owned).ok_or_else(|| invalid(path, "a string", abbreviate(value)))
+            value
+                .as_str()
+                .map(str::to_owned)
+                .ok_or_else(|| invalid(path, "a string", abbreviate(value)))
         };
         if name == "wildcard" {
             let text = text(argument)?;
@@ -174,16 +208,22 @@ impl Text {
         }
         let nested = argument.as_object().and_then(only);
         match (name, nested) {
-            ("equals-ignore-case", _) => Ok(Self::EqualsIgnoringCase(CaseInsensitive::new(&text(argument)?))),
-            ("prefix", Some(("equals-ignore-case", inner))) => {
-                Ok(Self::PrefixIgnoringCase(CaseInsensitive::new(&text(inner)?)))
-            }
-            ("suffix", Some(("equals-ignore-case", inner))) => {
-                Ok(Self::SuffixIgnoringCase(CaseInsensitive::new(&text(inner)?)))
-            }
+            ("equals-ignore-case", _) => Ok(Self::EqualsIgnoringCase(CaseInsensitive::new(&text(
+                argument,
+            )?))),
+            ("prefix", Some(("equals-ignore-case", inner))) => Ok(Self::PrefixIgnoringCase(
+                CaseInsensitive::new(&text(inner)?),
+            )),
+            ("suffix", Some(("equals-ignore-case", inner))) => Ok(Self::SuffixIgnoringCase(
+                CaseInsensitive::new(&text(inner)?),
+            )),
             ("prefix", None) if argument.is_string() => Ok(Self::Prefix(text(argument)?)),
             ("suffix", None) if argument.is_string() => Ok(Self::Suffix(text(argument)?)),
-            _ => Err(invalid(path, "a string, or an object with equals-ignore-case", abbreviate(argument))),
+            _ => Err(invalid(
+                path,
+                "a string, or an object with equals-ignore-case",
+                abbreviate(argument),
+            )),
         }
     }
 }
@@ -192,7 +232,10 @@ fn anything_but(path: &str, argument: &Value) -> Result<Test, Error> {
     let expected = "a string or a number, a list of strings or of numbers, or an object with one of prefix, suffix, equals-ignore-case, wildcard";
     let refuse = |found: &Value| invalid(path, expected, abbreviate(found));
     if let Some((name, inner)) = argument.as_object().and_then(only) {
-        if !matches!(name, "prefix" | "suffix" | "equals-ignore-case" | "wildcard") {
+        if !matches!(
+            name,
+            "prefix" | "suffix" | "equals-ignore-case" | "wildcard"
+        ) {
             return Err(refuse(argument));
         }
         let within = format!("{path}.{name}");
@@ -203,10 +246,21 @@ fn anything_but(path: &str, argument: &Value) -> Result<Test, Error> {
                 "\"\"".into(),
             )),
             Some(_) => Text::parse(&within, name, one),
-            None => Err(invalid(&within, "a string, or a list of strings", abbreviate(one))),
+            None => Err(invalid(
+                &within,
+                "a string, or a list of strings",
+                abbreviate(one),
+            )),
         };
-        let texts = as_list(inner).iter().map(refused_text).collect::<Result<Vec<_>, _>>()?;
-        return if texts.is_empty() { Err(refuse(argument)) } else { Ok(Test::NotText(texts)) };
+        let texts = as_list(inner)
+            .iter()
+            .map(refused_text)
+            .collect::<Result<Vec<_>, _>>()?;
+        return if texts.is_empty() {
+            Err(refuse(argument))
+        } else {
+            Ok(Test::NotText(texts))
+        };
     }
     let values = as_list(argument);
     let is_of_one_type = values.iter().all(Value::is_string) || values.iter().all(Value::is_number);
@@ -227,16 +281,26 @@ fn as_list(value: &Value) -> &[Value] {
 fn numeric(path: &str, argument: &Value) -> Result<Range, Error> {
     let expected = "a list such as [\"=\", 1], [\">\", 0] or [\">=\", 0, \"<\", 10], with the lower bound first and below the upper one";
     let refuse = || invalid(path, expected, abbreviate(argument));
-    let parts = argument.as_array().filter(|parts| matches!(parts.len(), 2 | 4)).ok_or_else(refuse)?;
+    let parts = argument
+        .as_array()
+        .filter(|parts| matches!(parts.len(), 2 | 4))
+        .ok_or_else(refuse)?;
     let mut range = Range::default();
     if parts.len() == 4 && !parts[0].as_str().is_some_and(|sign| sign.starts_with('>')) {
         return Err(refuse());
     }
     for pair in parts.chunks(2) {
-        let [Value::String(sign), Value::Number(number)] = pair else { return Err(refuse()) };
+        let [Value::String(sign), Value::Number(number)] = pair else {
+            return Err(refuse());
+        };
         let number = Number::of(number);
         let (end, is_included) = match sign.as_str() {
-            "=" if parts.len() == 2 => return Ok(Range { low: Some((number, true)), high: Some((number, true)) }),
+            "=" if parts.len() == 2 => {
+                return Ok(Range {
+                    low: Some((number, true)),
+                    high: Some((number, true)),
+                });
+            }
             ">" => (&mut range.low, false),
             ">=" => (&mut range.low, true),
             "<" => (&mut range.high, false),
@@ -255,13 +319,20 @@ fn numeric(path: &str, argument: &Value) -> Result<Range, Error> {
 
 fn only(object: &Map<String, Value>) -> Option<(&str, &Value)> {
     match object.len() {
-        1 => object.iter().next().map(|(name, value)| (name.as_str(), value)),
+        1 => object
+            .iter()
+            .next()
+            .map(|(name, value)| (name.as_str(), value)),
         _ => None,
     }
 }
 
 pub fn invalid(path: &str, expected: &str, found: String) -> Error {
-    Error::Pattern { path: path.to_owned(), expected: expected.to_owned(), found }
+    Error::Pattern {
+        path: path.to_owned(),
+        expected: expected.to_owned(),
+        found,
+    }
 }
 
 const SHOWN_CHARACTERS_MAX: usize = 120;

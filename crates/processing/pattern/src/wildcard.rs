@@ -44,14 +44,23 @@ impl Wildcard {
         self.parts.first().map_or("", String::as_str)
     }
 
-    /// Returns whether the wildcard matches `text`. Each literal is matched at its first occurrence, which is correct
-    /// because the gaps are arbitrary. This takes linear time for each literal.
+    /// Returns whether the wildcard matches `text`. Each literal is matched at its first
+    /// occurrence, which is correct because the gaps are arbitrary. This takes linear time for each
+    /// literal.
     pub fn accepts(&self, text: &str) -> bool {
-        let [first, rest @ ..] = self.parts.as_slice() else { return false };
-        let Some((last, middle)) = rest.split_last() else { return text == first };
-        let Some(mut left) = text.strip_prefix(first.as_str()) else { return false };
+        let [first, rest @ ..] = self.parts.as_slice() else {
+            return false;
+        };
+        let Some((last, middle)) = rest.split_last() else {
+            return text == first;
+        };
+        let Some(mut left) = text.strip_prefix(first.as_str()) else {
+            return false;
+        };
         for part in middle {
-            let Some(at) = left.find(part.as_str()) else { return false };
+            let Some(at) = left.find(part.as_str()) else {
+                return false;
+            };
             left = &left[at + part.len()..];
         }
         left.ends_with(last.as_str())

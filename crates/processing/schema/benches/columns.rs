@@ -1,4 +1,5 @@
-//! Measures the conversion between values and columns: `cargo bench -p millstream-schema --bench columns`.
+//! Measures the conversion between values and columns:
+//! `cargo bench -p millstream-schema --bench columns`.
 
 use millstream_record::BinaryColumn;
 use millstream_schema::{Decoder, Encoder, MemorySchemas, SchemaType, TableSchema};
@@ -14,7 +15,9 @@ const SCHEMA: &str = r#"{"type":"object","required":["year","flight"],"propertie
 #[expect(clippy::disallowed_methods, reason = "it measures")]
 fn main() {
     let schemas = Arc::new(MemorySchemas::new());
-    let registered = schemas.register("flights-value", SchemaType::Json, SCHEMA, &[]).expect("a schema");
+    let registered = schemas
+        .register("flights-value", SchemaType::Json, SCHEMA, &[])
+        .expect("a schema");
     let table = Arc::new(TableSchema::of(&registered, schemas.as_ref()).expect("columns"));
     let mut values = BinaryColumn::new();
     for row in 0..100_000 {
@@ -30,7 +33,11 @@ fn main() {
         values.push(Some(text.as_bytes()));
     }
     let all: Vec<usize> = (0..table.fields().len()).collect();
-    for (name, wanted) in [("all 16 columns", &all[..]), ("3 columns", &[0, 8, 5][..]), ("no column", &[][..])] {
+    for (name, wanted) in [
+        ("all 16 columns", &all[..]),
+        ("3 columns", &[0, 8, 5][..]),
+        ("no column", &[][..]),
+    ] {
         let mut decoder = Decoder::new(table.clone(), wanted, schemas.clone());
         let start = Instant::now();
         let mut rows = 0;
@@ -39,7 +46,10 @@ fn main() {
         }
         report(name, values.data().len() * 5, rows, start);
     }
-    let batch = Decoder::new(table, &all, schemas).decode(&values).expect("columns").batch;
+    let batch = Decoder::new(table, &all, schemas)
+        .decode(&values)
+        .expect("columns")
+        .batch;
     let start = Instant::now();
     let mut out = BinaryColumn::new();
     Encoder::new().encode(&batch, &mut out).expect("json");
@@ -48,5 +58,9 @@ fn main() {
 
 fn report(name: &str, bytes: usize, rows: usize, start: Instant) {
     let seconds = start.elapsed().as_secs_f64();
-    println!("{name}: {:.0} MB/s, {:.2} M rows/s", bytes as f64 / seconds / 1e6, rows as f64 / seconds / 1e6);
+    println!(
+        "{name}: {:.0} MB/s, {:.2} M rows/s",
+        bytes as f64 / seconds / 1e6,
+        rows as f64 / seconds / 1e6
+    );
 }

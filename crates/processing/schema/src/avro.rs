@@ -1,4 +1,5 @@
-//! Avro: parsed schemas with resolved names, conversion to columns, and decoding of the binary format.
+//! Avro: parsed schemas with resolved names, conversion to columns, and decoding of the binary
+//! format.
 
 mod datum;
 mod default;
@@ -22,8 +23,8 @@ use std::collections::BTreeMap;
 
 /// Maximum nesting depth of a value.
 pub(crate) const DEPTH_MAX: usize = 128;
-/// Maximum sum of the nesting depths of all referenced schemas. The library parses a reference where it is used, so
-/// they can all be nested.
+/// Maximum sum of the nesting depths of all referenced schemas. The library parses a reference
+/// where it is used, so they can all be nested.
 const REFERENCED_LEVELS_MAX: usize = 1_000;
 
 /// Validated Avro schema.
@@ -35,8 +36,15 @@ pub(crate) struct Parsed {
 impl Parsed {
     /// Parses a schema. `used` has the texts of other schemas whose names it can refer to.
     pub(crate) fn new(text: &str, used: &BTreeMap<String, String>) -> Result<Self, Error> {
-        let invalid = |reason: String| Error::InvalidSchema { schema_type: SchemaType::Avro, reason };
-        let used: Vec<Json> = used.values().map(|text| Json::parse(text)).collect::<Result<_, _>>().map_err(invalid)?;
+        let invalid = |reason: String| Error::InvalidSchema {
+            schema_type: SchemaType::Avro,
+            reason,
+        };
+        let used: Vec<Json> = used
+            .values()
+            .map(|text| Json::parse(text))
+            .collect::<Result<_, _>>()
+            .map_err(invalid)?;
         let levels: usize = used.iter().map(Json::depth).sum();
         if levels > REFERENCED_LEVELS_MAX {
             return Err(invalid(format!(
@@ -44,15 +52,17 @@ impl Parsed {
             )));
         }
         let text = for_library(&Json::parse(text).map_err(invalid)?);
-        let parsed = with_large_stack(|| apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library)));
+        let parsed = with_large_stack(|| {
+            apache_avro::Schema::parse_str_with_list(&text, used.iter().map(for_library))
+        });
         let (schema, used) = parsed.map_err(|error| invalid(error.to_string()))?;
         let nodes = Nodes::new(&schema, &used).map_err(invalid)?;
         default_check::check(&nodes).map_err(invalid)?;
         Ok(Self { nodes })
     }
 
-    /// Returns the columns, and whether values are records. For all other types there is a single column without a
-    /// name.
+    /// Returns the columns, and whether values are records. For all other types there is a single
+    /// column without a name.
     pub(crate) fn fields(&self) -> (Vec<FieldShape>, bool) {
         shapes::fields(&self.nodes)
     }
@@ -60,7 +70,9 @@ impl Parsed {
     /// Checks that `payload` is exactly one value of the schema.
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), String> {
         let mut datum = datum::Datum::new(payload);
-        let checked = datum.skip(&self.nodes, self.nodes.root, 0).and_then(|()| datum.end());
+        let checked = datum
+            .skip(&self.nodes, self.nodes.root, 0)
+            .and_then(|()| datum.end());
         checked.map_err(|mismatch| mismatch.message())
     }
 

@@ -1,10 +1,13 @@
-//! Encodes Arrow rows with scalar columns as Avro records, and derives their schema. Every field is nullable.
+//! Encodes Arrow rows with scalar columns as Avro records, and derives their schema. Every field is
+//! nullable.
 
 use crate::decimal::shortest;
 use crate::{Error, wire};
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, Field, Float32Type, Float64Type, Int64Type, Schema, TimeUnit};
+use arrow::datatypes::{
+    DataType, Decimal128Type, Field, Float32Type, Float64Type, Int64Type, Schema, TimeUnit,
+};
 use millstream_record::BinaryColumn;
 use serde_json::{Value, json};
 
@@ -16,14 +19,27 @@ pub fn avro_schema(name: &str, schema: &Schema) -> Result<String, Error> {
     let field = |field: &Field| {
         let name = field.name();
         let is_letter = |letter: char| letter.is_ascii_alphabetic() || letter == '_';
-        if !name.starts_with(is_letter) || !name.chars().all(|letter| is_letter(letter) || letter.is_ascii_digit()) {
-            let reason = format!("the column {name:?} has no valid Avro name: use letters, digits and underscores");
+        if !name.starts_with(is_letter)
+            || !name
+                .chars()
+                .all(|letter| is_letter(letter) || letter.is_ascii_digit())
+        {
+            let reason = format!(
+                "the column {name:?} has no valid Avro name: use letters, digits and underscores"
+            );
             return Err(Error::Mismatch { reason });
         }
         Ok(json!({"name": name, "type": ["null", type_of(field)?], "default": null}))
     };
-    let fields = schema.fields().iter().map(|one| field(one)).collect::<Result<Vec<_>, _>>()?;
-    Ok(json!({"type": "record", "name": name, "namespace": "millstream", "fields": fields}).to_string())
+    let fields = schema
+        .fields()
+        .iter()
+        .map(|one| field(one))
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok(
+        json!({"type": "record", "name": name, "namespace": "millstream", "fields": fields})
+            .to_string(),
+    )
 }
 
 /// Appends one value per row, with the prefix of schema `id`.
@@ -34,19 +50,26 @@ pub fn encode_avro(id: i32, batch: &RecordBatch, out: &mut BinaryColumn) -> Resu
     let mut columns = Vec::new();
     for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
         type_of(field)?;
-        columns.push(if column.data_type().is_temporal() { cast(column, &DataType::Int64)? } else { column.clone() });
+        columns.push(if column.data_type().is_temporal() {
+            cast(column, &DataType::Int64)?
+        } else {
+            column.clone()
+        });
     }
     let mut value = wire::prefix(id).to_vec();
     for row in 0..batch.num_rows() {
         value.truncate(wire::PREFIX_BYTES);
-        columns.iter().for_each(|column| put(column, row, &mut value));
+        columns
+            .iter()
+            .for_each(|column| put(column, row, &mut value));
         out.push(Some(&value));
     }
     Ok(())
 }
 
 fn type_of(field: &Field) -> Result<Value, Error> {
-    let timestamp = |unit: &str| json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
+    let timestamp =
+        |unit: &str| json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
     Ok(match field.data_type() {
         DataType::Boolean => json!("boolean"),
         DataType::Int64 => json!("long"),
@@ -62,7 +85,10 @@ fn type_of(field: &Field) -> Result<Value, Error> {
             json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
         }
         other => {
-            let reason = format!("the column {:?} has the type {other}, which is not written as Avro", field.name());
+            let reason = format!(
+                "the column {:?} has the type {other}, which is not written as Avro",
+                field.name()
+            );
             return Err(Error::Mismatch { reason });
         }
     })
@@ -74,11 +100,24 @@ fn put(column: &dyn Array, row: usize, out: &mut Vec<u8>) {
     match column.data_type() {
         _ if column.is_null(row) => {}
         DataType::Boolean => out.push(u8::from(column.as_boolean().value(row))),
-        DataType::Float32 => out.extend(column.as_primitive::<Float32Type>().value(row).to_le_bytes()),
-        DataType::Float64 => out.extend(column.as_primitive::<Float64Type>().value(row).to_le_bytes()),
+        DataType::Float32 => out.extend(
+            column
+                .as_primitive::<Float32Type>()
+                .value(row)
+                .to_le_bytes(),
+        ),
+        DataType::Float64 => out.extend(
+            column
+                .as_primitive::<Float64Type>()
+                .value(row)
+                .to_le_bytes(),
+        ),
         DataType::Utf8 => put_bytes(column.as_string::<i32>().value(row).as_bytes(), out),
         DataType::Binary => put_bytes(column.as_binary::<i32>().value(row), out),
-        DataType::Decimal128(..) => put_bytes(&shortest(column.as_primitive::<Decimal128Type>().value(row)), out),
+        DataType::Decimal128(..) => put_bytes(
+            &shortest(column.as_primitive::<Decimal128Type>().value(row)),
+            out,
+        ),
         _ => put_long(column.as_primitive::<Int64Type>().value(row), out),
     }
 }

@@ -3,15 +3,17 @@
 use crate::Error;
 use crate::shape::{FieldShape, Shape, UTC, map_entries};
 use arrow::array::{
-    ArrayRef, BinaryArray, BooleanArray, BooleanBufferBuilder, Date32Array, Decimal128Array, Float32Array,
-    Float64Array, Int32Array, Int64Array, ListArray, MapArray, StringArray, StructArray, Time32MillisecondArray,
-    Time64MicrosecondArray, TimestampMicrosecondArray, TimestampMillisecondArray, TimestampNanosecondArray,
+    ArrayRef, BinaryArray, BooleanArray, BooleanBufferBuilder, Date32Array, Decimal128Array,
+    Float32Array, Float64Array, Int32Array, Int64Array, ListArray, MapArray, StringArray,
+    StructArray, Time32MillisecondArray, Time64MicrosecondArray, TimestampMicrosecondArray,
+    TimestampMillisecondArray, TimestampNanosecondArray,
 };
 use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use std::sync::Arc;
 
-/// Values of a column. Without `keep` it only counts rows, for fields that are validated but not selected.
+/// Values of a column. Without `keep` it only counts rows, for fields that are validated but not
+/// selected.
 pub(crate) struct Column {
     keep: bool,
     len: usize,
@@ -29,29 +31,62 @@ pub(crate) enum Store {
     F32(Vec<f32>),
     F64(Vec<f64>),
     I128(Vec<i128>),
-    Bytes { ends: Vec<i32>, data: Vec<u8> },
+    Bytes {
+        ends: Vec<i32>,
+        data: Vec<u8>,
+    },
     Struct(Vec<Column>),
-    List { ends: Vec<i32>, item: Box<Column> },
-    Map { ends: Vec<i32>, keys: Box<Column>, values: Box<Column> },
+    List {
+        ends: Vec<i32>,
+        item: Box<Column>,
+    },
+    Map {
+        ends: Vec<i32>,
+        keys: Box<Column>,
+        values: Box<Column>,
+    },
 }
 
 impl Column {
     pub(crate) fn new(shape: &Shape, keep: bool) -> Self {
         let child = |shape: &Shape| Box::new(Self::new(shape, keep));
         let store = match shape {
-            Shape::Struct(fields) => Store::Struct(fields.iter().map(|field| Self::new(&field.shape, keep)).collect()),
-            Shape::List(item) => Store::List { ends: Vec::new(), item: child(item) },
-            Shape::Map(value) => Store::Map { ends: Vec::new(), keys: child(&Shape::Text), values: child(value) },
+            Shape::Struct(fields) => Store::Struct(
+                fields
+                    .iter()
+                    .map(|field| Self::new(&field.shape, keep))
+                    .collect(),
+            ),
+            Shape::List(item) => Store::List {
+                ends: Vec::new(),
+                item: child(item),
+            },
+            Shape::Map(value) => Store::Map {
+                ends: Vec::new(),
+                keys: child(&Shape::Text),
+                values: child(value),
+            },
             _ if !keep => Store::Nothing,
             Shape::Boolean => Store::Bool(BooleanBufferBuilder::new(0)),
-            Shape::Int32 | Shape::Date | Shape::Time(TimeUnit::Millisecond) => Store::I32(Vec::new()),
+            Shape::Int32 | Shape::Date | Shape::Time(TimeUnit::Millisecond) => {
+                Store::I32(Vec::new())
+            }
             Shape::Int64 | Shape::Time(_) | Shape::Timestamp(..) => Store::I64(Vec::new()),
             Shape::Float32 => Store::F32(Vec::new()),
             Shape::Float64 => Store::F64(Vec::new()),
             Shape::Decimal(..) => Store::I128(Vec::new()),
-            Shape::Text | Shape::Json | Shape::Binary => Store::Bytes { ends: Vec::new(), data: Vec::new() },
+            Shape::Text | Shape::Json | Shape::Binary => Store::Bytes {
+                ends: Vec::new(),
+                data: Vec::new(),
+            },
         };
-        Self { keep, len: 0, nulls: 0, valid: BooleanBufferBuilder::new(0), store }
+        Self {
+            keep,
+            len: 0,
+            nulls: 0,
+            valid: BooleanBufferBuilder::new(0),
+            store,
+        }
     }
 
     /// Returns the number of rows.
@@ -96,10 +131,13 @@ impl Column {
         }
     }
 
-    /// Truncates the column to `len` rows, and removes the parts of an unfinished row from its children.
+    /// Truncates the column to `len` rows, and removes the parts of an unfinished row from its
+    /// children.
     pub(crate) fn truncate(&mut self, len: usize) {
         if self.nulls > 0 && self.len > len {
-            let cut = (len..self.len).filter(|row| !self.valid.get_bit(*row)).count();
+            let cut = (len..self.len)
+                .filter(|row| !self.valid.get_bit(*row))
+                .count();
             self.nulls -= cut;
             self.valid.truncate(len);
         }
@@ -148,36 +186,57 @@ impl Column {
             Store::Bytes { ends, data } => bytes(ends, data, nulls, shape)?,
             Store::Struct(children) => structure(children, nulls, len, shape)?,
             Store::List { ends, item } => {
-                let Shape::List(inner) = shape else { return Err(mismatch(shape)) };
+                let Shape::List(inner) = shape else {
+                    return Err(mismatch(shape));
+                };
                 let field = match shape.arrow() {
                     DataType::List(field) => field,
                     _ => return Err(mismatch(shape)),
                 };
-                Arc::new(ListArray::try_new(field, offsets(ends), item.finish(inner)?, nulls)?)
+                Arc::new(ListArray::try_new(
+                    field,
+                    offsets(ends),
+                    item.finish(inner)?,
+                    nulls,
+                )?)
             }
             Store::Map { ends, keys, values } => {
-                let Shape::Map(inner) = shape else { return Err(mismatch(shape)) };
+                let Shape::Map(inner) = shape else {
+                    return Err(mismatch(shape));
+                };
                 let entries = map_entries(inner);
-                let DataType::Struct(fields) = entries.data_type() else { return Err(mismatch(shape)) };
+                let DataType::Struct(fields) = entries.data_type() else {
+                    return Err(mismatch(shape));
+                };
                 let columns = vec![keys.finish(&Shape::Text)?, values.finish(inner)?];
                 let pairs = StructArray::try_new(fields.clone(), columns, None)?;
-                Arc::new(MapArray::try_new(entries, offsets(ends), pairs, nulls, false)?)
+                Arc::new(MapArray::try_new(
+                    entries,
+                    offsets(ends),
+                    pairs,
+                    nulls,
+                    false,
+                )?)
             }
         })
     }
 }
 
-/// Converts an end position to Arrow's `i32` offsets. The decoder limits the size of a batch to far less.
+/// Converts an end position to Arrow's `i32` offsets. The decoder limits the size of a batch to far
+/// less.
 pub(crate) fn end(bytes: usize) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }
 
 fn last(ends: &[i32]) -> usize {
-    ends.last().map_or(0, |end| usize::try_from(*end).unwrap_or(0))
+    ends.last()
+        .map_or(0, |end| usize::try_from(*end).unwrap_or(0))
 }
 
 fn mismatch(shape: &Shape) -> Error {
-    Error::Columns { reason: format!("a store and its shape differ: {shape:?}") }
+    Error::Columns {
+        reason: format!("a store and its shape differ: {shape:?}"),
+    }
 }
 
 fn offsets(ends: &mut Vec<i32>) -> OffsetBuffer<i32> {
@@ -199,31 +258,55 @@ fn int64(values: Vec<i64>, nulls: Option<NullBuffer>, shape: &Shape) -> ArrayRef
     let zone = |utc: bool| utc.then_some(UTC);
     match shape {
         Shape::Time(_) => Arc::new(Time64MicrosecondArray::new(values.into(), nulls)),
-        Shape::Timestamp(TimeUnit::Millisecond, utc) => {
-            Arc::new(TimestampMillisecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)))
-        }
-        Shape::Timestamp(TimeUnit::Nanosecond, utc) => {
-            Arc::new(TimestampNanosecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)))
-        }
-        Shape::Timestamp(_, utc) => {
-            Arc::new(TimestampMicrosecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)))
-        }
+        Shape::Timestamp(TimeUnit::Millisecond, utc) => Arc::new(
+            TimestampMillisecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)),
+        ),
+        Shape::Timestamp(TimeUnit::Nanosecond, utc) => Arc::new(
+            TimestampNanosecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)),
+        ),
+        Shape::Timestamp(_, utc) => Arc::new(
+            TimestampMicrosecondArray::new(values.into(), nulls).with_timezone_opt(zone(*utc)),
+        ),
         _ => Arc::new(Int64Array::new(values.into(), nulls)),
     }
 }
 
-fn bytes(ends: &mut Vec<i32>, data: &mut Vec<u8>, nulls: Option<NullBuffer>, shape: &Shape) -> Result<ArrayRef, Error> {
-    let (offsets, data) = (offsets(ends), Buffer::from_vec(std::mem::take(data)));
+fn bytes(
+    ends: &mut Vec<i32>,
+    data: &mut Vec<u8>,
+    nulls: Option<NullBuffer>,
+    shape: &Shape,
+) -> Result<ArrayRef, Error> {
+    let offsets = offsets(ends);
+    let data = Buffer::from_vec(std::mem::take(data));
     Ok(match shape {
         Shape::Binary => Arc::new(BinaryArray::try_new(offsets, data, nulls)?),
         _ => Arc::new(StringArray::try_new(offsets, data, nulls)?),
     })
 }
 
-fn structure(children: &mut [Column], nulls: Option<NullBuffer>, len: usize, shape: &Shape) -> Result<ArrayRef, Error> {
-    let Shape::Struct(fields) = shape else { return Err(mismatch(shape)) };
-    let arrow = fields.iter().map(FieldShape::arrow).collect::<Vec<Arc<Field>>>();
-    let arrays =
-        children.iter_mut().zip(fields).map(|(child, field)| child.finish(&field.shape)).collect::<Result<_, _>>()?;
-    Ok(Arc::new(StructArray::try_new_with_length(arrow.into(), arrays, nulls, len)?))
+fn structure(
+    children: &mut [Column],
+    nulls: Option<NullBuffer>,
+    len: usize,
+    shape: &Shape,
+) -> Result<ArrayRef, Error> {
+    let Shape::Struct(fields) = shape else {
+        return Err(mismatch(shape));
+    };
+    let arrow = fields
+        .iter()
+        .map(FieldShape::arrow)
+        .collect::<Vec<Arc<Field>>>();
+    let arrays = children
+        .iter_mut()
+        .zip(fields)
+        .map(|(child, field)| child.finish(&field.shape))
+        .collect::<Result<_, _>>()?;
+    Ok(Arc::new(StructArray::try_new_with_length(
+        arrow.into(),
+        arrays,
+        nulls,
+        len,
+    )?))
 }

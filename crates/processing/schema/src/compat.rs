@@ -43,7 +43,12 @@ const LEVELS: [(Level, &str); 7] = [
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(LEVELS.iter().find(|(level, _)| level == self).map_or("", |(_, word)| word))
+        f.write_str(
+            LEVELS
+                .iter()
+                .find(|(level, _)| level == self)
+                .map_or("", |(_, word)| word),
+        )
     }
 }
 
@@ -53,7 +58,11 @@ impl FromStr for Level {
     fn from_str(word: &str) -> Result<Self, Error> {
         let upper = word.to_ascii_uppercase();
         let found = LEVELS.iter().find(|(_, name)| *name == upper);
-        found.map(|(level, _)| *level).ok_or_else(|| Error::UnknownLevel { word: word.to_owned() })
+        found
+            .map(|(level, _)| *level)
+            .ok_or_else(|| Error::UnknownLevel {
+                word: word.to_owned(),
+            })
     }
 }
 
@@ -82,24 +91,24 @@ impl Compatibility {
             Level::Full => (true, true, false),
             Level::FullTransitive => (true, true, true),
         };
-        let before = if all { before } else { before.last().map(std::slice::from_ref).unwrap_or_default() };
+        let before = if all {
+            before
+        } else {
+            before.last().map(std::slice::from_ref).unwrap_or_default()
+        };
         let mut conflicts = Vec::new();
         for old in before {
             if backward {
                 let found = read(old, new);
-                conflicts.extend(
-                    found
-                        .into_iter()
-                        .map(|conflict| format!("the new schema can't read what the old one wrote: {conflict}")),
-                );
+                conflicts.extend(found.into_iter().map(|conflict| {
+                    format!("the new schema can't read what the old one wrote: {conflict}")
+                }));
             }
             if forward {
                 let found = read(new, old);
-                conflicts.extend(
-                    found
-                        .into_iter()
-                        .map(|conflict| format!("the old schema can't read what the new one writes: {conflict}")),
-                );
+                conflicts.extend(found.into_iter().map(|conflict| {
+                    format!("the old schema can't read what the new one writes: {conflict}")
+                }));
             }
         }
         Self { conflicts }

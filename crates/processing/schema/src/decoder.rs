@@ -1,4 +1,5 @@
-//! Decodes record values into Arrow columns. Decodes only the selected columns, and reports invalid rows separately.
+//! Decodes record values into Arrow columns. Decodes only the selected columns, and reports invalid
+//! rows separately.
 
 use crate::avro;
 use crate::column::Column;
@@ -13,8 +14,8 @@ use millstream_record::BinaryColumn;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Maximum size of the values in a batch. Arrow's offsets have 31 bits, and JSON text can grow a little when it is
-/// reformatted.
+/// Maximum size of the values in a batch. Arrow's offsets have 31 bits, and JSON text can grow a
+/// little when it is reformatted.
 pub const BATCH_BYTES_MAX: usize = 1 << 29;
 /// Maximum number of writer schemas with a cached plan per decoder.
 const WRITERS_MAX: usize = 1024;
@@ -41,8 +42,8 @@ pub struct Decoded {
 
 /// Decodes values of one schema into some of its columns.
 ///
-/// The selected columns do not affect which rows are valid: other fields are validated but not stored. A null value (a
-/// tombstone) is a row with only nulls.
+/// The selected columns do not affect which rows are valid: other fields are validated but not
+/// stored. A null value (a tombstone) is a row with only nulls.
 pub struct Decoder {
     table: Arc<TableSchema>,
     projection: Vec<usize>,
@@ -67,13 +68,27 @@ struct Writers {
 }
 
 impl Decoder {
-    /// Creates a decoder for values of `table`. `projection` has the indexes of the selected fields in output order.
+    /// Creates a decoder for values of `table`. `projection` has the indexes of the selected fields
+    /// in output order.
     #[must_use]
-    pub fn new(table: Arc<TableSchema>, projection: &[usize], lookup: Arc<dyn SchemaLookup>) -> Self {
-        let projection: Vec<usize> = projection.iter().copied().filter(|index| *index < table.fields().len()).collect();
-        let wanted: Vec<FieldRef> = projection.iter().map(|index| table.fields()[*index].arrow()).collect();
+    pub fn new(
+        table: Arc<TableSchema>,
+        projection: &[usize],
+        lookup: Arc<dyn SchemaLookup>,
+    ) -> Self {
+        let projection: Vec<usize> = projection
+            .iter()
+            .copied()
+            .filter(|index| *index < table.fields().len())
+            .collect();
+        let wanted: Vec<FieldRef> = projection
+            .iter()
+            .map(|index| table.fields()[*index].arrow())
+            .collect();
         let columns = table.fields().iter().enumerate();
-        let columns = columns.map(|(index, field)| Column::new(&field.shape, projection.contains(&index))).collect();
+        let columns = columns
+            .map(|(index, field)| Column::new(&field.shape, projection.contains(&index)))
+            .collect();
         let reader = match &table.schema.body {
             Body::Json(_) if table.is_record() => Reader::JsonRecord(JsonPlan::new(table.fields())),
             Body::Json(_) => Reader::JsonValue(JsonValue::new(&table.fields()[0].shape)),
@@ -88,7 +103,13 @@ impl Decoder {
                 known: HashMap::new(),
             }),
         };
-        Self { projection, arrow: Arc::new(ArrowSchema::new(wanted)), columns, reader, table }
+        Self {
+            projection,
+            arrow: Arc::new(ArrowSchema::new(wanted)),
+            columns,
+            reader,
+            table,
+        }
     }
 
     /// Returns the schema of the output.
@@ -109,22 +130,39 @@ impl Decoder {
     ///
     /// # Errors
     /// The errors of [`Self::decode`].
-    pub fn decode_where(&mut self, values: &BinaryColumn, wanted: impl Fn(usize) -> bool) -> Result<Decoded, Error> {
+    pub fn decode_where(
+        &mut self,
+        values: &BinaryColumn,
+        wanted: impl Fn(usize) -> bool,
+    ) -> Result<Decoded, Error> {
         let mut bad = Vec::new();
         let mut rows = Vec::with_capacity(values.len());
-        for (index, value) in values.iter().enumerate().filter(|(index, _)| wanted(*index)) {
+        for (index, value) in values
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| wanted(*index))
+        {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             match self.row(value, rows.len()) {
                 Ok(()) => rows.push(index),
                 Err(mismatch) => {
-                    self.columns.iter_mut().for_each(|column| column.truncate(rows.len()));
-                    bad.push(BadRow { index, reason: mismatch.message() });
+                    self.columns
+                        .iter_mut()
+                        .for_each(|column| column.truncate(rows.len()));
+                    bad.push(BadRow {
+                        index,
+                        reason: mismatch.message(),
+                    });
                 }
             }
         }
         let batch = self.finish(rows.len())?;
         let all = rows.len() == values.len();
-        Ok(Decoded { batch, rows: (!all).then_some(rows), bad })
+        Ok(Decoded {
+            batch,
+            rows: (!all).then_some(rows),
+            bad,
+        })
     }
 
     fn row(&mut self, value: Option<&[u8]>, row: usize) -> DecodeResult {
@@ -133,9 +171,13 @@ impl Decoder {
             return Ok(());
         };
         match &mut self.reader {
-            Reader::JsonRecord(plan) => json_row(value, |cursor| plan.read(cursor, &mut self.columns, row, 0)),
+            Reader::JsonRecord(plan) => {
+                json_row(value, |cursor| plan.read(cursor, &mut self.columns, row, 0))
+            }
             Reader::JsonValue(one) => json_row(value, |cursor| {
-                let Some(column) = self.columns.first_mut() else { return Ok(()) };
+                let Some(column) = self.columns.first_mut() else {
+                    return Ok(());
+                };
                 if cursor.peek() == b'n' {
                     column.push_null();
                     return cursor.literal(b"null");
@@ -159,9 +201,17 @@ impl Decoder {
                 column.truncate(0);
             }
         }
-        let arrays = self.projection.iter().filter_map(|index| arrays.get(index).cloned()).collect();
+        let arrays = self
+            .projection
+            .iter()
+            .filter_map(|index| arrays.get(index).cloned())
+            .collect();
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        Ok(RecordBatch::try_new_with_options(self.arrow.clone(), arrays, &options)?)
+        Ok(RecordBatch::try_new_with_options(
+            self.arrow.clone(),
+            arrays,
+            &options,
+        )?)
     }
 }
 
@@ -177,18 +227,24 @@ fn json_row(value: &[u8], read: impl FnOnce(&mut Cursor<'_>) -> DecodeResult) ->
 }
 
 impl Writers {
-    /// Returns the plan for `value` and the value without its prefix. An Avro value without a prefix can also start
-    /// with a zero byte, so a prefix is only recognized if its schema id is known.
+    /// Returns the plan for `value` and the value without its prefix. An Avro value without a
+    /// prefix can also start with a zero byte, so a prefix is only recognized if its schema id is
+    /// known.
     fn plan<'a>(&mut self, value: &'a [u8], table: &TableSchema) -> (Arc<avro::Plan>, &'a [u8]) {
         let framed = wire::split(value);
-        let Some(id) = framed.id else { return (self.own.clone(), value) };
+        let Some(id) = framed.id else {
+            return (self.own.clone(), value);
+        };
         if id == table.id() {
             return (self.own.clone(), framed.payload);
         }
         if self.known.len() >= WRITERS_MAX {
             self.known.clear();
         }
-        let known = self.known.entry(id).or_insert_with(|| written_by(id, table, self.lookup.as_ref()));
+        let known = self
+            .known
+            .entry(id)
+            .or_insert_with(|| written_by(id, table, self.lookup.as_ref()));
         match known {
             Some(plan) => (plan.clone(), framed.payload),
             None => (self.own.clone(), value),
@@ -197,10 +253,19 @@ impl Writers {
 }
 
 fn written_by(id: i32, table: &TableSchema, lookup: &dyn SchemaLookup) -> Option<Arc<avro::Plan>> {
-    let registered = lookup.by_id(id).filter(|registered| registered.schema_type == SchemaType::Avro)?;
-    let (Body::Avro(writer), Body::Avro(reader)) = (Schema::of(&registered, lookup).ok()?.body, &table.schema.body)
-    else {
+    let registered = lookup
+        .by_id(id)
+        .filter(|registered| registered.schema_type == SchemaType::Avro)?;
+    let (Body::Avro(writer), Body::Avro(reader)) = (
+        Schema::of(&registered, lookup).ok()?.body,
+        &table.schema.body,
+    ) else {
         return None;
     };
-    Some(Arc::new(avro::Plan::new(Arc::new(writer.nodes), &reader.nodes, table.fields(), table.is_record())))
+    Some(Arc::new(avro::Plan::new(
+        Arc::new(writer.nodes),
+        &reader.nodes,
+        table.fields(),
+        table.is_record(),
+    )))
 }

@@ -1,10 +1,12 @@
-//! Derives the JSON Schema of rows written by [`crate::Encoder`]. It is registered for the topic of a stream.
+//! Derives the JSON Schema of rows written by [`crate::Encoder`]. It is registered for the topic of
+//! a stream.
 
 use crate::{JSON_TEXT, decimal};
 use arrow::datatypes::{DataType, Field, Schema};
 use serde_json::{Map, Value, json};
 
-/// Returns the text of a JSON Schema. The properties have the order of the columns and are all nullable.
+/// Returns the text of a JSON Schema. The properties have the order of the columns and are all
+/// nullable.
 #[must_use]
 pub fn json_schema(title: &str, schema: &Schema) -> String {
     // The top level is written manually, because a JSON map would sort the properties.
@@ -41,23 +43,35 @@ fn of(data_type: &DataType, is_json: bool) -> Value {
             json!({"type": "integer"})
         }
         T::Float16 | T::Float32 | T::Float64 => json!({"type": "number"}),
-        T::Decimal128(precision, scale @ 0..) => json!({"type": "number", decimal::KEYWORD: [precision, scale]}),
-        T::Decimal32(..) | T::Decimal64(..) | T::Decimal128(..) | T::Decimal256(..) => json!({"type": "number"}),
+        T::Decimal128(precision, scale @ 0..) => {
+            json!({"type": "number", decimal::KEYWORD: [precision, scale]})
+        }
+        T::Decimal32(..) | T::Decimal64(..) | T::Decimal128(..) | T::Decimal256(..) => {
+            json!({"type": "number"})
+        }
         T::Utf8 | T::LargeUtf8 | T::Utf8View if is_json => json!({}),
         T::Timestamp(..) => json!({"type": "string", "format": "date-time"}),
         T::Date32 => json!({"type": "string", "format": "date"}),
         T::Date64 => json!({"type": "string", "format": "date-time"}),
-        T::List(item) | T::LargeList(item) | T::FixedSizeList(item, _) | T::ListView(item) | T::LargeListView(item) => {
+        T::List(item)
+        | T::LargeList(item)
+        | T::FixedSizeList(item, _)
+        | T::ListView(item)
+        | T::LargeListView(item) => {
             json!({"type": "array", "items": nullable(item)})
         }
         T::Struct(fields) => {
-            let properties: Map<String, Value> =
-                fields.iter().map(|field| (field.name().clone(), nullable(field))).collect();
+            let properties: Map<String, Value> = fields
+                .iter()
+                .map(|field| (field.name().clone(), nullable(field)))
+                .collect();
             json!({"type": "object", "properties": properties})
         }
         T::Map(entries, _) => {
             let value = match entries.data_type() {
-                T::Struct(pair) => pair.get(1).map_or_else(|| json!({}), |field| nullable(field)),
+                T::Struct(pair) => pair
+                    .get(1)
+                    .map_or_else(|| json!({}), |field| nullable(field)),
                 _ => json!({}),
             };
             json!({"type": "object", "additionalProperties": value})

@@ -4,12 +4,15 @@ use crate::{Error, JSON_TEXT};
 use arrow::array::{Array, AsArray, RecordBatch, StringArray, UnionArray};
 use arrow::datatypes::{DataType, FieldRef, Float32Type, Float64Type};
 use arrow::error::ArrowError;
-use arrow::json::writer::{Encoder as Encode, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder};
+use arrow::json::writer::{
+    Encoder as Encode, EncoderFactory, EncoderOptions, NullableEncoder, make_encoder,
+};
 use millstream_record::BinaryColumn;
 use std::sync::Arc;
 
-/// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields. Timestamps are RFC 3339
-/// strings, bytes are hex strings, and columns with JSON text are inserted unchanged.
+/// Encodes rows as JSON objects. Nulls are written too, so all rows have the same fields.
+/// Timestamps are RFC 3339 strings, bytes are hex strings, and columns with JSON text are inserted
+/// unchanged.
 pub struct Encoder(EncoderOptions);
 
 impl Default for Encoder {
@@ -21,18 +24,26 @@ impl Default for Encoder {
 impl Encoder {
     #[must_use]
     pub fn new() -> Self {
-        Self::with(CustomEncoders { non_finite_as_text: false })
+        Self::with(CustomEncoders {
+            non_finite_as_text: false,
+        })
     }
 
-    /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as strings, like PostgreSQL,
-    /// instead of null.
+    /// Creates an encoder for rows without a schema to match. It writes NaN and infinities as
+    /// strings, like PostgreSQL, instead of null.
     #[must_use]
     pub fn for_results() -> Self {
-        Self::with(CustomEncoders { non_finite_as_text: true })
+        Self::with(CustomEncoders {
+            non_finite_as_text: true,
+        })
     }
 
     fn with(special: CustomEncoders) -> Self {
-        Self(EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(special)))
+        Self(
+            EncoderOptions::default()
+                .with_explicit_nulls(true)
+                .with_encoder_factory(Arc::new(special)),
+        )
     }
 
     /// Appends one JSON object per row.
@@ -76,7 +87,11 @@ impl Encoder {
         Ok((0..array.len()).map(&mut text).collect())
     }
 
-    fn rows(&self, batch: &RecordBatch, mut each: impl FnMut(&mut dyn FnMut(&mut Vec<u8>))) -> Result<(), Error> {
+    fn rows(
+        &self,
+        batch: &RecordBatch,
+        mut each: impl FnMut(&mut dyn FnMut(&mut Vec<u8>)),
+    ) -> Result<(), Error> {
         let schema = batch.schema();
         let mut columns = Vec::with_capacity(batch.num_columns());
         for (field, array) in schema.fields().iter().zip(batch.columns()) {
@@ -123,12 +138,13 @@ impl EncoderFactory for CustomEncoders {
         options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         match array.data_type() {
-            DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => {
-                Ok(Some(NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned())))
-            }
+            DataType::Utf8 if field.metadata().contains_key(JSON_TEXT) => Ok(Some(
+                NullableEncoder::new(Box::new(Text(array)), array.nulls().cloned()),
+            )),
             DataType::Float32 | DataType::Float64 if self.non_finite_as_text => {
                 let has_names = (0..array.len()).any(|row| !Floats(array).get(row).is_finite());
-                Ok(has_names.then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
+                Ok(has_names
+                    .then(|| NullableEncoder::new(Box::new(Floats(array)), array.nulls().cloned())))
             }
             DataType::Union(fields, _) => {
                 let array = array.as_union();
@@ -136,7 +152,8 @@ impl EncoderFactory for CustomEncoders {
                 for (id, field) in fields.iter() {
                     let child = array.child(id).as_ref();
                     let encoder = match field.name().as_str() {
-                        // Result of the JSON functions' `->` operator: arrays and objects are JSON text.
+                        // Result of the JSON functions' `->` operator: arrays and objects are JSON
+                        // text.
                         "array" | "object" if child.data_type() == &DataType::Utf8 => {
                             NullableEncoder::new(Box::new(Text(child)), child.nulls().cloned())
                         }
@@ -144,7 +161,10 @@ impl EncoderFactory for CustomEncoders {
                     };
                     branches.push((id, encoder));
                 }
-                Ok(Some(NullableEncoder::new(Box::new(Alternatives { array, branches }), None)))
+                Ok(Some(NullableEncoder::new(
+                    Box::new(Alternatives { array, branches }),
+                    None,
+                )))
             }
             _ => Ok(None),
         }
@@ -174,7 +194,9 @@ impl Encode for Floats<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         let text = match (self.get(row), self.0.as_primitive_opt::<Float32Type>()) {
             (value, _) if value.is_nan() => "\"NaN\"".to_owned(),
-            (value, _) if value.is_infinite() => format!("\"{}Infinity\"", if value < 0.0 { "-" } else { "" }),
+            (value, _) if value.is_infinite() => {
+                format!("\"{}Infinity\"", if value < 0.0 { "-" } else { "" })
+            }
             (_, Some(narrow)) => format!("{:?}", narrow.value(row)),
             (value, None) => format!("{value:?}"),
         };
@@ -189,7 +211,8 @@ struct Alternatives<'a> {
 
 impl Encode for Alternatives<'_> {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let (id, offset) = (self.array.type_id(row), self.array.value_offset(row));
+        let id = self.array.type_id(row);
+        let offset = self.array.value_offset(row);
         match self.branches.iter_mut().find(|(branch, _)| *branch == id) {
             Some((_, encoder)) => nullable(encoder, offset, out),
             None => out.extend_from_slice(b"null"),

@@ -6,8 +6,13 @@ use millstream_types::ErrorKind;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The text is not a valid schema of its type.
-    #[error("this is not a valid {schema_type} schema: {reason}; correct the schema text and register it again")]
-    InvalidSchema { schema_type: SchemaType, reason: String },
+    #[error(
+        "this is not a valid {schema_type} schema: {reason}; correct the schema text and register it again"
+    )]
+    InvalidSchema {
+        schema_type: SchemaType,
+        reason: String,
+    },
     /// This version does not support the schema type.
     #[error("schemas of type {schema_type} are not supported yet; use AVRO or JSON")]
     Unsupported { schema_type: SchemaType },
@@ -32,7 +37,9 @@ pub enum Error {
         version: i32,
     },
     /// References are circular or nested too deeply.
-    #[error("the references of this schema are more than {limit} deep; they may form a circle: break it")]
+    #[error(
+        "the references of this schema are more than {limit} deep; they may form a circle: break it"
+    )]
     ReferencesTooDeep { limit: usize },
     /// The schema is too large.
     #[error("the schema has {size} bytes and the limit is {limit}; split it into references")]
@@ -76,6 +83,8 @@ impl Error {
 
 impl From<arrow::error::ArrowError> for Error {
     fn from(error: arrow::error::ArrowError) -> Self {
-        Self::Columns { reason: error.to_string() }
+        Self::Columns {
+            reason: error.to_string(),
+        }
     }
 }

@@ -29,40 +29,68 @@ pub(crate) struct Parsed {
 }
 
 impl Parsed {
-    /// Validates a schema against its draft's meta-schema and checks that every `$ref` can be resolved.
+    /// Validates a schema against its draft's meta-schema and checks that every `$ref` can be
+    /// resolved.
     pub(crate) fn new(root: Json, used: &BTreeMap<String, String>) -> Result<Self, Error> {
-        let invalid = |reason: String| Error::InvalidSchema { schema_type: SchemaType::Json, reason };
+        let invalid = |reason: String| Error::InvalidSchema {
+            schema_type: SchemaType::Json,
+            reason,
+        };
         if !matches!(root, Json::Object(_) | Json::Bool(_)) {
-            return Err(invalid("a JSON Schema is an object, or true or false".to_owned()));
+            return Err(invalid(
+                "a JSON Schema is an object, or true or false".to_owned(),
+            ));
         }
         let references = used
             .iter()
             .map(|(name, text)| {
-                Ok((name.clone(), Json::parse(text).map_err(|reason| invalid(format!("in {name}: {reason}")))?))
+                Ok((
+                    name.clone(),
+                    Json::parse(text).map_err(|reason| invalid(format!("in {name}: {reason}")))?,
+                ))
             })
             .collect::<Result<BTreeMap<_, _>, Error>>()?;
-        let value_depth_max = recursion::value_depth_max(&references.values().chain([&root]).collect::<Vec<_>>());
-        let parsed = Self { root, references, value_depth_max: value_depth_max.map_err(invalid)? };
+        let value_depth_max =
+            recursion::value_depth_max(&references.values().chain([&root]).collect::<Vec<_>>());
+        let parsed = Self {
+            root,
+            references,
+            value_depth_max: value_depth_max.map_err(invalid)?,
+        };
         parsed.validator()?;
         Ok(parsed)
     }
 
-    /// Returns a validator for values. It never accesses the network: unknown references are an error.
+    /// Returns a validator for values. It never accesses the network: unknown references are an
+    /// error.
     pub(crate) fn validator(&self) -> Result<Validator<metered::Metered>, Error> {
-        let references = self.references.iter().map(|(name, tree)| (name.clone(), tree.to_value())).collect();
-        let options =
-            jsonschema::options_for::<metered::Metered>().with_base_uri(BASE).with_retriever(References(references));
-        with_large_stack(|| options.build(&self.root.to_value()).map_err(|error| describe_error(&error)))
-            .map_err(|reason| Error::InvalidSchema { schema_type: SchemaType::Json, reason })
+        let references = self
+            .references
+            .iter()
+            .map(|(name, tree)| (name.clone(), tree.to_value()))
+            .collect();
+        let options = jsonschema::options_for::<metered::Metered>()
+            .with_base_uri(BASE)
+            .with_retriever(References(references));
+        with_large_stack(|| {
+            options
+                .build(&self.root.to_value())
+                .map_err(|error| describe_error(&error))
+        })
+        .map_err(|reason| Error::InvalidSchema {
+            schema_type: SchemaType::Json,
+            reason,
+        })
     }
 
-    /// Returns the columns, and whether values are objects. For all other schemas there is a single column without a
-    /// name.
+    /// Returns the columns, and whether values are objects. For all other schemas there is a single
+    /// column without a name.
     pub(crate) fn fields(&self) -> (Vec<FieldShape>, bool) {
         shapes::fields(self)
     }
 
-    /// Resolves a `$ref` in `document` (`None` for this schema). Returns the target and its document.
+    /// Resolves a `$ref` in `document` (`None` for this schema). Returns the target and its
+    /// document.
     pub(crate) fn lookup<'a>(
         &'a self,
         reference: &'a str,
@@ -70,7 +98,10 @@ impl Parsed {
     ) -> Option<(&'a Json, Option<&'a str>)> {
         let (name, pointer) = reference.split_once('#').unwrap_or((reference, ""));
         let (tree, document) = if name.is_empty() {
-            (document.map_or(Some(&self.root), |name| self.references.get(name))?, document)
+            (
+                document.map_or(Some(&self.root), |name| self.references.get(name))?,
+                document,
+            )
         } else {
             let name = name.strip_prefix(BASE).unwrap_or(name);
             let (name, tree) = self.references.get_key_value(name)?;
@@ -99,11 +130,18 @@ pub(crate) fn describe_error(error: &jsonschema::ValidationError<'_>) -> String 
 struct References(BTreeMap<String, serde_json::Value>);
 
 impl Retrieve for References {
-    fn retrieve(&self, uri: &Uri<String>) -> Result<serde_json::Value, Box<dyn std::error::Error + Send + Sync>> {
+    fn retrieve(
+        &self,
+        uri: &Uri<String>,
+    ) -> Result<serde_json::Value, Box<dyn std::error::Error + Send + Sync>> {
         let uri = uri.as_str();
         let name = uri.strip_prefix(BASE).unwrap_or(uri);
         let last = uri.rsplit('/').next().unwrap_or(uri);
-        let found = [uri, name, last].into_iter().find_map(|name| self.0.get(name));
-        found.cloned().ok_or_else(|| format!("{name:?} is not among the schema's references").into())
+        let found = [uri, name, last]
+            .into_iter()
+            .find_map(|name| self.0.get(name));
+        found
+            .cloned()
+            .ok_or_else(|| format!("{name:?} is not among the schema's references").into())
     }
 }

@@ -16,7 +16,10 @@ impl JsonForm {
     /// # Errors
     /// The JSON Schema cannot be compiled. Parsing excludes this case.
     pub fn new(schema: Schema) -> Result<Self, Error> {
-        Ok(Self { validator: Validator::new(&schema)?, schema })
+        Ok(Self {
+            validator: Validator::new(&schema)?,
+            schema,
+        })
     }
 
     #[must_use]
@@ -32,7 +35,9 @@ impl JsonForm {
         match &self.schema.body {
             Body::Json(_) => Ok(Cow::Borrowed(payload)),
             Body::Avro(parsed) => {
-                let text = parsed.to_json(payload).map_err(|reason| Error::Mismatch { reason })?;
+                let text = parsed
+                    .to_json(payload)
+                    .map_err(|reason| Error::Mismatch { reason })?;
                 Ok(Cow::Owned(text.into_bytes()))
             }
         }
@@ -45,7 +50,10 @@ impl JsonForm {
     pub fn encode<'a>(&self, json: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
         match &self.schema.body {
             Body::Json(_) => self.validator.check(json).map(|()| Cow::Borrowed(json)),
-            Body::Avro(parsed) => parsed.encode_json(json).map(Cow::Owned).map_err(|reason| Error::Mismatch { reason }),
+            Body::Avro(parsed) => parsed
+                .encode_json(json)
+                .map(Cow::Owned)
+                .map_err(|reason| Error::Mismatch { reason }),
         }
     }
 }
@@ -66,12 +74,20 @@ mod tests {
         {"name":"lines","type":{"type":"array","items":{"type":"map","values":"int"}},"default":[]}]}"#;
 
     fn form(schema_type: SchemaType, text: &str) -> JsonForm {
-        JsonForm::new(Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("a schema")).expect("a form")
+        JsonForm::new(
+            Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("a schema"),
+        )
+        .expect("a form")
     }
 
     fn round_trip(form: &JsonForm, json: &str) -> String {
         let payload = form.encode(json.as_bytes()).expect("it fits");
-        String::from_utf8(form.decode(&payload).expect("it was just written").into_owned()).expect("JSON is text")
+        String::from_utf8(
+            form.decode(&payload)
+                .expect("it was just written")
+                .into_owned(),
+        )
+        .expect("JSON is text")
     }
 
     #[test]
@@ -92,43 +108,103 @@ mod tests {
     fn a_value_that_does_not_fit_names_its_field() {
         let avro = form(SchemaType::Avro, ORDER);
         for (json, words) in [
-            (r#"{"user":"ada","amount":"much"}"#, [r#"field "amount""#, r#"a number, found "much""#]),
+            (
+                r#"{"user":"ada","amount":"much"}"#,
+                [r#"field "amount""#, r#"a number, found "much""#],
+            ),
             (r#"{"user":"ada"}"#, [r#"field "amount""#, "missing"]),
-            (r#"{"user":"ada","amount":1,"nte":"x"}"#, [r#"field "nte""#, "expected user, amount, note"]),
-            (r#"{"user":"ada","amount":1,"state":"OLD"}"#, [r#"field "state""#, "NEW, PAID"]),
-            (r#"{"user":"ada","amount":1,"note":7}"#, [r#"field "note""#, "a string, found 7"]),
-            (r#"{"user":"ada","amount":1,"lines":[{"a":1.5}]}"#, [r#"field "lines.a""#, "32 bits"]),
+            (
+                r#"{"user":"ada","amount":1,"nte":"x"}"#,
+                [r#"field "nte""#, "expected user, amount, note"],
+            ),
+            (
+                r#"{"user":"ada","amount":1,"state":"OLD"}"#,
+                [r#"field "state""#, "NEW, PAID"],
+            ),
+            (
+                r#"{"user":"ada","amount":1,"note":7}"#,
+                [r#"field "note""#, "a string, found 7"],
+            ),
+            (
+                r#"{"user":"ada","amount":1,"lines":[{"a":1.5}]}"#,
+                [r#"field "lines.a""#, "32 bits"],
+            ),
             ("{", ["not JSON", "line 1"]),
         ] {
             let error = avro.encode(json.as_bytes()).expect_err(json).to_string();
-            assert!(words.iter().all(|word| error.contains(word)), "{json}: {error}");
+            assert!(
+                words.iter().all(|word| error.contains(word)),
+                "{json}: {error}"
+            );
         }
-        let json = form(SchemaType::Json, r#"{"type":"object","properties":{"amount":{"type":"number"}}}"#);
-        let error = json.encode(br#"{"amount":"much"}"#).expect_err("text").to_string();
-        assert!(error.contains("amount") && error.contains("number"), "{error}");
-        assert_eq!(json.encode(br#"{ "amount": 1 }"#).expect("it fits").as_ref(), br#"{ "amount": 1 }"#);
+        let json = form(
+            SchemaType::Json,
+            r#"{"type":"object","properties":{"amount":{"type":"number"}}}"#,
+        );
+        let error = json
+            .encode(br#"{"amount":"much"}"#)
+            .expect_err("text")
+            .to_string();
+        assert!(
+            error.contains("amount") && error.contains("number"),
+            "{error}"
+        );
+        assert_eq!(
+            json.encode(br#"{ "amount": 1 }"#)
+                .expect("it fits")
+                .as_ref(),
+            br#"{ "amount": 1 }"#
+        );
     }
 
     #[test]
     fn a_number_is_stored_exactly_or_refused() {
         let decimal = |precision: u32, scale: u32| {
-            format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#)
+            format!(
+                r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":{scale}}}"#
+            )
         };
         let price = form(SchemaType::Avro, &decimal(5, 2));
-        for json in [r#""12.345""#, r#""12,50""#, r#""n/a""#, r#""""#, r#""-""#, r#""1e3""#, "12.345", "1000"] {
+        for json in [
+            r#""12.345""#,
+            r#""12,50""#,
+            r#""n/a""#,
+            r#""""#,
+            r#""-""#,
+            r#""1e3""#,
+            "12.345",
+            "1000",
+        ] {
             let error = price.encode(json.as_bytes()).expect_err(json).to_string();
-            assert!(error.contains("at most 2 digits after the point and 3 before it"), "{json}: {error}");
+            assert!(
+                error.contains("at most 2 digits after the point and 3 before it"),
+                "{json}: {error}"
+            );
         }
         for json in [r#""12.500""#, "12.5", "1.25e1"] {
             assert_eq!(round_trip(&price, json), r#""12.50""#, "{json}");
         }
-        let long = form(SchemaType::Avro, &format!(r#"{{"type":"map","values":{}}}"#, decimal(38, 18)));
+        let long = form(
+            SchemaType::Avro,
+            &format!(r#"{{"type":"map","values":{}}}"#, decimal(38, 18)),
+        );
         assert_eq!(
-            round_trip(&long, r#"{"a \" 1.0":1.000000000000000001,"b":98765432109876543211}"#),
+            round_trip(
+                &long,
+                r#"{"a \" 1.0":1.000000000000000001,"b":98765432109876543211}"#
+            ),
             r#"{"a \" 1.0":"1.000000000000000001","b":"98765432109876543211.000000000000000000"}"#
         );
-        assert!(long.encode(br#"{"a":1.000000000000000001,"b":1.0}"#).is_err(), "both parse to the same number");
-        assert!(form(SchemaType::Avro, r#""float""#).encode(b"1e40").is_err());
+        assert!(
+            long.encode(br#"{"a":1.000000000000000001,"b":1.0}"#)
+                .is_err(),
+            "both parse to the same number"
+        );
+        assert!(
+            form(SchemaType::Avro, r#""float""#)
+                .encode(b"1e40")
+                .is_err()
+        );
         let either = form(SchemaType::Avro, r#"["float","double"]"#);
         assert_eq!(round_trip(&either, "0.123456789012"), "0.123456789012");
     }
@@ -139,41 +215,71 @@ mod tests {
             r#"{"type":"bytes","logicalType":"decimal","precision":2000000000,"scale":2000000000}"#,
             r#"{"type":"fixed","name":"F","size":1099511627776,"logicalType":"decimal","precision":9,"scale":2}"#,
         ] {
-            let error = Schema::parse(SchemaType::Avro, text, &[], &MemorySchemas::new()).expect_err(text);
+            let error =
+                Schema::parse(SchemaType::Avro, text, &[], &MemorySchemas::new()).expect_err(text);
             assert!(error.to_string().contains("at most 1000"), "{error}");
         }
     }
 
     #[test]
     fn branches_that_look_alike_are_named() {
-        let event =
-            |name: &str| format!(r#"{{"type":"record","name":"x.{name}","fields":[{{"name":"id","type":"long"}}]}}"#);
-        let union = format!(r#"["null","string","bytes",{},{}]"#, event("Created"), event("Deleted"));
+        let event = |name: &str| {
+            format!(
+                r#"{{"type":"record","name":"x.{name}","fields":[{{"name":"id","type":"long"}}]}}"#
+            )
+        };
+        let union = format!(
+            r#"["null","string","bytes",{},{}]"#,
+            event("Created"),
+            event("Deleted")
+        );
         let form = form(SchemaType::Avro, &union);
-        for json in ["null", r#"{"Deleted":{"id":1}}"#, r#"{"Created":{"id":1}}"#, r#"{"bytes":"a"}"#] {
+        for json in [
+            "null",
+            r#"{"Deleted":{"id":1}}"#,
+            r#"{"Created":{"id":1}}"#,
+            r#"{"bytes":"a"}"#,
+        ] {
             assert_eq!(round_trip(&form, json), json);
         }
-        assert_eq!(round_trip(&form, r#"{"x.Deleted":{"id":1}}"#), r#"{"Deleted":{"id":1}}"#);
+        assert_eq!(
+            round_trip(&form, r#"{"x.Deleted":{"id":1}}"#),
+            r#"{"Deleted":{"id":1}}"#
+        );
         assert_eq!(round_trip(&form, r#""a""#), r#"{"string":"a"}"#);
     }
 
     #[test]
     fn long_defaults_and_symbols_do_not_multiply_without_limit() {
         let long = "x".repeat(500_000);
-        let array = |items: String| form(SchemaType::Avro, &format!(r#"{{"type":"array","items":{items}}}"#));
+        let array = |items: String| {
+            form(
+                SchemaType::Avro,
+                &format!(r#"{{"type":"array","items":{items}}}"#),
+            )
+        };
         let defaults = array(format!(
             r#"{{"type":"record","name":"A","fields":[{{"name":"s","type":"string","default":"{long}"}}]}}"#
         ));
-        assert!(defaults.encode(format!("[{}{{}}]", "{},".repeat(20)).as_bytes()).is_err());
-        let symbols = array(format!(r#"{{"type":"enum","name":"E","symbols":["{long}"]}}"#));
+        assert!(
+            defaults
+                .encode(format!("[{}{{}}]", "{},".repeat(20)).as_bytes())
+                .is_err()
+        );
+        let symbols = array(format!(
+            r#"{{"type":"enum","name":"E","symbols":["{long}"]}}"#
+        ));
         // A block of 140 times the first symbol, and the end of the array.
-        assert!(symbols.decode(&[&[0x98, 0x02][..], &[0; 141]].concat()).is_err());
+        assert!(
+            symbols
+                .decode(&[&[0x98, 0x02][..], &[0; 141]].concat())
+                .is_err()
+        );
     }
 
     #[test]
     fn nested_unions_are_bounded() {
-        let text =
-            r#"{"type":"record","name":"N","fields":[{"name":"a","type":["null","N",{"type":"map","values":"N"}]}]}"#;
+        let text = r#"{"type":"record","name":"N","fields":[{"name":"a","type":["null","N",{"type":"map","values":"N"}]}]}"#;
         let form = form(SchemaType::Avro, text);
         let deep = format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100));
         assert!(form.encode(deep.as_bytes()).is_err());

@@ -1,8 +1,8 @@
 //! Avro and JSON Schema: parsing, compatibility checks, and conversion between records and Arrow.
 //!
-//! A registered schema defines the columns of a topic ([`TableSchema`]). A [`Decoder`] converts record values to
-//! columns, and an [`Encoder`] converts columns to values. This crate does no I/O: registered schemas are provided by a
-//! [`SchemaLookup`].
+//! A registered schema defines the columns of a topic ([`TableSchema`]). A [`Decoder`] converts
+//! record values to columns, and an [`Encoder`] converts columns to values. This crate does no I/O:
+//! registered schemas are provided by a [`SchemaLookup`].
 
 mod avro;
 mod avro_encoder;

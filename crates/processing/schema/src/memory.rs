@@ -20,8 +20,8 @@ impl MemorySchemas {
         Self::default()
     }
 
-    /// Registers a schema as the next version of `subject`. The same schema always gets the same id, and the same
-    /// version within a subject.
+    /// Registers a schema as the next version of `subject`. The same schema always gets the same
+    /// id, and the same version within a subject.
     ///
     /// # Errors
     /// Fails if the text is not a valid schema of its type or a reference cannot be resolved.
@@ -34,13 +34,17 @@ impl MemorySchemas {
     ) -> Result<Registered, Error> {
         let fingerprint = Schema::parse(schema_type, text, references, self)?.fingerprint();
         let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let next = i32::try_from(held.ids.len()).unwrap_or(i32::MAX).saturating_add(1);
+        let next = i32::try_from(held.ids.len())
+            .unwrap_or(i32::MAX)
+            .saturating_add(1);
         let id = *held.ids.entry(fingerprint).or_insert(next);
         let versions = held.subjects.entry(subject.to_owned()).or_default();
         if let Some(same) = versions.iter().find(|registered| registered.id == id) {
             return Ok(same.clone());
         }
-        let version = i32::try_from(versions.len()).unwrap_or(i32::MAX).saturating_add(1);
+        let version = i32::try_from(versions.len())
+            .unwrap_or(i32::MAX)
+            .saturating_add(1);
         let registered = Registered {
             id,
             version,
@@ -64,10 +68,22 @@ impl SchemaLookup for MemorySchemas {
     }
 
     fn by_id(&self, id: i32) -> Option<Registered> {
-        self.find(|held| held.subjects.values().flatten().find(|registered| registered.id == id).cloned())
+        self.find(|held| {
+            held.subjects
+                .values()
+                .flatten()
+                .find(|registered| registered.id == id)
+                .cloned()
+        })
     }
 
     fn by_version(&self, subject: &str, version: i32) -> Option<Registered> {
-        self.find(|held| held.subjects.get(subject)?.iter().find(|registered| registered.version == version).cloned())
+        self.find(|held| {
+            held.subjects
+                .get(subject)?
+                .iter()
+                .find(|registered| registered.version == version)
+                .cloned()
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! Error for a value that does not match its schema. The path to the field is built only when an error occurs.
+//! Error for a value that does not match its schema. The path to the field is built only when an
+//! error occurs.
 
 /// Result of a decoding step.
 pub(crate) type DecodeResult<T = ()> = Result<T, Box<Mismatch>>;
@@ -13,7 +14,10 @@ pub(crate) struct Mismatch {
 impl Mismatch {
     #[cold]
     pub(crate) fn new(reason: String) -> Box<Self> {
-        Box::new(Self { path: Vec::new(), reason })
+        Box::new(Self {
+            path: Vec::new(),
+            reason,
+        })
     }
 
     /// Adds the name of the field that contains the value.

@@ -46,7 +46,9 @@ impl FromStr for SchemaType {
             "AVRO" => Ok(Self::Avro),
             "JSON" => Ok(Self::Json),
             "PROTOBUF" => Ok(Self::Protobuf),
-            _ => Err(Error::UnknownType { word: word.to_owned() }),
+            _ => Err(Error::UnknownType {
+                word: word.to_owned(),
+            }),
         }
     }
 }
@@ -76,8 +78,8 @@ pub struct Registered {
     pub references: Vec<Reference>,
 }
 
-/// Interface to the registry in the metadata log. Lookups are served from memory. Soft-deleted schemas can still be
-/// found by id.
+/// Interface to the registry in the metadata log. Lookups are served from memory. Soft-deleted
+/// schemas can still be found by id.
 pub trait SchemaLookup: Send + Sync + 'static {
     /// Returns the latest version of a subject that is not deleted.
     fn latest(&self, subject: &str) -> Option<Registered>;

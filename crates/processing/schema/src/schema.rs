@@ -10,7 +10,8 @@ use std::fmt::Write as _;
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// Maximum nesting depth of references.
 pub const REFERENCES_DEEP_MAX: usize = 16;
-/// Stack for the libraries that compile schemas. The limits on references keep their recursion far below it.
+/// Stack for the libraries that compile schemas. The limits on references keep their recursion far
+/// below it.
 const STACK_BYTES: usize = 128 << 20;
 
 /// Validated schema with resolved references.
@@ -33,7 +34,8 @@ impl Schema {
     /// Parses and validates a schema.
     ///
     /// # Errors
-    /// Fails if the text is too large or not a valid schema of its type, or if a reference cannot be resolved.
+    /// Fails if the text is too large or not a valid schema of its type, or if a reference cannot
+    /// be resolved.
     pub fn parse(
         schema_type: SchemaType,
         text: &str,
@@ -41,7 +43,10 @@ impl Schema {
         lookup: &dyn SchemaLookup,
     ) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
-            return Err(Error::TooLarge { size: text.len(), limit: SCHEMA_BYTES_MAX });
+            return Err(Error::TooLarge {
+                size: text.len(),
+                limit: SCHEMA_BYTES_MAX,
+            });
         }
         // A Protobuf schema is not JSON, so a parse error would hide that the type is unsupported.
         if schema_type == SchemaType::Protobuf {
@@ -49,14 +54,22 @@ impl Schema {
         }
         let mut used = BTreeMap::new();
         resolve(references, lookup, &mut used, 0)?;
-        let tree = Json::parse(text).map_err(|reason| Error::InvalidSchema { schema_type, reason })?;
+        let tree = Json::parse(text).map_err(|reason| Error::InvalidSchema {
+            schema_type,
+            reason,
+        })?;
         let body = match schema_type {
             SchemaType::Avro => Body::Avro(avro::Parsed::new(text, &used)?),
             SchemaType::Json => Body::Json(json::Parsed::new(tree.clone(), &used)?),
             SchemaType::Protobuf => return Err(Error::Unsupported { schema_type }),
         };
         let canonical = canonical(schema_type, tree, references);
-        Ok(Self { schema_type, text: text.to_owned(), canonical, body })
+        Ok(Self {
+            schema_type,
+            text: text.to_owned(),
+            canonical,
+            body,
+        })
     }
 
     /// Parses a registered schema.
@@ -64,7 +77,12 @@ impl Schema {
     /// # Errors
     /// The errors of [`Self::parse`].
     pub fn of(registered: &Registered, lookup: &dyn SchemaLookup) -> Result<Self, Error> {
-        Self::parse(registered.schema_type, &registered.text, &registered.references, lookup)
+        Self::parse(
+            registered.schema_type,
+            &registered.text,
+            &registered.references,
+            lookup,
+        )
     }
 
     #[must_use]
@@ -78,30 +96,34 @@ impl Schema {
         &self.text
     }
 
-    /// Returns the text without insignificant parts (whitespace, order of keys), and with its references. Two texts
-    /// with the same canonical form are the same schema. Avro's own "parsing canonical form" is not suitable, because
-    /// it omits defaults, which affect compatibility.
+    /// Returns the text without insignificant parts (whitespace, order of keys), and with its
+    /// references. Two texts with the same canonical form are the same schema. Avro's own "parsing
+    /// canonical form" is not suitable, because it omits defaults, which affect compatibility.
     #[must_use]
     pub fn canonical(&self) -> &str {
         &self.canonical
     }
 
-    /// Returns the SHA-256 of type and canonical form in hex. The registry uses it to find the id of a schema. Stored:
-    /// never change the computation.
+    /// Returns the SHA-256 of type and canonical form in hex. The registry uses it to find the id
+    /// of a schema. Stored: never change the computation.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         let mut digest = Sha256::new();
         digest.update(self.schema_type.as_str());
         digest.update([0]);
         digest.update(&self.canonical);
-        digest.finalize().iter().fold(String::with_capacity(64), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+        digest
+            .finalize()
+            .iter()
+            .fold(String::with_capacity(64), |mut text, byte| {
+                let _ = write!(text, "{byte:02x}");
+                text
+            })
     }
 }
 
-/// Runs a recursive library on a stack that is large enough, whatever the thread. Only touched pages use memory.
+/// Runs a recursive library on a stack that is large enough, whatever the thread. Only touched
+/// pages use memory.
 pub(crate) fn with_large_stack<T>(compile: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STACK_BYTES, STACK_BYTES, compile)
 }
@@ -114,20 +136,30 @@ fn resolve(
     depth: usize,
 ) -> Result<(), Error> {
     if depth > REFERENCES_DEEP_MAX {
-        return Err(Error::ReferencesTooDeep { limit: REFERENCES_DEEP_MAX });
+        return Err(Error::ReferencesTooDeep {
+            limit: REFERENCES_DEEP_MAX,
+        });
     }
     for reference in references {
         if used.contains_key(&reference.name) {
             continue;
         }
-        let Reference { name, subject, version } = reference;
+        let Reference {
+            name,
+            subject,
+            version,
+        } = reference;
         let found = match version {
             // Clients of the registry can use -1 for the latest version.
             -1 => lookup.latest(subject),
             version => lookup.by_version(subject, *version),
         };
         let Some(found) = found else {
-            return Err(Error::UnresolvedReference { name: name.clone(), subject: subject.clone(), version: *version });
+            return Err(Error::UnresolvedReference {
+                name: name.clone(),
+                subject: subject.clone(),
+                version: *version,
+            });
         };
         used.insert(name.clone(), found.text.clone());
         resolve(&found.references, lookup, used, depth + 1)?;
@@ -136,25 +168,40 @@ fn resolve(
 }
 
 fn canonical(schema_type: SchemaType, tree: Json, references: &[Reference]) -> String {
-    let tree = if schema_type == SchemaType::Avro { bare_types(tree) } else { tree };
+    let tree = if schema_type == SchemaType::Avro {
+        bare_types(tree)
+    } else {
+        tree
+    };
     let mut text = String::new();
     tree.write_sorted(&mut text);
     let mut sorted = references.to_vec();
     sorted.sort();
-    for Reference { name, subject, version } in sorted {
+    for Reference {
+        name,
+        subject,
+        version,
+    } in sorted
+    {
         let _ = write!(text, "\n{name:?} {subject:?} {version}");
     }
     text
 }
 
-/// Replaces Avro's `{"type": "string"}` by `"string"`, because clients in different languages use one or the other.
+/// Replaces Avro's `{"type": "string"}` by `"string"`, because clients in different languages use
+/// one or the other.
 fn bare_types(tree: Json) -> Json {
     match tree {
         Json::Array(items) => Json::Array(items.into_iter().map(bare_types).collect()),
         Json::Object(members) => match <[(String, Json); 1]>::try_from(members) {
             Ok([(key, only)]) if key == "type" => bare_types(only),
             Ok([(key, only)]) => Json::Object(vec![(key, bare_types(only))]),
-            Err(members) => Json::Object(members.into_iter().map(|(key, value)| (key, bare_types(value))).collect()),
+            Err(members) => Json::Object(
+                members
+                    .into_iter()
+                    .map(|(key, value)| (key, bare_types(value)))
+                    .collect(),
+            ),
         },
         scalar => scalar,
     }
@@ -166,29 +213,43 @@ mod tests {
     use crate::MemorySchemas;
 
     fn fingerprint(schema_type: SchemaType, text: &str) -> String {
-        Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("valid").fingerprint()
+        Schema::parse(schema_type, text, &[], &MemorySchemas::new())
+            .expect("valid")
+            .fingerprint()
     }
 
     #[test]
     fn spaces_and_key_order_do_not_make_another_schema() {
         let a = r#"{"type":"object","properties":{"b":{"type":"string"},"a":{"type":"integer"}}}"#;
         let b = r#"{ "properties": {"a": {"type":"integer"}, "b":{"type":"string"}}, "type":"object" }"#;
-        assert_eq!(fingerprint(SchemaType::Json, a), fingerprint(SchemaType::Json, b));
+        assert_eq!(
+            fingerprint(SchemaType::Json, a),
+            fingerprint(SchemaType::Json, b)
+        );
     }
 
     #[test]
     fn an_avro_default_makes_another_schema() {
         let a = r#"{"type":"record","name":"R","fields":[{"name":"x","type":"int"}]}"#;
         let b = r#"{"type":"record","name":"R","fields":[{"name":"x","type":"int","default":1}]}"#;
-        assert_ne!(fingerprint(SchemaType::Avro, a), fingerprint(SchemaType::Avro, b));
+        assert_ne!(
+            fingerprint(SchemaType::Avro, a),
+            fingerprint(SchemaType::Avro, b)
+        );
     }
 
     #[test]
     fn avro_types_in_braces_are_the_same_schema() {
         let a = r#"{"type":"record","name":"R","fields":[{"name":"x","type":{"type":"int"}}]}"#;
         let b = r#"{"name":"R","type":"record","fields":[{"type":"int","name":"x"}]}"#;
-        assert_eq!(fingerprint(SchemaType::Avro, a), fingerprint(SchemaType::Avro, b));
-        assert_eq!(fingerprint(SchemaType::Avro, r#"{"type":"string"}"#), fingerprint(SchemaType::Avro, r#""string""#));
+        assert_eq!(
+            fingerprint(SchemaType::Avro, a),
+            fingerprint(SchemaType::Avro, b)
+        );
+        assert_eq!(
+            fingerprint(SchemaType::Avro, r#"{"type":"string"}"#),
+            fingerprint(SchemaType::Avro, r#""string""#)
+        );
     }
 
     #[test]
@@ -205,19 +266,32 @@ mod tests {
             (SchemaType::Json, r#"{"type":"number or so"}"#),
             (SchemaType::Json, "[]"),
             (SchemaType::Avro, "{}"),
-            (SchemaType::Avro, r#"{"type":"record","name":"R","fields":[{"name":"x","type":"Nowhere"}]}"#),
+            (
+                SchemaType::Avro,
+                r#"{"type":"record","name":"R","fields":[{"name":"x","type":"Nowhere"}]}"#,
+            ),
         ] {
-            let error = Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect_err(text);
+            let error =
+                Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect_err(text);
             assert!(matches!(&error, Error::InvalidSchema { .. }), "{error}");
-            assert!(error.to_string().contains("correct the schema text"), "{error}");
+            assert!(
+                error.to_string().contains("correct the schema text"),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn a_protobuf_schema_is_refused_for_its_type() {
         let text = r#"syntax = "proto3"; message Order { int32 id = 1; }"#;
-        let refused = Schema::parse(SchemaType::Protobuf, text, &[], &MemorySchemas::new()).expect_err("unsupported");
-        assert_eq!(refused, Error::Unsupported { schema_type: SchemaType::Protobuf });
+        let refused = Schema::parse(SchemaType::Protobuf, text, &[], &MemorySchemas::new())
+            .expect_err("unsupported");
+        assert_eq!(
+            refused,
+            Error::Unsupported {
+                schema_type: SchemaType::Protobuf
+            }
+        );
     }
 
     #[test]
@@ -236,18 +310,40 @@ mod tests {
         };
         let inner = r#"{"name":"x","type":["R",{"type":"map","values":"int"}],"default":{}}"#;
         let endless = format!(r#"{{"type":"record","name":"R","fields":[{inner}]}}"#);
-        assert!(parse(&format!(r#"{{"name":"r","type":{endless},"default":{{}}}}"#)).is_ok());
+        assert!(
+            parse(&format!(
+                r#"{{"name":"r","type":{endless},"default":{{}}}}"#
+            ))
+            .is_ok()
+        );
         for (kind, fitting, other) in [
             (r#""int""#, "1", "4000000000"),
             (r#""double""#, r#""NaN""#, r#""1""#),
             (r#"["null","string"]"#, r#""a""#, "1"),
             (r#"{"type":"array","items":"long"}"#, "[1]", "[1.5]"),
-            (r#"{"type":"enum","name":"E","symbols":["A"]}"#, r#""A""#, r#""B""#),
-            (r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#, r#"{"n":1}"#, "{}"),
+            (
+                r#"{"type":"enum","name":"E","symbols":["A"]}"#,
+                r#""A""#,
+                r#""B""#,
+            ),
+            (
+                r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#,
+                r#"{"n":1}"#,
+                "{}",
+            ),
         ] {
-            let with = |default: &str| parse(&format!(r#"{{"name":"f","type":{kind},"default":{default}}}"#));
+            let with = |default: &str| {
+                parse(&format!(
+                    r#"{{"name":"f","type":{kind},"default":{default}}}"#
+                ))
+            };
             assert!(with(fitting).is_ok(), "{kind}");
-            assert!(with(other).expect_err(kind).to_string().contains("default of the field \"f\""));
+            assert!(
+                with(other)
+                    .expect_err(kind)
+                    .to_string()
+                    .contains("default of the field \"f\"")
+            );
         }
     }
 
@@ -259,15 +355,29 @@ mod tests {
             let text = format!(r#"{{"type":"record","name":"{name}","fields":[{field}]}}"#);
             (name, text)
         };
-        let error = avro::Parsed::new(r#""R0""#, &(0..10_000).map(record).collect()).expect_err("a long chain");
-        assert!(error.to_string().contains("nest 30000 levels in total"), "{error}");
+        let error = avro::Parsed::new(r#""R0""#, &(0..10_000).map(record).collect())
+            .expect_err("a long chain");
+        assert!(
+            error.to_string().contains("nest 30000 levels in total"),
+            "{error}"
+        );
     }
 
     #[test]
     fn an_unresolved_reference_is_named() {
-        let reference = Reference { name: "money.json".into(), subject: "money".into(), version: 3 };
-        let error = Schema::parse(SchemaType::Json, "{}", &[reference], &MemorySchemas::new()).expect_err("missing");
-        assert!(error.to_string().contains("version 3 of the subject \"money\""), "{error}");
+        let reference = Reference {
+            name: "money.json".into(),
+            subject: "money".into(),
+            version: 3,
+        };
+        let error = Schema::parse(SchemaType::Json, "{}", &[reference], &MemorySchemas::new())
+            .expect_err("missing");
+        assert!(
+            error
+                .to_string()
+                .contains("version 3 of the subject \"money\""),
+            "{error}"
+        );
     }
 
     #[test]
@@ -281,8 +391,13 @@ mod tests {
                 &[],
             )
             .expect("valid");
-        let reference = Reference { name: "shop.Money".into(), subject: "money".into(), version: 1 };
-        let order = r#"{"type":"record","name":"Order","fields":[{"name":"total","type":"shop.Money"}]}"#;
+        let reference = Reference {
+            name: "shop.Money".into(),
+            subject: "money".into(),
+            version: 1,
+        };
+        let order =
+            r#"{"type":"record","name":"Order","fields":[{"name":"total","type":"shop.Money"}]}"#;
         assert!(Schema::parse(SchemaType::Avro, order, &[reference], &schemas).is_ok());
         assert!(Schema::parse(SchemaType::Avro, order, &[], &schemas).is_err());
     }

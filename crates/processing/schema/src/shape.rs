@@ -4,10 +4,12 @@ use arrow::datatypes::{DataType, Field, FieldRef, Fields, TimeUnit};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Metadata key of columns that contain JSON text, which must not be quoted when it is written as JSON.
+/// Metadata key of columns that contain JSON text, which must not be quoted when it is written as
+/// JSON.
 pub const JSON_TEXT: &str = "millstream.json";
 
-/// Time zone of timestamp columns. Every Arrow implementation supports an offset, even without a time zone database.
+/// Time zone of timestamp columns. Every Arrow implementation supports an offset, even without a
+/// time zone database.
 pub const UTC: &str = "+00:00";
 
 /// Type of a column. All columns are nullable, because a tombstone is a row with only nulls.
@@ -58,7 +60,9 @@ impl FieldShape {
 fn arrow_field(name: &str, shape: &Shape) -> FieldRef {
     let field = Field::new(name, shape.arrow(), true);
     Arc::new(match shape {
-        Shape::Json => field.with_metadata(HashMap::from([(JSON_TEXT.to_owned(), "true".to_owned())])),
+        Shape::Json => {
+            field.with_metadata(HashMap::from([(JSON_TEXT.to_owned(), "true".to_owned())]))
+        }
         _ => field,
     })
 }
@@ -80,7 +84,9 @@ impl Shape {
             Self::Time(unit) => DataType::Time64(*unit),
             Self::Timestamp(unit, utc) => DataType::Timestamp(*unit, utc.then(|| UTC.into())),
             Self::Decimal(precision, scale) => DataType::Decimal128(*precision, *scale),
-            Self::Struct(fields) => DataType::Struct(fields.iter().map(FieldShape::arrow).collect()),
+            Self::Struct(fields) => {
+                DataType::Struct(fields.iter().map(FieldShape::arrow).collect())
+            }
             Self::List(item) => DataType::List(arrow_field("item", item)),
             Self::Map(value) => DataType::Map(map_entries(value), false),
         }
@@ -108,6 +114,9 @@ impl Shape {
 
 /// Returns the entry field of a map column. Keys are never null.
 pub(crate) fn map_entries(value: &Shape) -> FieldRef {
-    let fields = Fields::from(vec![Arc::new(Field::new("keys", DataType::Utf8, false)), arrow_field("values", value)]);
+    let fields = Fields::from(vec![
+        Arc::new(Field::new("keys", DataType::Utf8, false)),
+        arrow_field("values", value),
+    ]);
     Arc::new(Field::new("entries", DataType::Struct(fields), false))
 }

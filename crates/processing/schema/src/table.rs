@@ -30,9 +30,16 @@ impl TableSchema {
             Body::Avro(parsed) => parsed.fields(),
         };
         if !is_record {
-            fields.iter_mut().for_each(|field| Self::SINGLE.clone_into(&mut field.name));
+            fields
+                .iter_mut()
+                .for_each(|field| Self::SINGLE.clone_into(&mut field.name));
         }
-        Ok(Self { id: registered.id, fields, is_record, schema })
+        Ok(Self {
+            id: registered.id,
+            fields,
+            is_record,
+            schema,
+        })
     }
 
     /// Returns the schema id.
@@ -56,7 +63,12 @@ impl TableSchema {
     /// Returns the columns as an Arrow schema. All of them are nullable.
     #[must_use]
     pub fn arrow(&self) -> SchemaRef {
-        Arc::new(ArrowSchema::new(self.fields.iter().map(FieldShape::arrow).collect::<Fields>()))
+        Arc::new(ArrowSchema::new(
+            self.fields
+                .iter()
+                .map(FieldShape::arrow)
+                .collect::<Fields>(),
+        ))
     }
 
     /// Returns whether values are objects with fields.

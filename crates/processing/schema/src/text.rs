@@ -1,4 +1,5 @@
-//! JSON tree that preserves the order of keys and the spelling of numbers. Used only for schema texts.
+//! JSON tree that preserves the order of keys and the spelling of numbers. Used only for schema
+//! texts.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::collections::HashMap;
@@ -23,7 +24,10 @@ impl Json {
 
     /// Returns the member with this name.
     pub(crate) fn get(&self, name: &str) -> Option<&Self> {
-        self.members().iter().find(|(key, _)| key == name).map(|(_, value)| value)
+        self.members()
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value)
     }
 
     /// Returns the members of an object in order, or an empty slice for other types.
@@ -58,8 +62,15 @@ impl Json {
 
     /// Returns the number of nested arrays and objects that have content.
     pub(crate) fn depth(&self) -> usize {
-        let children = self.members().iter().map(|(_, member)| member).chain(self.items());
-        children.map(|child| child.depth() + 1).max().unwrap_or_default()
+        let children = self
+            .members()
+            .iter()
+            .map(|(_, member)| member)
+            .chain(self.items());
+        children
+            .map(|child| child.depth() + 1)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Converts the value to `serde_json`.
@@ -70,9 +81,12 @@ impl Json {
             Self::Number(number) => serde_json::Value::Number(number.clone()),
             Self::String(text) => text.as_str().into(),
             Self::Array(items) => items.iter().map(Self::to_value).collect(),
-            Self::Object(members) => {
-                serde_json::Value::Object(members.iter().map(|(key, value)| (key.clone(), value.to_value())).collect())
-            }
+            Self::Object(members) => serde_json::Value::Object(
+                members
+                    .iter()
+                    .map(|(key, value)| (key.clone(), value.to_value()))
+                    .collect(),
+            ),
         }
     }
 

@@ -1,12 +1,13 @@
-//! Validates values against all rules of their schema, such as ranges and patterns. Topics and functions can enable
-//! this for incoming records.
+//! Validates values against all rules of their schema, such as ranges and patterns. Topics and
+//! functions can enable this for incoming records.
 
 use crate::json::metered::{Metered, MeteredNode, within};
 use crate::schema::{Body, Schema};
 use crate::{Error, json, wire};
 use serde_json::Value;
 
-/// Number of accesses to a JSON value that are allowed for its check, and in addition for each of its bytes.
+/// Number of accesses to a JSON value that are allowed for its check, and in addition for each of
+/// its bytes.
 const CHECK_STEPS: (usize, usize) = (1_000_000, 200);
 /// The same for finding the reason why it is invalid. Each of these steps can allocate an error.
 const REASON_STEPS: (usize, usize) = (100_000, 2);
@@ -15,7 +16,10 @@ const REASON_STEPS: (usize, usize) = (100_000, 2);
 pub struct Validator(Check);
 
 enum Check {
-    Json { validator: Box<jsonschema::Validator<Metered>>, depth_max: usize },
+    Json {
+        validator: Box<jsonschema::Validator<Metered>>,
+        depth_max: usize,
+    },
     Avro(crate::avro::Parsed),
 }
 
@@ -26,9 +30,10 @@ impl Validator {
     /// Fails if a JSON Schema cannot be compiled, which cannot happen after successful parsing.
     pub fn new(schema: &Schema) -> Result<Self, Error> {
         Ok(Self(match &schema.body {
-            Body::Json(parsed) => {
-                Check::Json { validator: Box::new(parsed.validator()?), depth_max: parsed.value_depth_max }
-            }
+            Body::Json(parsed) => Check::Json {
+                validator: Box::new(parsed.validator()?),
+                depth_max: parsed.value_depth_max,
+            },
             Body::Avro(parsed) => Check::Avro(parsed.clone()),
         }))
     }
@@ -40,7 +45,10 @@ impl Validator {
     pub fn check(&self, value: &[u8]) -> Result<(), Error> {
         let mismatch = |reason: String| Error::Mismatch { reason };
         match &self.0 {
-            Check::Json { validator, depth_max } => {
+            Check::Json {
+                validator,
+                depth_max,
+            } => {
                 let bytes = value.len();
                 let value = serde_json::from_slice(wire::split(value).payload)
                     .map_err(|error| mismatch(format!("not JSON: {error}")))?;
@@ -62,16 +70,34 @@ impl Validator {
     }
 }
 
-fn check_json(validator: &jsonschema::Validator<Metered>, value: &Value, bytes: usize) -> Result<(), String> {
+fn check_json(
+    validator: &jsonschema::Validator<Metered>,
+    value: &Value,
+    bytes: usize,
+) -> Result<(), String> {
     let steps = |(free, per_byte): (usize, usize)| free + bytes * per_byte;
-    let is_valid = within(steps(CHECK_STEPS), || validator.is_valid(MeteredNode(value)));
-    let too_costly = || format!("its check takes more than {} steps: simplify the schema", steps(CHECK_STEPS));
+    let is_valid = within(steps(CHECK_STEPS), || {
+        validator.is_valid(MeteredNode(value))
+    });
+    let too_costly = || {
+        format!(
+            "its check takes more than {} steps: simplify the schema",
+            steps(CHECK_STEPS)
+        )
+    };
     if is_valid.ok_or_else(too_costly)? {
         return Ok(());
     }
-    let reason = || validator.validate(MeteredNode(value)).err().map(|error| json::describe_error(&error));
+    let reason = || {
+        validator
+            .validate(MeteredNode(value))
+            .err()
+            .map(|error| json::describe_error(&error))
+    };
     let reason = within(steps(REASON_STEPS), reason).flatten();
-    Err(reason.unwrap_or_else(|| "it is not valid, and the search for the reason has reached its limit".to_owned()))
+    Err(reason.unwrap_or_else(|| {
+        "it is not valid, and the search for the reason has reached its limit".to_owned()
+    }))
 }
 
 fn depth(value: &Value) -> usize {
@@ -89,19 +115,36 @@ mod tests {
     use crate::{MemorySchemas, SchemaType};
 
     fn validator(schema_type: SchemaType, text: &str) -> Validator {
-        Validator::new(&Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("a schema"))
-            .expect("a validator")
+        Validator::new(
+            &Schema::parse(schema_type, text, &[], &MemorySchemas::new()).expect("a schema"),
+        )
+        .expect("a validator")
     }
 
     #[test]
     fn a_json_value_is_checked_in_full() {
-        let check =
-            validator(SchemaType::Json, r#"{"type":"object","properties":{"age":{"type":"integer","minimum":0}}}"#);
+        let check = validator(
+            SchemaType::Json,
+            r#"{"type":"object","properties":{"age":{"type":"integer","minimum":0}}}"#,
+        );
         assert!(check.check(br#"{"age":3}"#).is_ok());
-        assert!(check.check(&[&[0, 0, 0, 0, 1][..], br#"{"age":3}"#].concat()).is_ok());
-        let error = check.check(br#"{"age":-3}"#).expect_err("below the minimum").to_string();
+        assert!(
+            check
+                .check(&[&[0, 0, 0, 0, 1][..], br#"{"age":3}"#].concat())
+                .is_ok()
+        );
+        let error = check
+            .check(br#"{"age":-3}"#)
+            .expect_err("below the minimum")
+            .to_string();
         assert!(error.contains("/age") && error.contains('0'), "{error}");
-        assert!(check.check(b"{").expect_err("cut").to_string().contains("not JSON"));
+        assert!(
+            check
+                .check(b"{")
+                .expect_err("cut")
+                .to_string()
+                .contains("not JSON")
+        );
     }
 
     #[test]
@@ -109,22 +152,53 @@ mod tests {
         let schema = |links: usize, name: &str| {
             let link = |index| format!(r##""a{index}":{{"$ref":"#/$defs/{name}{}"}},"##, index + 1);
             let chain: String = (0..links).map(link).collect();
-            format!(r##"{{"$ref":"#/$defs/a0","$defs":{{{chain}"a{links}":{{"items":{{"$ref":"#"}}}}}}}}"##)
+            format!(
+                r##"{{"$ref":"#/$defs/a0","$defs":{{{chain}"a{links}":{{"items":{{"$ref":"#"}}}}}}}}"##
+            )
         };
         for name in ["a", "%61"] {
-            let refused = Schema::parse(SchemaType::Json, &schema(20_000, name), &[], &MemorySchemas::new());
-            assert!(refused.expect_err("long").to_string().contains("can form a chain of"));
+            let refused = Schema::parse(
+                SchemaType::Json,
+                &schema(20_000, name),
+                &[],
+                &MemorySchemas::new(),
+            );
+            assert!(
+                refused
+                    .expect_err("long")
+                    .to_string()
+                    .contains("can form a chain of")
+            );
         }
-        let link = |index| format!(r##""a{index}":{{"unevaluatedItems":{{"$ref":"#/$defs/a{}"}}}},"##, index + 1);
+        let link = |index| {
+            format!(
+                r##""a{index}":{{"unevaluatedItems":{{"$ref":"#/$defs/a{}"}}}},"##,
+                index + 1
+            )
+        };
         let chain: String = (0..2_000_usize).map(link).collect();
         let text = format!(r##"{{"$ref":"#/$defs/a0","$defs":{{{chain}"a2000":true}}}}"##);
         let refused = Schema::parse(SchemaType::Json, &text, &[], &MemorySchemas::new());
-        assert!(refused.expect_err("long").to_string().contains("can form a chain of"));
+        assert!(
+            refused
+                .expect_err("long")
+                .to_string()
+                .contains("can form a chain of")
+        );
         let nested = format!("{}{}", "[".repeat(120), "]".repeat(120));
-        assert!(validator(SchemaType::Json, &schema(2, "a")).check(nested.as_bytes()).is_ok());
+        assert!(
+            validator(SchemaType::Json, &schema(2, "a"))
+                .check(nested.as_bytes())
+                .is_ok()
+        );
         let long = validator(SchemaType::Json, &schema(500, "a"));
         assert!(long.check(b"[[]]").is_ok());
-        assert!(long.check(nested.as_bytes()).expect_err("deep").to_string().contains("so many $refs"));
+        assert!(
+            long.check(nested.as_bytes())
+                .expect_err("deep")
+                .to_string()
+                .contains("so many $refs")
+        );
     }
 
     #[test]
@@ -133,14 +207,22 @@ mod tests {
         let tree = validator(SchemaType::Json, &format!(r#"{{"anyOf":[{list},{list}]}}"#));
         let nested = |leaf: &str| format!("{}{leaf}{}", "[".repeat(60), "]".repeat(60));
         assert!(tree.check(nested("").as_bytes()).is_ok());
-        assert!(tree.check(nested("1").as_bytes()).expect_err("no array").to_string().contains("it is not valid"));
+        assert!(
+            tree.check(nested("1").as_bytes())
+                .expect_err("no array")
+                .to_string()
+                .contains("it is not valid")
+        );
         let link = |at: usize| {
             let next = format!(r##"{{"$ref":"#/$defs/d{}"}}"##, at + 1);
             format!(r#""d{at}":{{"allOf":[{next},{next}]}},"#)
         };
         let links: String = (0..40).map(link).collect();
-        let schema = format!(r##"{{"$ref":"#/$defs/d0","$defs":{{{links}"d40":{{"minimum":0}}}}}}"##);
-        let error = validator(SchemaType::Json, &schema).check(b"1").expect_err("too costly");
+        let schema =
+            format!(r##"{{"$ref":"#/$defs/d0","$defs":{{{links}"d40":{{"minimum":0}}}}}}"##);
+        let error = validator(SchemaType::Json, &schema)
+            .check(b"1")
+            .expect_err("too costly");
         assert!(error.to_string().contains("simplify the schema"), "{error}");
     }
 
@@ -152,7 +234,19 @@ mod tests {
         );
         assert!(check.check(&[2, 2, b'a']).is_ok());
         assert!(check.check(&[0, 0, 0, 0, 9, 2, 2, b'a']).is_ok());
-        assert!(check.check(&[2, 4, b'a']).expect_err("cut").to_string().contains("missing"));
-        assert!(check.check(&[2, 2, b'a', 7]).expect_err("too long").to_string().contains("1 extra bytes follow"));
+        assert!(
+            check
+                .check(&[2, 4, b'a'])
+                .expect_err("cut")
+                .to_string()
+                .contains("missing")
+        );
+        assert!(
+            check
+                .check(&[2, 2, b'a', 7])
+                .expect_err("too long")
+                .to_string()
+                .contains("1 extra bytes follow")
+        );
     }
 }

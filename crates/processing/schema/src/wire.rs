@@ -18,13 +18,19 @@ pub struct Framed<'a> {
     pub payload: &'a [u8],
 }
 
-/// Splits a value with an optional prefix. A JSON text cannot start with a zero byte, but an Avro value can. Callers
-/// that read Avro must also check whether the id is known.
+/// Splits a value with an optional prefix. A JSON text cannot start with a zero byte, but an Avro
+/// value can. Callers that read Avro must also check whether the id is known.
 #[must_use]
 pub fn split(value: &[u8]) -> Framed<'_> {
     match value {
-        [MAGIC, a, b, c, d, payload @ ..] => Framed { id: Some(i32::from_be_bytes([*a, *b, *c, *d])), payload },
-        _ => Framed { id: None, payload: value },
+        [MAGIC, a, b, c, d, payload @ ..] => Framed {
+            id: Some(i32::from_be_bytes([*a, *b, *c, *d])),
+            payload,
+        },
+        _ => Framed {
+            id: None,
+            payload: value,
+        },
     }
 }
 
@@ -43,13 +49,37 @@ mod tests {
     fn a_prefix_is_split_off() {
         let value = [&prefix(258)[..], b"{}"].concat();
         assert_eq!(value[..5], [0, 0, 0, 1, 2]);
-        assert_eq!(split(&value), Framed { id: Some(258), payload: b"{}" });
+        assert_eq!(
+            split(&value),
+            Framed {
+                id: Some(258),
+                payload: b"{}"
+            }
+        );
     }
 
     #[test]
     fn a_value_without_a_prefix_is_unchanged() {
-        assert_eq!(split(b"{\"a\":1}"), Framed { id: None, payload: b"{\"a\":1}" });
-        assert_eq!(split(&[0, 1, 2]), Framed { id: None, payload: &[0, 1, 2] });
-        assert_eq!(split(b""), Framed { id: None, payload: b"" });
+        assert_eq!(
+            split(b"{\"a\":1}"),
+            Framed {
+                id: None,
+                payload: b"{\"a\":1}"
+            }
+        );
+        assert_eq!(
+            split(&[0, 1, 2]),
+            Framed {
+                id: None,
+                payload: &[0, 1, 2]
+            }
+        );
+        assert_eq!(
+            split(b""),
+            Framed {
+                id: None,
+                payload: b""
+            }
+        );
     }
 }

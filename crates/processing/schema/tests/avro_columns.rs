@@ -1,4 +1,5 @@
-//! Decodes Avro values written by the `apache-avro` crate: all types, schema resolution, and malicious input.
+//! Decodes Avro values written by the `apache-avro` crate: all types, schema resolution, and
+//! malicious input.
 
 use apache_avro::types::Value as Avro;
 use millstream_record::BinaryColumn;
@@ -41,20 +42,37 @@ fn value(i: i32, text: &str, next: Option<Avro>) -> Avro {
         ("day".into(), Avro::Date(15_706)),
         ("ms".into(), Avro::TimestampMillis(1_357_016_400_000)),
         ("us".into(), Avro::TimestampMicros(1_357_016_400_000_001)),
-        ("cost".into(), Avro::Decimal(apache_avro::Decimal::from((-1234i32).to_be_bytes()))),
-        ("maybe".into(), Avro::Union(1, Box::new(Avro::String(text.into())))),
+        (
+            "cost".into(),
+            Avro::Decimal(apache_avro::Decimal::from((-1234i32).to_be_bytes())),
+        ),
+        (
+            "maybe".into(),
+            Avro::Union(1, Box::new(Avro::String(text.into()))),
+        ),
         ("one".into(), Avro::Union(1, Box::new(Avro::Int(i)))),
-        ("many".into(), Avro::Array(vec![Avro::Long(1), Avro::Long(-2)])),
-        ("map".into(), Avro::Map([("k".to_owned(), Avro::Int(i))].into())),
+        (
+            "many".into(),
+            Avro::Array(vec![Avro::Long(1), Avro::Long(-2)]),
+        ),
+        (
+            "map".into(),
+            Avro::Map([("k".to_owned(), Avro::Int(i))].into()),
+        ),
         ("in".into(), inner(1)),
         ("again".into(), inner(2)),
-        ("next".into(), next.map_or_else(null, |next| Avro::Union(1, Box::new(next)))),
+        (
+            "next".into(),
+            next.map_or_else(null, |next| Avro::Union(1, Box::new(next))),
+        ),
     ])
 }
 
 fn encode(schema: &str, value: Avro) -> Vec<u8> {
     let schema = apache_avro::Schema::parse_str(schema).expect("a schema");
-    let writer = apache_avro::writer::datum::GenericDatumWriter::builder(&schema).build().expect("a writer");
+    let writer = apache_avro::writer::datum::GenericDatumWriter::builder(&schema)
+        .build()
+        .expect("a writer");
     writer.write_value_to_vec(value).expect("a datum")
 }
 
@@ -70,8 +88,12 @@ fn decode(schemas: &Arc<MemorySchemas>, subject: &str, values: &[Vec<u8>]) -> De
 
 fn rows(decoded: &Decoded) -> Vec<Value> {
     let mut out = BinaryColumn::new();
-    Encoder::new().encode(&decoded.batch, &mut out).expect("json");
-    out.iter().map(|row| serde_json::from_slice(row.expect("a row")).expect("json")).collect()
+    Encoder::new()
+        .encode(&decoded.batch, &mut out)
+        .expect("json");
+    out.iter()
+        .map(|row| serde_json::from_slice(row.expect("a row")).expect("json"))
+        .collect()
 }
 
 fn expected(i: i32, text: &str, next: Value) -> Value {
@@ -83,19 +105,37 @@ fn expected(i: i32, text: &str, next: Value) -> Value {
 #[test]
 fn every_type_becomes_its_column() {
     let schemas = Arc::new(MemorySchemas::new());
-    let id = schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema").id;
+    let id = schemas
+        .register("t", SchemaType::Avro, ALL, &[])
+        .expect("a schema")
+        .id;
     let plain = encode(ALL, value(7, "Zoë", None));
     let framed = [&wire::prefix(id)[..], &encode(ALL, value(-3, "", None))].concat();
     let decoded = decode(&schemas, "t", &[plain, framed]);
     assert_eq!(decoded.bad, []);
-    assert_eq!(rows(&decoded), [expected(7, "Zoë", Value::Null), expected(-3, "", Value::Null)]);
+    assert_eq!(
+        rows(&decoded),
+        [
+            expected(7, "Zoë", Value::Null),
+            expected(-3, "", Value::Null)
+        ]
+    );
 }
 
 #[test]
 fn a_recursive_record_is_json_text() {
     let schemas = Arc::new(MemorySchemas::new());
-    schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema");
-    let decoded = decode(&schemas, "t", &[encode(ALL, value(1, "outer", Some(value(2, "inner", None))))]);
+    schemas
+        .register("t", SchemaType::Avro, ALL, &[])
+        .expect("a schema");
+    let decoded = decode(
+        &schemas,
+        "t",
+        &[encode(
+            ALL,
+            value(1, "outer", Some(value(2, "inner", None))),
+        )],
+    );
     assert_eq!(decoded.bad, []);
     assert_eq!(rows(&decoded)[0]["next"]["s"], "inner");
 }
@@ -106,8 +146,13 @@ fn an_older_writer_is_resolved_to_the_newest_schema() {
     let old = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"},{"name":"gone","type":"string"},{"name":"was","type":"string"}]}"#;
     let new = r#"{"type":"record","name":"R","fields":[{"name":"extra","type":"string","default":"none"},{"name":"n","type":["null","double"]},
         {"name":"is","aliases":["was"],"type":"string"},{"name":"list","type":{"type":"array","items":"int"},"default":[1,2]}]}"#;
-    let id = schemas.register("t", SchemaType::Avro, old, &[]).expect("old").id;
-    schemas.register("t", SchemaType::Avro, new, &[]).expect("new");
+    let id = schemas
+        .register("t", SchemaType::Avro, old, &[])
+        .expect("old")
+        .id;
+    schemas
+        .register("t", SchemaType::Avro, new, &[])
+        .expect("new");
     let fields = vec![
         ("n".into(), Avro::Int(4)),
         ("gone".into(), Avro::String("x".into())),
@@ -116,7 +161,10 @@ fn an_older_writer_is_resolved_to_the_newest_schema() {
     let framed = [&wire::prefix(id)[..], &encode(old, Avro::Record(fields))].concat();
     let decoded = decode(&schemas, "t", &[framed]);
     assert_eq!(decoded.bad, []);
-    assert_eq!(rows(&decoded), [json!({"extra": "none", "n": 4.0, "is": "y", "list": [1, 2]})]);
+    assert_eq!(
+        rows(&decoded),
+        [json!({"extra": "none", "n": 4.0, "is": "y", "list": [1, 2]})]
+    );
 }
 
 #[test]
@@ -124,24 +172,50 @@ fn types_that_do_not_resolve_are_bad_rows() {
     let schemas = Arc::new(MemorySchemas::new());
     let old = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"string"}]}"#;
     let new = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"int"}]}"#;
-    let id = schemas.register("t", SchemaType::Avro, old, &[]).expect("old").id;
-    schemas.register("t", SchemaType::Avro, new, &[]).expect("new");
+    let id = schemas
+        .register("t", SchemaType::Avro, old, &[])
+        .expect("old")
+        .id;
+    schemas
+        .register("t", SchemaType::Avro, new, &[])
+        .expect("new");
     let framed = [&wire::prefix(id)[..], &[2, b'x']].concat();
     let decoded = decode(&schemas, "t", &[framed, vec![8]]);
     assert_eq!(decoded.bad.len(), 1);
-    assert_eq!(decoded.bad[0].reason, r#"field "n": it was written as string and is read as int"#);
+    assert_eq!(
+        decoded.bad[0].reason,
+        r#"field "n": it was written as string and is read as int"#
+    );
     assert_eq!(rows(&decoded), [json!({"n": 4})]);
 }
 
 #[test]
 fn truncated_values_and_trailing_bytes_are_bad_rows() {
     let schemas = Arc::new(MemorySchemas::new());
-    schemas.register("t", SchemaType::Avro, ALL, &[]).expect("a schema");
+    schemas
+        .register("t", SchemaType::Avro, ALL, &[])
+        .expect("a schema");
     let good = encode(ALL, value(7, "x", None));
-    let decoded = decode(&schemas, "t", &[good[..good.len() - 1].to_vec(), [&good[..], &[1]].concat(), good.clone()]);
+    let decoded = decode(
+        &schemas,
+        "t",
+        &[
+            good[..good.len() - 1].to_vec(),
+            [&good[..], &[1]].concat(),
+            good.clone(),
+        ],
+    );
     assert_eq!(decoded.rows, Some(vec![2]));
-    assert!(decoded.bad[0].reason.contains("missing"), "{:?}", decoded.bad);
-    assert!(decoded.bad[1].reason.contains("1 extra bytes follow"), "{:?}", decoded.bad);
+    assert!(
+        decoded.bad[0].reason.contains("missing"),
+        "{:?}",
+        decoded.bad
+    );
+    assert!(
+        decoded.bad[1].reason.contains("1 extra bytes follow"),
+        "{:?}",
+        decoded.bad
+    );
 }
 
 #[test]
@@ -156,7 +230,11 @@ fn a_claim_of_a_billion_empty_items_is_refused() {
         )
         .expect("a schema");
     let decoded = decode(&schemas, "t", &[vec![0x80, 0x94, 0xeb, 0xdc, 0x07, 0]]);
-    assert!(decoded.bad[0].reason.contains("items without a byte"), "{:?}", decoded.bad);
+    assert!(
+        decoded.bad[0].reason.contains("items without a byte"),
+        "{:?}",
+        decoded.bad
+    );
 }
 
 #[test]
@@ -171,7 +249,11 @@ fn nesting_without_an_end_is_refused() {
         )
         .expect("a schema");
     let decoded = decode(&schemas, "t", &[vec![2; 100_000]]);
-    assert!(decoded.bad[0].reason.contains("128 deep"), "{:?}", decoded.bad);
+    assert!(
+        decoded.bad[0].reason.contains("128 deep"),
+        "{:?}",
+        decoded.bad
+    );
 }
 
 proptest! {

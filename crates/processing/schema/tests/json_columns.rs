@@ -1,29 +1,41 @@
-//! Decodes JSON values, valid and invalid ones. The selected columns must not affect which rows are valid.
+//! Decodes JSON values, valid and invalid ones. The selected columns must not affect which rows are
+//! valid.
 
 use arrow::json::LineDelimitedWriter;
 use arrow::record_batch::RecordBatch;
 use millstream_record::BinaryColumn;
-use millstream_schema::{Decoded, Decoder, Encoder, MemorySchemas, SchemaType, TableSchema, json_schema};
+use millstream_schema::{
+    Decoded, Decoder, Encoder, MemorySchemas, SchemaType, TableSchema, json_schema,
+};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 fn table(schema: &Value) -> (Arc<TableSchema>, Arc<MemorySchemas>) {
     let schemas = Arc::new(MemorySchemas::new());
-    let registered = schemas.register("t-value", SchemaType::Json, &schema.to_string(), &[]).expect("a schema");
-    (Arc::new(TableSchema::of(&registered, schemas.as_ref()).expect("columns")), schemas)
+    let registered = schemas
+        .register("t-value", SchemaType::Json, &schema.to_string(), &[])
+        .expect("a schema");
+    (
+        Arc::new(TableSchema::of(&registered, schemas.as_ref()).expect("columns")),
+        schemas,
+    )
 }
 
 fn decode(schema: &Value, values: &[Option<&[u8]>]) -> Decoded {
     let (table, schemas) = table(schema);
     let all: Vec<usize> = (0..table.fields().len()).collect();
-    Decoder::new(table, &all, schemas).decode(&values.iter().copied().collect()).expect("columns")
+    Decoder::new(table, &all, schemas)
+        .decode(&values.iter().copied().collect())
+        .expect("columns")
 }
 
 fn rows(batch: &RecordBatch) -> Vec<Value> {
     let mut out = BinaryColumn::new();
     Encoder::new().encode(batch, &mut out).expect("json");
-    out.iter().map(|row| serde_json::from_slice(row.expect("a row")).expect("json")).collect()
+    out.iter()
+        .map(|row| serde_json::from_slice(row.expect("a row")).expect("json"))
+        .collect()
 }
 
 fn person() -> Value {
@@ -47,7 +59,10 @@ fn every_type_becomes_its_column() {
         "home": {"city": "Bern", "zip": 3000}, "tags": ["a", null, "b"], "limits": {"x": 1, "y": null}, "any": {"deep": [1, "two"]}, "more": [{}]});
     let decoded = decode(
         &person(),
-        &[Some(value.to_string().as_bytes()), Some(br#" {"id" : 2.0, "n\u0061me":"\ud83d\ude00", "any":"text" } "#)],
+        &[
+            Some(value.to_string().as_bytes()),
+            Some(br#" {"id" : 2.0, "n\u0061me":"\ud83d\ude00", "any":"text" } "#),
+        ],
     );
     assert_eq!(decoded.bad, []);
     assert!(decoded.rows.is_none());
@@ -62,15 +77,36 @@ fn every_type_becomes_its_column() {
 #[test]
 fn a_mismatch_is_a_bad_row_with_field_and_reason() {
     let table: [(&str, &str); 17] = [
-        (r#"{"id":"one"}"#, r#"field "id": expected an integer, found "one""#),
-        (r#"{"id":1.5}"#, r#"field "id": expected an integer of 64 bits, found 1.5"#),
+        (
+            r#"{"id":"one"}"#,
+            r#"field "id": expected an integer, found "one""#,
+        ),
+        (
+            r#"{"id":1.5}"#,
+            r#"field "id": expected an integer of 64 bits, found 1.5"#,
+        ),
         (r#"{"id":99999999999999999999}"#, "integer of 64 bits"),
-        (r#"{"name":"x"}"#, r#"field "id": it is required and absent"#),
+        (
+            r#"{"name":"x"}"#,
+            r#"field "id": it is required and absent"#,
+        ),
         (r#"{"id":null}"#, r#"field "id": it is null"#),
-        (r#"{"id":1,"home":{"zip":1}}"#, r#"field "home.city": it is required and absent"#),
-        (r#"{"id":1,"home":{"city":"x","zip":"y"}}"#, r#"field "home.zip": expected an integer"#),
-        (r#"{"id":1,"tags":["a",2]}"#, r#"field "tags": expected a string, found 2"#),
-        (r#"{"id":1,"at":"yesterday"}"#, r#"expected a date and time like 2013-01-31T10:00:00Z, found "yesterday""#),
+        (
+            r#"{"id":1,"home":{"zip":1}}"#,
+            r#"field "home.city": it is required and absent"#,
+        ),
+        (
+            r#"{"id":1,"home":{"city":"x","zip":"y"}}"#,
+            r#"field "home.zip": expected an integer"#,
+        ),
+        (
+            r#"{"id":1,"tags":["a",2]}"#,
+            r#"field "tags": expected a string, found 2"#,
+        ),
+        (
+            r#"{"id":1,"at":"yesterday"}"#,
+            r#"expected a date and time like 2013-01-31T10:00:00Z, found "yesterday""#,
+        ),
         (r#"{"id":1,"born":"2013-02-29"}"#, "expected a date like"),
         (r#"{"id":1,"ok":1}"#, "expected true or false"),
         (r#"{"id":1"#, "not JSON"),
@@ -87,7 +123,11 @@ fn a_mismatch_is_a_bad_row_with_field_and_reason() {
         assert_eq!(decoded.rows, Some(vec![0, 2]));
         assert_eq!(decoded.bad.len(), 1);
         assert_eq!(decoded.bad[0].index, 1);
-        assert!(decoded.bad[0].reason.contains(reason), "{text}: {:?} does not say {reason:?}", decoded.bad[0].reason);
+        assert!(
+            decoded.bad[0].reason.contains(reason),
+            "{text}: {:?} does not say {reason:?}",
+            decoded.bad[0].reason
+        );
         let all = rows(&decoded.batch);
         assert_eq!(all[0], all[1]);
         assert_eq!(all[0]["tags"], json!(["x"]));
@@ -105,7 +145,11 @@ fn deep_nesting_is_a_bad_row_and_not_a_crash() {
     for open in ["[", "{\"a\":"] {
         let deep = format!(r#"{{"id":1,"any":{}"#, open.repeat(100_000));
         let decoded = decode(&person(), &[Some(deep.as_bytes())]);
-        assert!(decoded.bad[0].reason.contains("128 deep"), "{}", decoded.bad[0].reason);
+        assert!(
+            decoded.bad[0].reason.contains("128 deep"),
+            "{}",
+            decoded.bad[0].reason
+        );
     }
 }
 
@@ -115,21 +159,40 @@ fn a_tombstone_is_a_row_of_nulls_and_a_prefix_is_skipped() {
     let decoded = decode(&person(), &[None, Some(&framed)]);
     assert_eq!(decoded.bad, []);
     let rows = rows(&decoded.batch);
-    assert!(rows[0].as_object().expect("an object").values().all(Value::is_null));
+    assert!(
+        rows[0]
+            .as_object()
+            .expect("an object")
+            .values()
+            .all(Value::is_null)
+    );
     assert_eq!(rows[1]["id"], 5);
 }
 
 #[test]
 fn the_last_of_two_members_of_one_name_wins() {
-    let decoded = decode(&person(), &[Some(br#"{"id":1,"tags":["a"],"id":2,"tags":[]}"#)]);
+    let decoded = decode(
+        &person(),
+        &[Some(br#"{"id":1,"tags":["a"],"id":2,"tags":[]}"#)],
+    );
     assert_eq!(rows(&decoded.batch)[0]["id"], 2);
     assert_eq!(rows(&decoded.batch)[0]["tags"], json!([]));
 }
 
 #[test]
 fn a_schema_of_single_values_is_one_column() {
-    let decoded = decode(&json!({"type": "integer"}), &[Some(b"4"), Some(b" 5 "), Some(b"null"), Some(b"\"x\"")]);
-    assert_eq!(rows(&decoded.batch), [json!({"_value": 4}), json!({"_value": 5}), json!({"_value": null})]);
+    let decoded = decode(
+        &json!({"type": "integer"}),
+        &[Some(b"4"), Some(b" 5 "), Some(b"null"), Some(b"\"x\"")],
+    );
+    assert_eq!(
+        rows(&decoded.batch),
+        [
+            json!({"_value": 4}),
+            json!({"_value": 5}),
+            json!({"_value": null})
+        ]
+    );
     assert_eq!(decoded.bad.len(), 1);
 }
 
@@ -162,9 +225,13 @@ fn floats_are_the_nearest_ones() {
         let decoded = decode(&json!({"type": "number"}), &[Some(text.as_bytes())]);
         let expected: f64 = text.parse().expect("a float");
         let mut out = Vec::new();
-        LineDelimitedWriter::new(&mut out).write(&decoded.batch).expect("json");
-        let column =
-            arrow::array::AsArray::as_primitive::<arrow::datatypes::Float64Type>(decoded.batch.column(0)).value(0);
+        LineDelimitedWriter::new(&mut out)
+            .write(&decoded.batch)
+            .expect("json");
+        let column = arrow::array::AsArray::as_primitive::<arrow::datatypes::Float64Type>(
+            decoded.batch.column(0),
+        )
+        .value(0);
         assert_eq!(column.to_bits(), expected.to_bits(), "{text}");
     }
 }
@@ -173,10 +240,16 @@ fn floats_are_the_nearest_ones() {
 fn rows_can_be_read_back_by_the_schema_derived_from_them() {
     let value = json!({"id": 1, "name": "n", "score": 1.5, "at": "2013-01-01T05:00:00Z", "born": "2000-02-29", "ok": true,
         "home": {"city": "Bern", "zip": 3000}, "tags": ["a"], "limits": {"x": 1}, "any": [1, {"b": 2}]});
-    let decoded = decode(&person(), &[Some(value.to_string().as_bytes()), Some(br#"{"id":2}"#)]);
-    let derived: Value = serde_json::from_str(&json_schema("people", &decoded.batch.schema())).expect("json");
+    let decoded = decode(
+        &person(),
+        &[Some(value.to_string().as_bytes()), Some(br#"{"id":2}"#)],
+    );
+    let derived: Value =
+        serde_json::from_str(&json_schema("people", &decoded.batch.schema())).expect("json");
     let mut out = BinaryColumn::new();
-    Encoder::new().encode(&decoded.batch, &mut out).expect("json");
+    Encoder::new()
+        .encode(&decoded.batch, &mut out)
+        .expect("json");
     let again = decode(&derived, &out.iter().collect::<Vec<_>>());
     assert_eq!(again.bad, []);
     assert_eq!(rows(&again.batch), rows(&decoded.batch));
@@ -203,19 +276,25 @@ fn anything() -> impl Strategy<Value = Value> {
 
 fn record() -> impl Strategy<Value = Vec<u8>> {
     let names = prop::sample::subsequence(
-        vec!["id", "name", "score", "at", "born", "ok", "home", "tags", "limits", "any", "zzz"],
+        vec![
+            "id", "name", "score", "at", "born", "ok", "home", "tags", "limits", "any", "zzz",
+        ],
         0..11,
     );
-    let object = (names, prop::collection::vec(anything(), 11), any::<i64>(), any::<bool>()).prop_map(
-        |(names, values, id, valid)| {
+    let object = (
+        names,
+        prop::collection::vec(anything(), 11),
+        any::<i64>(),
+        any::<bool>(),
+    )
+        .prop_map(|(names, values, id, valid)| {
             let mut members: serde_json::Map<String, Value> =
                 names.into_iter().map(str::to_owned).zip(values).collect();
             if valid {
                 members.insert("id".into(), id.into());
             }
             Value::Object(members).to_string().into_bytes()
-        },
-    );
+        });
     prop_oneof![8 => object, 1 => prop::collection::vec(any::<u8>(), 0..40), 1 => "[\\[\\]{}:,\"a0-9.e-]{0,30}".prop_map(String::into_bytes)]
 }
 

@@ -1,6 +1,7 @@
 //! Wrappers that make functions cancellable and limit the size of their results.
 //!
-//! The analyzer rule [`BoundFunctions`] wraps every function of a plan. A call that could return a large result is split into calls for fewer rows.
+//! The analyzer rule [`BoundFunctions`] wraps every function of a plan. A call that could return a
+//! large result is split into calls for fewer rows.
 
 mod concat;
 mod function;

@@ -1,7 +1,9 @@
-//! Cancellation flag and memory counter of a running query, available to its threads through a thread-local.
+//! Cancellation flag and memory counter of a running query, available to its threads through a
+//! thread-local.
 //!
-//! DataFusion's operators reserve memory for the rows they buffer, and yield between batches. Functions do neither: a single call can
-//! allocate gigabytes or run for minutes. The wrappers in [`crate::bounded`] therefore check the budget of the current thread.
+//! DataFusion's operators reserve memory for the rows they buffer, and yield between batches.
+//! Functions do neither: a single call can allocate gigabytes or run for minutes. The wrappers in
+//! [`crate::bounded`] therefore check the budget of the current thread.
 
 use arrow::array::{Array, ArrayData, ArrayRef, make_array};
 use arrow::buffer::Buffer;
@@ -13,7 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Smaller function results are not counted.
 const COUNTED_BYTES_MIN: usize = 1 << 20;
-/// Divisor of the query's memory limit for a single value. The planner copies a constant several times, and so does the encoder of a row.
+/// Divisor of the query's memory limit for a single value. The planner copies a constant several
+/// times, and so does the encoder of a row.
 const VALUE_DIVISOR: usize = 8;
 
 thread_local! {
@@ -31,7 +34,11 @@ pub struct QueryBudget {
 
 impl QueryBudget {
     pub const fn new(bytes_max: usize) -> Self {
-        Self { is_cancelled: AtomicBool::new(false), bytes_max, bytes: AtomicUsize::new(0) }
+        Self {
+            is_cancelled: AtomicBool::new(false),
+            bytes_max,
+            bytes: AtomicUsize::new(0),
+        }
     }
 
     /// Sets the budget of the current thread.
@@ -39,7 +46,8 @@ impl QueryBudget {
         CURRENT.set(Some(self));
     }
 
-    /// Returns the budget of the current thread, or `None` on a thread that does not belong to a query.
+    /// Returns the budget of the current thread, or `None` on a thread that does not belong to a
+    /// query.
     pub fn current() -> Option<Arc<Self>> {
         CURRENT.with_borrow(Clone::clone)
     }
@@ -52,7 +60,10 @@ impl QueryBudget {
     /// Fails if the query was cancelled.
     pub(crate) fn check(&self) -> Result<(), DataFusionError> {
         match self.is_cancelled.load(Ordering::Relaxed) {
-            true => Err(crate::Error::Aborted { reason: "its client has left".to_owned() }.into()),
+            true => Err(crate::Error::Aborted {
+                reason: "its client has left".to_owned(),
+            }
+            .into()),
             false => Ok(()),
         }
     }
@@ -67,13 +78,21 @@ impl QueryBudget {
         self.bytes_max / VALUE_DIVISOR
     }
 
-    /// Counts the memory of `array` until its last buffer is freed. Fails if the query exceeds its limit.
-    pub(crate) fn track(self: &Arc<Self>, array: ArrayRef, function: &str) -> Result<ArrayRef, DataFusionError> {
+    /// Counts the memory of `array` until its last buffer is freed. Fails if the query exceeds its
+    /// limit.
+    pub(crate) fn track(
+        self: &Arc<Self>,
+        array: ArrayRef,
+        function: &str,
+    ) -> Result<ArrayRef, DataFusionError> {
         let bytes = array.get_buffer_memory_size();
         if bytes < COUNTED_BYTES_MIN {
             return Ok(array);
         }
-        let lease = Arc::new(Lease { budget: self.clone(), bytes });
+        let lease = Arc::new(Lease {
+            budget: self.clone(),
+            bytes,
+        });
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if before.saturating_add(bytes) > self.bytes_max {
             let reason = format!("{function} made {bytes} bytes where {before} were in use");
@@ -117,11 +136,23 @@ impl AsRef<[u8]> for LeasedBuffer {
 fn with_lease(data: &ArrayData, lease: &Arc<Lease>) -> Result<ArrayData, DataFusionError> {
     let attach = |buffer: &Buffer| match buffer.is_empty() {
         true => buffer.clone(),
-        false => Buffer::from(Bytes::from_owner(LeasedBuffer { buffer: buffer.clone(), _lease: lease.clone() })),
+        false => Buffer::from(Bytes::from_owner(LeasedBuffer {
+            buffer: buffer.clone(),
+            _lease: lease.clone(),
+        })),
     };
     let buffers = data.buffers().iter().map(attach).collect();
-    let children = data.child_data().iter().map(|child| with_lease(child, lease)).collect::<Result<_, _>>()?;
-    Ok(data.clone().into_builder().buffers(buffers).child_data(children).build()?)
+    let children = data
+        .child_data()
+        .iter()
+        .map(|child| with_lease(child, lease))
+        .collect::<Result<_, _>>()?;
+    Ok(data
+        .clone()
+        .into_builder()
+        .buffers(buffers)
+        .child_data(children)
+        .build()?)
 }
 
 #[cfg(test)]
@@ -141,7 +172,10 @@ mod tests {
         assert!(budget.bytes() >= 3 << 20);
         let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..1 << 20));
         let error = budget.track(numbers, "range").expect_err("no room");
-        assert!(error.to_string().contains("range made 8388608 bytes"), "{error}");
+        assert!(
+            error.to_string().contains("range made 8388608 bytes"),
+            "{error}"
+        );
         drop(part);
         assert_eq!(budget.bytes(), 0);
     }
@@ -150,7 +184,9 @@ mod tests {
     fn lists_are_counted_with_their_items() {
         let budget = Arc::new(QueryBudget::new(64 << 20));
         let items = (0..1 << 18).map(Some);
-        let list: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>([Some(items)]));
+        let list: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>([Some(
+            items,
+        )]));
         let tracked = budget.track(list.clone(), "range").expect("room");
         assert!(budget.bytes() >= 2 << 20);
         assert_eq!(&tracked, &list);

@@ -1,5 +1,5 @@
-//! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`; DataFusion refuses it, because
-//! both columns have the name `at`.
+//! Names for columns that repeat in a SELECT list. PostgreSQL accepts `SELECT at, at::date`;
+//! DataFusion refuses it, because both columns have the name `at`.
 
 use crate::functions::LABEL;
 use crate::set_returning::call_with;
@@ -8,8 +8,8 @@ use crate::syntax::normalized;
 use datafusion::error::DataFusionError;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor, Value, VisitMut,
-    VisitorMut,
+    BinaryOperator, Expr, Ident, Query, Select, SelectItem, SetExpr, Statement as Sql, TableFactor,
+    Value, VisitMut, VisitorMut,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -17,7 +17,9 @@ use std::ops::ControlFlow;
 
 /// Returns whether a statement was refused because names repeat.
 pub(crate) fn is_repeated_name(error: &DataFusionError) -> bool {
-    error.strip_backtrace().contains("Projections require unique expression names")
+    error
+        .strip_backtrace()
+        .contains("Projections require unique expression names")
 }
 
 /// Adds numbered aliases to the columns whose names repeat: `at`, `at_2`.
@@ -42,7 +44,9 @@ fn number_in_query(query: &mut Query) {
         match body {
             SetExpr::Select(select) => number_in_select(select),
             SetExpr::Query(query) => number_in_query(query),
-            SetExpr::SetOperation { left, right, .. } => bodies.extend([left.as_mut(), right.as_mut()]),
+            SetExpr::SetOperation { left, right, .. } => {
+                bodies.extend([left.as_mut(), right.as_mut()])
+            }
             _ => {}
         }
     }
@@ -50,18 +54,26 @@ fn number_in_query(query: &mut Query) {
 
 fn number_in_select(select: &mut Select) {
     let tables = select.from.iter_mut().flat_map(|from| {
-        std::iter::once(&mut from.relation).chain(from.joins.iter_mut().map(|join| &mut join.relation))
+        std::iter::once(&mut from.relation)
+            .chain(from.joins.iter_mut().map(|join| &mut join.relation))
     });
     for table in tables {
         if let TableFactor::Derived { subquery, .. } = table {
             number_in_query(subquery);
         }
     }
-    let is_star = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));
+    let is_star = |item: &SelectItem| {
+        matches!(
+            item,
+            SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)
+        )
+    };
     let has_star = select.projection.iter().any(is_star);
     let mut taken: HashSet<String> = select.projection.iter().filter_map(alias).collect();
     for item in &mut select.projection {
-        let SelectItem::UnnamedExpr(expr) = item else { continue };
+        let SelectItem::UnnamedExpr(expr) = item else {
+            continue;
+        };
         let (name, is_column) = name(expr);
         let is_first = taken.insert(name.clone());
         let alias = match (is_first, is_column) {
@@ -69,16 +81,23 @@ fn number_in_select(select: &mut Select) {
             (true, false) => name,
             _ => {
                 let mut numbered = (2..).map(|number| format!("{name}_{number}"));
-                numbered.find(|name| taken.insert(name.clone())).unwrap_or_default()
+                numbered
+                    .find(|name| taken.insert(name.clone()))
+                    .unwrap_or_default()
             }
         };
-        *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::with_quote('"', alias) };
+        *item = SelectItem::ExprWithAlias {
+            expr: expr.clone(),
+            alias: Ident::with_quote('"', alias),
+        };
     }
 }
 
 fn alias(item: &SelectItem) -> Option<String> {
     match item {
-        SelectItem::ExprWithAlias { alias, .. } => Some(identifier(&alias.value, alias.quote_style.is_some())),
+        SelectItem::ExprWithAlias { alias, .. } => {
+            Some(identifier(&alias.value, alias.quote_style.is_some()))
+        }
         _ => None,
     }
 }
@@ -95,19 +114,25 @@ fn name(expr: &Expr) -> (String, bool) {
         _ => None,
     };
     match column {
-        Some(column) => (identifier(&column.value, column.quote_style.is_some()), true),
+        Some(column) => (
+            identifier(&column.value, column.quote_style.is_some()),
+            true,
+        ),
         None => (expr.to_string(), false),
     }
 }
 
-/// Returns whether a statement was refused because groups, aggregates or window functions have equal names.
+/// Returns whether a statement was refused because groups, aggregates or window functions have
+/// equal names.
 pub(crate) fn needs_labels(error: &DataFusionError) -> bool {
     let message = error.strip_backtrace();
-    ["duplicate unqualified field name", "Windows require unique"].iter().any(|words| message.contains(words))
+    ["duplicate unqualified field name", "Windows require unique"]
+        .iter()
+        .any(|words| message.contains(words))
 }
 
-/// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table of a JSON operator.
-/// Without that, `max(id)` and `max(id::text)` have the same name.
+/// Adds what DataFusion leaves out of the names of expressions: the type of a cast, and the table
+/// of a JSON operator. Without that, `max(id)` and `max(id::text)` have the same name.
 pub(crate) fn label_expressions(statement: &mut Statement) {
     match statement {
         Statement::Explain(explain) => label_expressions(&mut explain.statement),
@@ -129,8 +154,10 @@ impl VisitorMut for Labeler {
             if let SelectItem::UnnamedExpr(expr) = item
                 && !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_))
             {
-                *item =
-                    SelectItem::ExprWithAlias { alias: Ident::with_quote('"', expr.to_string()), expr: expr.clone() };
+                *item = SelectItem::ExprWithAlias {
+                    alias: Ident::with_quote('"', expr.to_string()),
+                    expr: expr.clone(),
+                };
             }
         }
         ControlFlow::Continue(())
@@ -138,15 +165,25 @@ impl VisitorMut for Labeler {
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
         let label = match &*expr {
-            Expr::Cast { expr, data_type, .. } if !matches!(**expr, Expr::Value(_)) => {
-                Some(format!("{} {data_type}", json_table(expr, false).unwrap_or_default()))
-            }
-            Expr::BinaryOp { left, op: BinaryOperator::LongArrow, .. } => json_table(left, true),
+            Expr::Cast {
+                expr, data_type, ..
+            } if !matches!(**expr, Expr::Value(_)) => Some(format!(
+                "{} {data_type}",
+                json_table(expr, false).unwrap_or_default()
+            )),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::LongArrow,
+                ..
+            } => json_table(left, true),
             _ => None,
         };
         if let Some(label) = label {
             let value = std::mem::replace(expr, Expr::value(Value::Null));
-            *expr = call_with(LABEL, [value, Expr::value(Value::SingleQuotedString(label))]);
+            *expr = call_with(
+                LABEL,
+                [value, Expr::value(Value::SingleQuotedString(label))],
+            );
         }
         ControlFlow::Continue(())
     }
@@ -156,7 +193,11 @@ impl VisitorMut for Labeler {
 fn json_table(expr: &Expr, is_in_chain: bool) -> Option<String> {
     match expr {
         Expr::Nested(inner) => json_table(inner, is_in_chain),
-        Expr::BinaryOp { left, op: BinaryOperator::Arrow, .. } => json_table(left, true),
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Arrow,
+            ..
+        } => json_table(left, true),
         Expr::CompoundIdentifier(path) if is_in_chain => path.iter().nth_back(1).map(normalized),
         _ => None,
     }

@@ -88,7 +88,9 @@ pub enum Error {
     #[error("the query was cancelled because the node stops; run it again when the node is back")]
     Stopping,
     /// Too many queries are running.
-    #[error("{limit} queries are running, which is the limit; wait for one to end, or raise sql.concurrency")]
+    #[error(
+        "{limit} queries are running, which is the limit; wait for one to end, or raise sql.concurrency"
+    )]
     TooManyQueries { limit: usize },
     /// Another service failed or refused: the log, the metadata, the task host or the authorizer.
     #[error("{message}")]
@@ -118,7 +120,9 @@ impl Error {
             | Self::Schema { .. } => ErrorKind::Invalid,
             Self::AlreadyExists { .. } | Self::Cancelled { .. } => ErrorKind::Conflict,
             Self::UnknownTable { .. } => ErrorKind::NotFound,
-            Self::MemoryLimit { .. } | Self::TotalMemoryLimit { .. } | Self::StateLimit { .. } => ErrorKind::Exhausted,
+            Self::MemoryLimit { .. } | Self::TotalMemoryLimit { .. } | Self::StateLimit { .. } => {
+                ErrorKind::Exhausted
+            }
             Self::TimeLimit { .. } => ErrorKind::Timeout,
             Self::TooManyQueries { .. } => ErrorKind::Throttled,
             Self::Service { kind, .. } => *kind,
@@ -130,7 +134,10 @@ impl Error {
 
 impl From<millstream_task::Error> for Error {
     fn from(error: millstream_task::Error) -> Self {
-        Self::Service { kind: error.kind, message: error.message }
+        Self::Service {
+            kind: error.kind,
+            message: error.message,
+        }
     }
 }
 

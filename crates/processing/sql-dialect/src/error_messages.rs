@@ -1,4 +1,5 @@
-//! Converts DataFusion's errors to messages that name the missing object, its place and existing alternatives.
+//! Converts DataFusion's errors to messages that name the missing object, its place and existing
+//! alternatives.
 
 use crate::Error;
 use datafusion::common::{Column, SchemaError};
@@ -20,17 +21,23 @@ const TABLE_PREFIX: &str = "millstream.public.";
 /// Converts an error of DataFusion.
 pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_error(*inner, context),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
+            explain_error(*inner, context)
+        }
         DataFusionError::Shared(inner) => explain_ref(inner.as_ref(), context),
         DataFusionError::Collection(errors) => match errors.into_iter().next() {
             Some(first) => explain_error(first, context),
-            None => Error::Internal { reason: "an empty list of errors".to_owned() },
+            None => Error::Internal {
+                reason: "an empty list of errors".to_owned(),
+            },
         },
         DataFusionError::External(inner) => match inner.downcast::<Error>() {
             Ok(ours) => *ours,
             Err(other) => match other.downcast::<DataFusionError>() {
                 Ok(inner) => explain_error(*inner, context),
-                Err(other) => Error::Invalid { reason: other.to_string() },
+                Err(other) => Error::Invalid {
+                    reason: other.to_string(),
+                },
             },
         },
         other => explain_ref(&other, context),
@@ -39,21 +46,30 @@ pub fn explain_error(error: DataFusionError, context: &ErrorContext<'_>) -> Erro
 
 fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
     match error {
-        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => explain_ref(inner, context),
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
+            explain_ref(inner, context)
+        }
         DataFusionError::Shared(inner) => explain_ref(inner, context),
         DataFusionError::External(inner) => match inner.downcast_ref::<Error>() {
             Some(ours) => ours.clone(),
-            None => Error::Invalid { reason: inner.to_string() },
+            None => Error::Invalid {
+                reason: inner.to_string(),
+            },
         },
         DataFusionError::SQL(..) => syntax_error(error),
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
         DataFusionError::Plan(reason) => plan_error(reason, context),
         DataFusionError::ResourcesExhausted(reason) => {
             let reason = reason.lines().next().unwrap_or_default().to_owned();
-            Error::MemoryLimit { limit: context.memory_bytes_max, reason }
+            Error::MemoryLimit {
+                limit: context.memory_bytes_max,
+                reason,
+            }
         }
         DataFusionError::NotImplemented(reason)
-            if ["Subquery(", "Exists(", "OuterReferenceColumn("].iter().any(|node| reason.contains(node)) =>
+            if ["Subquery(", "Exists(", "OuterReferenceColumn("]
+                .iter()
+                .any(|node| reason.contains(node)) =>
         {
             crate::statement::unsupported(
                 "this form of subquery",
@@ -62,18 +78,29 @@ fn explain_ref(error: &DataFusionError, context: &ErrorContext<'_>) -> Error {
         }
         DataFusionError::NotImplemented(reason) => {
             let mut what = reason.trim_end_matches('.');
-            while let Some(rest) = [" supported", " yet", " not", " is"].iter().find_map(|word| what.strip_suffix(word))
+            while let Some(rest) = [" supported", " yet", " not", " is"]
+                .iter()
+                .find_map(|word| what.strip_suffix(word))
             {
                 what = rest;
             }
-            Error::Unsupported { what: what.to_owned(), instead: "write the query in another way".to_owned() }
+            Error::Unsupported {
+                what: what.to_owned(),
+                instead: "write the query in another way".to_owned(),
+            }
         }
-        DataFusionError::Internal(reason) => {
-            Error::Internal { reason: reason.lines().next().unwrap_or_default().to_owned() }
-        }
-        DataFusionError::ExecutionJoin(error) => Error::Aborted { reason: error.to_string() },
-        DataFusionError::ArrowError(error, _) => Error::Invalid { reason: strip_prefixes(&error.to_string()) },
-        other => Error::Invalid { reason: strip_prefixes(&other.strip_backtrace()) },
+        DataFusionError::Internal(reason) => Error::Internal {
+            reason: reason.lines().next().unwrap_or_default().to_owned(),
+        },
+        DataFusionError::ExecutionJoin(error) => Error::Aborted {
+            reason: error.to_string(),
+        },
+        DataFusionError::ArrowError(error, _) => Error::Invalid {
+            reason: strip_prefixes(&error.to_string()),
+        },
+        other => Error::Invalid {
+            reason: strip_prefixes(&other.strip_backtrace()),
+        },
     }
 }
 
@@ -93,9 +120,16 @@ const MESSAGE_PREFIXES: [&str; 9] = [
 /// Removes the prefixes of a message.
 fn strip_prefixes(text: &str) -> String {
     // The message is from a function that checks its own arguments.
-    let ours = text.split_once("user-defined coercion failed with: ").map(|(_, ours)| ours);
-    let mut text = ours.map_or(text, |ours| ours.split(". No function matches").next().unwrap_or(ours));
-    while let Some(rest) = MESSAGE_PREFIXES.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+    let ours = text
+        .split_once("user-defined coercion failed with: ")
+        .map(|(_, ours)| ours);
+    let mut text = ours.map_or(text, |ours| {
+        ours.split(". No function matches").next().unwrap_or(ours)
+    });
+    while let Some(rest) = MESSAGE_PREFIXES
+        .iter()
+        .find_map(|prefix| text.strip_prefix(prefix))
+    {
         text = rest;
     }
     match text.lines().next().unwrap_or_default() {
@@ -111,32 +145,61 @@ pub(crate) fn syntax_error(error: &DataFusionError) -> Error {
     let text = error.strip_backtrace();
     let inner = ["SQL error: ", "ParserError(", "TokenizerError("]
         .iter()
-        .fold(text.as_str(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
+        .fold(text.as_str(), |text, prefix| {
+            text.strip_prefix(prefix).unwrap_or(text)
+        });
     if inner.starts_with("RecursionLimitExceeded") {
-        return Error::Syntax { reason: "it is nested too deeply; simplify it or split it".to_owned() };
+        return Error::Syntax {
+            reason: "it is nested too deeply; simplify it or split it".to_owned(),
+        };
     }
-    let reason = inner.strip_suffix(')').filter(|_| inner.len() < text.len()).unwrap_or(inner).trim_matches('"');
-    Error::Syntax { reason: reason.replace("\\\"", "\"") }
+    let reason = inner
+        .strip_suffix(')')
+        .filter(|_| inner.len() < text.len())
+        .unwrap_or(inner)
+        .trim_matches('"');
+    Error::Syntax {
+        reason: reason.replace("\\\"", "\""),
+    }
 }
 
 fn schema_error(error: &SchemaError) -> Error {
     match error {
-        SchemaError::FieldNotFound { field, valid_fields } => {
+        SchemaError::FieldNotFound {
+            field,
+            valid_fields,
+        } => {
             let relation = field.relation.as_ref().map(ToString::to_string);
             unknown_column(field.name.as_str(), relation.as_deref(), valid_fields)
         }
         SchemaError::AmbiguousReference { field } => Error::Invalid {
-            reason: format!("the column {:?} is in more than one table; write table.column", field.name),
+            reason: format!(
+                "the column {:?} is in more than one table; write table.column",
+                field.name
+            ),
         },
-        other => Error::Invalid { reason: other.to_string() },
+        other => Error::Invalid {
+            reason: other.to_string(),
+        },
     }
 }
 
 fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error {
-    let tables: Vec<String> =
-        valid.iter().filter_map(|column| column.relation.as_ref().map(|table| table.table().to_owned())).collect();
-    let only = tables.first().filter(|first| tables.iter().all(|table| table == *first));
-    let table = relation.map(|relation| relation.trim_start_matches(TABLE_PREFIX).to_owned()).or_else(|| only.cloned());
+    let tables: Vec<String> = valid
+        .iter()
+        .filter_map(|column| {
+            column
+                .relation
+                .as_ref()
+                .map(|table| table.table().to_owned())
+        })
+        .collect();
+    let only = tables
+        .first()
+        .filter(|first| tables.iter().all(|table| table == *first));
+    let table = relation
+        .map(|relation| relation.trim_start_matches(TABLE_PREFIX).to_owned())
+        .or_else(|| only.cloned());
     let names: Vec<String> = valid.iter().map(|column| column.name.clone()).collect();
     Error::UnknownColumn {
         column: name.to_owned(),
@@ -146,42 +209,68 @@ fn unknown_column(name: &str, relation: Option<&str>, valid: &[Column]) -> Error
 }
 
 fn plan_error(reason: &str, context: &ErrorContext<'_>) -> Error {
-    let named = reason.strip_prefix("table '").and_then(|rest| rest.split_once("' not found"));
+    let named = reason
+        .strip_prefix("table '")
+        .and_then(|rest| rest.split_once("' not found"));
     let Some((table, _)) = named else {
-        let function = reason.strip_prefix("Invalid function '").and_then(|rest| rest.split_once('\''));
+        let function = reason
+            .strip_prefix("Invalid function '")
+            .and_then(|rest| rest.split_once('\''));
         let reason = function.map_or_else(
             || strip_prefixes(reason),
-            |(name, _)| format!("function {name:?} does not exist; SHOW FUNCTIONS lists all functions"),
+            |(name, _)| {
+                format!("function {name:?} does not exist; SHOW FUNCTIONS lists all functions")
+            },
         );
         return Error::Invalid { reason };
     };
-    let table = table.strip_prefix(TABLE_PREFIX).or_else(|| table.strip_prefix("millstream.")).unwrap_or(table);
+    let table = table
+        .strip_prefix(TABLE_PREFIX)
+        .or_else(|| table.strip_prefix("millstream."))
+        .unwrap_or(table);
     let table = table.trim_end_matches(crate::LATEST_SUFFIX);
-    Error::UnknownTable { table: table.to_owned(), hint: hint(table, &(context.tables)(), "topics") }
+    Error::UnknownTable {
+        table: table.to_owned(),
+        hint: hint(table, &(context.tables)(), "topics"),
+    }
 }
 
 /// Suggests existing names that are similar to `name`.
 fn hint(name: &str, candidates: &[String], what: &str) -> String {
-    if let Some(same) = candidates.iter().find(|candidate| candidate.eq_ignore_ascii_case(name)) {
-        return format!("did you mean {same:?}? A name with capital letters, dots or dashes needs double quotes");
+    if let Some(same) = candidates
+        .iter()
+        .find(|candidate| candidate.eq_ignore_ascii_case(name))
+    {
+        return format!(
+            "did you mean {same:?}? A name with capital letters, dots or dashes needs double quotes"
+        );
     }
     if candidates.is_empty() {
         return format!("there are no {what}");
     }
-    let mut ranked: Vec<(usize, &String)> =
-        candidates.iter().map(|candidate| (edit_distance(name, candidate), candidate)).collect();
+    let mut ranked: Vec<(usize, &String)> = candidates
+        .iter()
+        .map(|candidate| (edit_distance(name, candidate), candidate))
+        .collect();
     ranked.sort();
     ranked.dedup();
-    let shown: Vec<String> =
-        ranked.iter().take(CANDIDATES_MAX).map(|(_, candidate)| format!("{candidate:?}")).collect();
-    let more = if ranked.len() > CANDIDATES_MAX { ", ..." } else { "" };
+    let shown: Vec<String> = ranked
+        .iter()
+        .take(CANDIDATES_MAX)
+        .map(|(_, candidate)| format!("{candidate:?}"))
+        .collect();
+    let more = if ranked.len() > CANDIDATES_MAX {
+        ", ..."
+    } else {
+        ""
+    };
     format!("the {what} are: {}{more}", shown.join(", "))
 }
 
 /// Levenshtein distance of two names, ignoring case.
 fn edit_distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) =
-        (a.to_lowercase().chars().take(64).collect(), b.to_lowercase().chars().take(64).collect());
+    let a: Vec<char> = a.to_lowercase().chars().take(64).collect();
+    let b: Vec<char> = b.to_lowercase().chars().take(64).collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], i + 1);
@@ -200,17 +289,35 @@ mod tests {
 
     #[test]
     fn the_nearest_names_come_first() {
-        let names = ["carrier", "origin", "dest", "distance", "dep_delay", "arr_delay"].map(str::to_owned);
-        assert!(hint("dep_dely", &names, "columns").starts_with("the columns are: \"dep_delay\", \"arr_delay\""));
-        assert!(hint("departuretime", &["departureTime".to_owned()], "columns").contains("needs double quotes"));
+        let names = [
+            "carrier",
+            "origin",
+            "dest",
+            "distance",
+            "dep_delay",
+            "arr_delay",
+        ]
+        .map(str::to_owned);
+        assert!(
+            hint("dep_dely", &names, "columns")
+                .starts_with("the columns are: \"dep_delay\", \"arr_delay\"")
+        );
+        assert!(
+            hint("departuretime", &["departureTime".to_owned()], "columns")
+                .contains("needs double quotes")
+        );
         assert_eq!(hint("x", &[], "topics"), "there are no topics");
     }
 
     #[test]
     fn distance_counts_edits() {
-        for (a, b, expected) in
-            [("", "", 0), ("abc", "abc", 0), ("kitten", "sitting", 3), ("", "ab", 2), ("AB", "ab", 0)]
-        {
+        for (a, b, expected) in [
+            ("", "", 0),
+            ("abc", "abc", 0),
+            ("kitten", "sitting", 3),
+            ("", "ab", 2),
+            ("AB", "ab", 0),
+        ] {
             assert_eq!(edit_distance(a, b), expected, "{a} {b}");
         }
     }

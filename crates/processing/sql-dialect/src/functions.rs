@@ -1,4 +1,5 @@
-//! PostgreSQL's semantics for operators and functions for which DataFusion silently returns a different result.
+//! PostgreSQL's semantics for operators and functions for which DataFusion silently returns a
+//! different result.
 
 mod age;
 mod arithmetic;
@@ -43,9 +44,11 @@ const SCALAR_ALIASES: [(&str, &[&str]); 3] = [
 ];
 const AGGREGATE_ALIASES: [(&str, &[&str]); 2] = [("var", &["variance"]), ("bool_and", &["every"])];
 
-/// Registers the functions, operators and rewrites of this module. They replace those of DataFusion.
+/// Registers the functions, operators and rewrites of this module. They replace those of
+/// DataFusion.
 pub(crate) fn register(state: &mut SessionState) -> Result<()> {
-    // The first planner or rewrite that supports an expression wins, so these must precede those of the JSON functions.
+    // The first planner or rewrite that supports an expression wins, so these must precede those of
+    // the JSON functions.
     state.register_expr_planner(Arc::new(json_path::PathOperators))?;
     state.register_function_rewrite(Arc::new(postgres_semantics::PostgresSemantics))?;
     datafusion_functions_json::register_all(state)?;
@@ -53,8 +56,12 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(age::Age::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(modulo::Mod::new())))?;
     state.register_udf(Arc::new(ScalarUDF::new_from_impl(label::Label::new())))?;
-    state.register_udf(Arc::new(ScalarUDF::new_from_impl(time_zone::AtTimeZone::new())))?;
-    state.register_udf(Arc::new(ScalarUDF::new_from_impl(regular_expressions::RegexpMatch::new())))?;
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(
+        time_zone::AtTimeZone::new(),
+    )))?;
+    state.register_udf(Arc::new(ScalarUDF::new_from_impl(
+        regular_expressions::RegexpMatch::new(),
+    )))?;
     state.register_expr_planner(Arc::new(integer_operands::IntegerOperands))?;
     state.register_expr_planner(Arc::new(interval_product::IntervalProduct::new()))?;
     for function in json_values::JsonValues::all() {
@@ -64,7 +71,8 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
     for function in percentile::Percentile::all() {
         state.register_udaf(Arc::new(AggregateUDF::new_from_impl(function)))?;
     }
-    // These parse a type from a string without a limit of depth, so that one call could overflow the stack.
+    // These parse a type from a string without a limit of depth, so that one call could overflow
+    // the stack.
     for name in ["arrow_cast", "arrow_try_cast"] {
         state.deregister_udf(name)?;
     }
@@ -88,8 +96,8 @@ pub(crate) fn register(state: &mut SessionState) -> Result<()> {
 /// Maximum precision of `FLOAT(p)`, in bits, that has the type REAL.
 const REAL_BITS_MAX: u64 = 24;
 
-/// Maps PostgreSQL's types that DataFusion lacks or understands differently: JSON and JSONB are text, the input type of
-/// `->` and similar operators, and FLOAT is DOUBLE PRECISION.
+/// Maps PostgreSQL's types that DataFusion lacks or understands differently: JSON and JSONB are
+/// text, the input type of `->` and similar operators, and FLOAT is DOUBLE PRECISION.
 #[derive(Debug)]
 pub(crate) struct PostgresTypes;
 
@@ -97,7 +105,9 @@ impl TypePlanner for PostgresTypes {
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
         let data_type = match sql_type {
             SqlType::JSON | SqlType::JSONB => DataType::Utf8,
-            SqlType::Float(ExactNumberInfo::Precision(bits)) if *bits <= REAL_BITS_MAX => DataType::Float32,
+            SqlType::Float(ExactNumberInfo::Precision(bits)) if *bits <= REAL_BITS_MAX => {
+                DataType::Float32
+            }
             SqlType::Float(_) => DataType::Float64,
             _ => return Ok(None),
         };
@@ -110,12 +120,14 @@ mod tests {
     use super::*;
     use datafusion::execution::SessionStateBuilder;
 
-    /// Each query registers all functions again in random order, so an alias could bring back a replaced function.
+    /// Each query registers all functions again in random order, so an alias could bring back a
+    /// replaced function.
     #[test]
     fn no_alias_leads_to_a_replaced_function() {
         let mut state = SessionStateBuilder::new_with_default_features().build();
         register(&mut state).unwrap();
-        let (scalars, aggregates) = (state.scalar_functions(), state.aggregate_functions());
+        let scalars = state.scalar_functions();
+        let aggregates = state.aggregate_functions();
         for (alias, function) in scalars {
             assert!(*function == scalars[function.name()], "{alias}");
         }

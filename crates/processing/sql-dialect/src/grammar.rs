@@ -1,4 +1,5 @@
-//! PostgreSQL's dialect, minus the one rule that doubles the parser's work with every level of nested calls.
+//! PostgreSQL's dialect, minus the one rule that doubles the parser's work with every level of
+//! nested calls.
 
 use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
@@ -25,14 +26,20 @@ impl Dialect for Postgres {
         INNER.dialect()
     }
 
-    /// PostgreSQL allows an expression as the name of an argument, so the parser reads every argument twice, and those
-    /// in `f(f(f(1)))` eight times. The functions of this engine need only plain names, which the parser reads once.
+    /// PostgreSQL allows an expression as the name of an argument, so the parser reads every
+    /// argument twice, and those in `f(f(f(1)))` eight times. The functions of this engine need
+    /// only plain names, which the parser reads once.
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
     }
 
     /// The parser would read `a IS DISTINCT FROM b AND c` as `a IS DISTINCT FROM (b AND c)`.
-    fn parse_infix(&self, parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
+    fn parse_infix(
+        &self,
+        parser: &mut Parser<'_>,
+        left: &Expr,
+        precedence: u8,
+    ) -> Option<Result<Expr, ParserError>> {
         use Keyword::{DISTINCT, FROM, IS, NOT};
         let comparison = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             Expr::IsDistinctFrom
@@ -41,7 +48,11 @@ impl Dialect for Postgres {
         } else {
             return None;
         };
-        Some(parser.parse_subexpr(precedence).map(|right| comparison(Box::new(left.clone()), Box::new(right))))
+        Some(
+            parser
+                .parse_subexpr(precedence)
+                .map(|right| comparison(Box::new(left.clone()), Box::new(right))),
+        )
     }
 
     /// Allows `SELECT * EXCLUDE (a, b)`, as in DuckDB.

@@ -2,11 +2,11 @@
 
 /// Size limit of one statement.
 pub(crate) const STATEMENT_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of keywords and symbols in a statement, without its data. The stack of a compute thread must hold as
-/// many levels of the parser and the planner.
+/// Maximum number of keywords and symbols in a statement, without its data. The stack of a compute
+/// thread must hold as many levels of the parser and the planner.
 pub(crate) const TOKENS_MAX: usize = 10_000;
-/// Maximum number of operators and expressions in a plan, with a copy of a view for each use. The stack of a compute
-/// thread must hold as many levels of the optimizer and the executor.
+/// Maximum number of operators and expressions in a plan, with a copy of a view for each use. The
+/// stack of a compute thread must hold as many levels of the optimizer and the executor.
 pub(crate) const PLAN_NODES_MAX: usize = 10_000;
 /// Maximum nesting depth of the types of a result.
 pub(crate) const RESULT_DEPTH_MAX: usize = 128;
@@ -20,7 +20,8 @@ pub(crate) const SUBQUERY_DEPTH_MAX: usize = 8;
 pub(crate) const OPERATORS_MAX: usize = 1000;
 /// Maximum number of tables and subqueries after `FROM` or `JOIN` in a statement.
 pub(crate) const TABLES_MAX: usize = 256;
-/// Recursion limit of the parser. It exceeds [`NESTING_MAX`], because the parser can need several calls per level.
+/// Recursion limit of the parser. It exceeds [`NESTING_MAX`], because the parser can need several
+/// calls per level.
 pub(crate) const PARSER_DEPTH_MAX: usize = 150;
 /// Maximum nesting depth of a written type.
 pub(crate) const TYPE_DEPTH_MAX: usize = 32;

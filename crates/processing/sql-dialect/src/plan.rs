@@ -9,15 +9,27 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::parser::Statement;
 use std::sync::Arc;
 
-/// Builds a session with PostgreSQL's types and functions. `memory_bytes_max` is the memory limit of one query.
-pub fn build_session(builder: SessionStateBuilder, memory_bytes_max: usize) -> Result<SessionState> {
+/// Builds a session with PostgreSQL's types and functions. `memory_bytes_max` is the memory limit
+/// of one query.
+pub fn build_session(
+    builder: SessionStateBuilder,
+    memory_bytes_max: usize,
+) -> Result<SessionState> {
     let mut state = builder
         .with_type_planner(Arc::new(functions::PostgresTypes))
-        .with_analyzer_rule(Arc::new(BoundFunctions { bytes_max: memory_bytes_max }))
+        .with_analyzer_rule(Arc::new(BoundFunctions {
+            bytes_max: memory_bytes_max,
+        }))
         .build();
     functions::register(&mut state)?;
-    // The arguments of table functions are evaluated before any rule runs, so their functions must be wrapped here.
-    for function in state.scalar_functions().values().cloned().collect::<Vec<_>>() {
+    // The arguments of table functions are evaluated before any rule runs, so their functions must
+    // be wrapped here.
+    for function in state
+        .scalar_functions()
+        .values()
+        .cloned()
+        .collect::<Vec<_>>()
+    {
         state.register_udf(bounded(function, memory_bytes_max))?;
     }
     Ok(state)

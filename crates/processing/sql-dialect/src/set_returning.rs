@@ -1,17 +1,23 @@
 //! Replaces PostgreSQL's functions that return rows by `unnest` of a function that returns a list:
-//! `json_array_elements(x)` becomes `unnest(json_array_elements(x))`. DataFusion has no functions that return rows.
+//! `json_array_elements(x)` becomes `unnest(json_array_elements(x))`. DataFusion has no functions
+//! that return rows.
 
 use crate::Error;
 use crate::statement::unsupported;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, Select,
-    SelectItem, TableAlias, TableAliasColumnDef, TableFactor, TableFunctionArgs, VisitMut, VisitorMut,
+    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
+    ObjectName, Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor,
+    TableFunctionArgs, VisitMut, VisitorMut,
 };
 use std::ops::ControlFlow;
 
-const FUNCTIONS: [&str; 4] =
-    ["json_array_elements", "jsonb_array_elements", "json_array_elements_text", "jsonb_array_elements_text"];
+const FUNCTIONS: [&str; 4] = [
+    "json_array_elements",
+    "jsonb_array_elements",
+    "json_array_elements_text",
+    "jsonb_array_elements_text",
+];
 
 /// Rewrites a statement.
 ///
@@ -22,7 +28,10 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         Statement::Explain(explain) => rewrite(&mut explain.statement),
         Statement::Statement(sql) => match sql.visit(&mut Rewriter) {
             ControlFlow::Continue(()) => Ok(()),
-            ControlFlow::Break(name) => Err(unsupported(&format!("this argument of {name}"), "pass a plain value")),
+            ControlFlow::Break(name) => Err(unsupported(
+                &format!("this argument of {name}"),
+                "pass a plain value",
+            )),
         },
         _ => Ok(()),
     }
@@ -39,7 +48,10 @@ impl VisitorMut for Rewriter {
             if let SelectItem::UnnamedExpr(expr) = item
                 && let Some(name) = returns_rows(expr)
             {
-                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: Ident::new(name) };
+                *item = SelectItem::ExprWithAlias {
+                    expr: expr.clone(),
+                    alias: Ident::new(name),
+                };
             }
         }
         ControlFlow::Continue(())
@@ -55,11 +67,27 @@ impl VisitorMut for Rewriter {
 
     /// In FROM, all forms become `UNNEST`. Its column has the name of its alias, as in PostgreSQL.
     fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<String> {
-        if let TableFactor::Table { name, args: Some(TableFunctionArgs { args, .. }), alias, with_ordinality, .. }
-        | TableFactor::Function { name, args, alias, with_ordinality, .. } = table
+        if let TableFactor::Table {
+            name,
+            args: Some(TableFunctionArgs { args, .. }),
+            alias,
+            with_ordinality,
+            ..
+        }
+        | TableFactor::Function {
+            name,
+            args,
+            alias,
+            with_ordinality,
+            ..
+        } = table
             && let Some(array_exprs) = lists(name, args)?
         {
-            let column = Ident::new(if function_name(name).is_some() { "value" } else { "unnest" });
+            let column = Ident::new(if function_name(name).is_some() {
+                "value"
+            } else {
+                "unnest"
+            });
             let alias = alias.take().or_else(|| Some(alias_of(column)));
             let with_ordinality = *with_ordinality;
             *table = TableFactor::UNNEST {
@@ -70,12 +98,17 @@ impl VisitorMut for Rewriter {
                 with_ordinality,
             };
         }
-        if let TableFactor::UNNEST { alias, array_exprs, .. } = table
+        if let TableFactor::UNNEST {
+            alias, array_exprs, ..
+        } = table
             && array_exprs.len() == 1
         {
             let alias = alias.get_or_insert_with(|| alias_of(Ident::new("unnest")));
             if alias.columns.is_empty() {
-                alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+                alias.columns.push(TableAliasColumnDef {
+                    name: alias.name.clone(),
+                    data_type: None,
+                });
             }
         }
         ControlFlow::Continue(())
@@ -101,11 +134,18 @@ fn lists(name: &ObjectName, args: &[FunctionArg]) -> ControlFlow<String, Option<
 }
 
 const fn alias_of(name: Ident) -> TableAlias {
-    TableAlias { explicit: true, name, columns: Vec::new(), at: None }
+    TableAlias {
+        explicit: true,
+        name,
+        columns: Vec::new(),
+        at: None,
+    }
 }
 
 fn returns_rows(expr: &Expr) -> Option<String> {
-    let Expr::Function(call) = expr else { return None };
+    let Expr::Function(call) = expr else {
+        return None;
+    };
     function_name(&call.name)
 }
 
@@ -119,7 +159,12 @@ fn unnest(list: Expr) -> Expr {
 }
 
 pub(crate) fn call_with(name: &str, args: impl IntoIterator<Item = Expr>) -> Expr {
-    call(name, args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg))).collect())
+    call(
+        name,
+        args.into_iter()
+            .map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)))
+            .collect(),
+    )
 }
 
 fn call(name: &str, args: Vec<FunctionArg>) -> Expr {
@@ -127,7 +172,11 @@ fn call(name: &str, args: Vec<FunctionArg>) -> Expr {
         name: ObjectName::from(vec![Ident::new(name)]),
         uses_odbc_syntax: false,
         parameters: FunctionArguments::None,
-        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),
+        args: FunctionArguments::List(FunctionArgumentList {
+            duplicate_treatment: None,
+            args,
+            clauses: Vec::new(),
+        }),
         filter: None,
         null_treatment: None,
         over: None,

@@ -1,4 +1,5 @@
-//! Classifies and parses statements. A statement that is not supported is rejected with an explanation.
+//! Classifies and parses statements. A statement that is not supported is rejected with an
+//! explanation.
 
 use crate::complexity::{PositionedToken, check_depth, check_tables, split_statements, tokens};
 use crate::grammar::Postgres;
@@ -28,21 +29,37 @@ pub enum StatementKind {
 pub fn statement_kind(sql: &str) -> Result<StatementKind, Error> {
     let tokens = tokens(sql)?;
     let words = first_words(&tokens);
-    Ok(match words.iter().take(4).map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["create", "stream", ..] | ["create", "or", "replace", "stream"] => StatementKind::CreateStream,
-        ["create", "materialized", ..] | ["create", "or", "replace", "materialized"] => StatementKind::CreateStream,
-        ["drop", "stream" | "materialized", ..] => StatementKind::DropStream,
-        _ => StatementKind::Query,
-    })
+    Ok(
+        match words
+            .iter()
+            .take(4)
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
+            ["create", "stream", ..] | ["create", "or", "replace", "stream"] => {
+                StatementKind::CreateStream
+            }
+            ["create", "materialized", ..] | ["create", "or", "replace", "materialized"] => {
+                StatementKind::CreateStream
+            }
+            ["drop", "stream" | "materialized", ..] => StatementKind::DropStream,
+            _ => StatementKind::Query,
+        },
+    )
 }
 
 /// Returns the first words of a statement in lower case.
 pub fn first_words(tokens: &[PositionedToken]) -> Vec<String> {
-    let significant =
-        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    let significant = tokens
+        .iter()
+        .map(|positioned| &positioned.token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)));
     significant
         .map_while(|token| match token {
-            Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_ascii_lowercase()),
+            Token::Word(word) if word.quote_style.is_none() => {
+                Some(word.value.to_ascii_lowercase())
+            }
             _ => None,
         })
         .take(4)
@@ -51,7 +68,11 @@ pub fn first_words(tokens: &[PositionedToken]) -> Vec<String> {
 
 /// Normalizes an identifier as in PostgreSQL: quoted ones stay unchanged, others become lower case.
 pub fn identifier(value: &str, quoted: bool) -> String {
-    if quoted { value.replace("\"\"", "\"") } else { value.to_ascii_lowercase() }
+    if quoted {
+        value.replace("\"\"", "\"")
+    } else {
+        value.to_ascii_lowercase()
+    }
 }
 
 /// Parses one statement that returns rows. Call this on a thread with a large stack.
@@ -60,7 +81,11 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     let statement = match statements.as_slice() {
         [] => return Err(Error::Empty),
         [one] => one,
-        several => return Err(Error::MultipleStatements { count: several.len() }),
+        several => {
+            return Err(Error::MultipleStatements {
+                count: several.len(),
+            });
+        }
     };
     let tokens = tokens(statement)?;
     check_depth(&tokens)?;
@@ -78,7 +103,8 @@ pub fn parse_query(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// Parses the text after `AS` of a stream or materialized view. Call this on a thread with a large stack.
+/// Parses the text after `AS` of a stream or materialized view. Call this on a thread with a large
+/// stack.
 pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
     let tokens = tokens(sql)?;
     check_depth(&tokens)?;
@@ -88,12 +114,21 @@ pub fn parse_continuous_query(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many copies of a row.
+/// Rejects `EXCEPT ALL` and `INTERSECT ALL`, for which DataFusion returns too few or too many
+/// copies of a row.
 fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
-    let significant =
-        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)));
+    let significant = tokens
+        .iter()
+        .map(|positioned| &positioned.token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)));
     let keywords: Vec<Keyword> = significant
-        .map(|token| if let Token::Word(word) = token { word.keyword } else { Keyword::NoKeyword })
+        .map(|token| {
+            if let Token::Word(word) = token {
+                word.keyword
+            } else {
+                Keyword::NoKeyword
+            }
+        })
         .collect();
     let name = keywords.windows(2).find_map(|pair| match pair {
         [Keyword::EXCEPT, Keyword::ALL] => Some("EXCEPT"),
@@ -101,7 +136,9 @@ fn check_set_operations(tokens: &[PositionedToken]) -> Result<(), Error> {
         _ => None,
     });
     name.map_or(Ok(()), |name| {
-        let instead = format!("use {name} for distinct rows, and add row_number() to both sides to keep repeated ones");
+        let instead = format!(
+            "use {name} for distinct rows, and add row_number() to both sides to keep repeated ones"
+        );
         Err(unsupported(&format!("{name} ALL"), &instead))
     })
 }
@@ -121,8 +158,8 @@ fn parse(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after a quote would run
-/// without the checks of `complexity`.
+/// DataFusion pastes the names and patterns of `SHOW` into a query without escaping them. SQL after
+/// a quote would run without the checks of `complexity`.
 fn check_show(statement: &Statement, tokens: &[PositionedToken]) -> Result<(), Error> {
     let is_plain = |positioned: &PositionedToken| match &positioned.token {
         Token::Whitespace(_) => true,
@@ -131,8 +168,13 @@ fn check_show(statement: &Statement, tokens: &[PositionedToken]) -> Result<(), E
     };
     match statement {
         Statement::Explain(explain) => check_show(&explain.statement, tokens),
-        Statement::Statement(sql) if !matches!(sql.as_ref(), Sql::Query(_)) && !tokens.iter().all(is_plain) => {
-            Err(unsupported("a quote within a name or pattern of SHOW or DESCRIBE", "query information_schema"))
+        Statement::Statement(sql)
+            if !matches!(sql.as_ref(), Sql::Query(_)) && !tokens.iter().all(is_plain) =>
+        {
+            Err(unsupported(
+                "a quote within a name or pattern of SHOW or DESCRIBE",
+                "query information_schema",
+            ))
         }
         _ => Ok(()),
     }
@@ -142,12 +184,23 @@ fn check(statement: &Statement) -> Result<(), Error> {
     let sql = match statement {
         Statement::Explain(explain) => return check(&explain.statement),
         Statement::CopyTo(_) => {
-            return Err(unsupported("COPY TO", "ask for the rows with --output csv, or use an object-store connector"));
+            return Err(unsupported(
+                "COPY TO",
+                "ask for the rows with --output csv, or use an object-store connector",
+            ));
         }
         Statement::CreateExternalTable(_) => {
-            return Err(unsupported("CREATE EXTERNAL TABLE", "bring the data into a topic with a file connector"));
+            return Err(unsupported(
+                "CREATE EXTERNAL TABLE",
+                "bring the data into a topic with a file connector",
+            ));
         }
-        Statement::Reset(_) => return Err(unsupported("RESET", "settings are the node's: see millstream config")),
+        Statement::Reset(_) => {
+            return Err(unsupported(
+                "RESET",
+                "settings are the node's: see millstream config",
+            ));
+        }
         Statement::Statement(sql) => sql.as_ref(),
     };
     match sql {
@@ -170,15 +223,18 @@ fn check(statement: &Statement) -> Result<(), Error> {
             "CREATE TABLE in this form",
             "a topic is a table: CREATE TABLE name AS SELECT ... creates one",
         )),
-        Sql::CreateView(_) => {
-            Err(unsupported("CREATE VIEW in this form", "use CREATE VIEW name AS SELECT ..., or CREATE STREAM"))
-        }
-        Sql::Drop { .. } => {
-            Err(unsupported("DROP", "use DROP STREAM, DROP [MATERIALIZED] VIEW, or millstream topic delete"))
-        }
-        Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => {
-            Err(unsupported("a session setting", "settings are the node's: see millstream config"))
-        }
+        Sql::CreateView(_) => Err(unsupported(
+            "CREATE VIEW in this form",
+            "use CREATE VIEW name AS SELECT ..., or CREATE STREAM",
+        )),
+        Sql::Drop { .. } => Err(unsupported(
+            "DROP",
+            "use DROP STREAM, DROP [MATERIALIZED] VIEW, or millstream topic delete",
+        )),
+        Sql::Set(_) | Sql::Reset(_) | Sql::Use(_) => Err(unsupported(
+            "a session setting",
+            "settings are the node's: see millstream config",
+        )),
         other => {
             let text = other.to_string();
             let first: Vec<&str> = text.split_whitespace().take(2).collect();
@@ -192,7 +248,10 @@ fn check(statement: &Statement) -> Result<(), Error> {
 
 /// Creates the error for an unsupported feature, with its alternative.
 pub fn unsupported(what: &str, instead: &str) -> Error {
-    Error::Unsupported { what: what.to_owned(), instead: instead.to_owned() }
+    Error::Unsupported {
+        what: what.to_owned(),
+        instead: instead.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -203,7 +262,10 @@ mod tests {
     fn streams_are_distinguished_from_queries() {
         for (sql, kind) in [
             ("create  stream s as select 1", StatementKind::CreateStream),
-            ("-- note\nCREATE OR REPLACE STREAM s AS SELECT 1", StatementKind::CreateStream),
+            (
+                "-- note\nCREATE OR REPLACE STREAM s AS SELECT 1",
+                StatementKind::CreateStream,
+            ),
             ("drop stream s", StatementKind::DropStream),
             ("SELECT 'create stream'", StatementKind::Query),
             ("create table t(a int)", StatementKind::Query),
@@ -223,26 +285,46 @@ mod tests {
             ("CREATE VIEW v AS SELECT 1", "CREATE STREAM"),
             ("DROP TABLE t", "DROP STREAM"),
             ("COPY t TO 'file.csv'", "--output csv"),
-            ("CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'", "file connector"),
+            (
+                "CREATE EXTERNAL TABLE t STORED AS CSV LOCATION '/etc/passwd'",
+                "file connector",
+            ),
             ("EXPLAIN INSERT INTO t VALUES (1)", "produce"),
             ("SHOW FUNCTIONS LIKE 'a'' OR ''a'' = ''a'", "a quote within"),
-            ("SHOW COLUMNS FROM \"a' OR 'a' = 'a\".information_schema.tables", "a quote within"),
-            ("SHOW datafusion.runtime.\"a' OR 'a' = 'a\"", "a quote within"),
+            (
+                "SHOW COLUMNS FROM \"a' OR 'a' = 'a\".information_schema.tables",
+                "a quote within",
+            ),
+            (
+                "SHOW datafusion.runtime.\"a' OR 'a' = 'a\"",
+                "a quote within",
+            ),
             ("SET a = 1", "settings are the node's"),
             ("GRANT SELECT ON t TO u", "GRANT"),
-            ("SELECT 1 EXCEPT ALL SELECT 1", "use EXCEPT for distinct rows"),
+            (
+                "SELECT 1 EXCEPT ALL SELECT 1",
+                "use EXCEPT for distinct rows",
+            ),
             ("SELECT 1 INTERSECT /* */ ALL SELECT 1", "row_number()"),
             ("CREATE STREAM s AS SELECT 1", "a separate statement"),
         ] {
             let error = parse_query(sql).expect_err(sql);
             assert!(error.to_string().contains(words), "{sql}: {error}");
-            assert!(matches!(error, Error::Unsupported { .. }), "{sql}: {error:?}");
+            assert!(
+                matches!(error, Error::Unsupported { .. }),
+                "{sql}: {error:?}"
+            );
         }
     }
 
     #[test]
     fn lists_of_tables_are_bounded() {
-        let joined = |count: usize| parse_query(&format!("EXPLAIN SELECT 1 FROM t{}", ", t".repeat(count - 1)));
+        let joined = |count: usize| {
+            parse_query(&format!(
+                "EXPLAIN SELECT 1 FROM t{}",
+                ", t".repeat(count - 1)
+            ))
+        };
         assert!(joined(256).is_ok());
         assert!(matches!(joined(257), Err(Error::TooComplex { .. })));
     }
@@ -263,7 +345,10 @@ mod tests {
             assert!(parse_query(sql).is_ok(), "{sql}: {:?}", parse_query(sql));
         }
         assert_eq!(parse_query(" ; "), Err(Error::Empty));
-        assert_eq!(parse_query("SELECT 1; SELECT 2"), Err(Error::MultipleStatements { count: 2 }));
+        assert_eq!(
+            parse_query("SELECT 1; SELECT 2"),
+            Err(Error::MultipleStatements { count: 2 })
+        );
         assert!(matches!(parse_query("SELEC 1"), Err(Error::Syntax { .. })));
     }
 }

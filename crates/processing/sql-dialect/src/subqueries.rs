@@ -1,5 +1,6 @@
-//! Rewrites subqueries that DataFusion runs wrongly or not at all. Its `IN (SELECT ...)` is false where it must be null,
-//! which gives extra rows below a NOT, and it has no `EXISTS` in a SELECT list.
+//! Rewrites subqueries that DataFusion runs wrongly or not at all. Its `IN (SELECT ...)` is false
+//! where it must be null, which gives extra rows below a NOT, and it has no `EXISTS` in a SELECT
+//! list.
 
 mod correlated;
 mod derived;
@@ -10,7 +11,9 @@ use datafusion::functions_aggregate::expr_fn::count;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, lit, when};
+use datafusion::logical_expr::{
+    Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, lit, when,
+};
 use std::sync::Arc;
 
 pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -25,7 +28,9 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
                 return Ok(Transformed::no(expr));
             }
             let name = NamePreserver::new_for_projection().save(&expr);
-            Ok(expr.transform_up(exists_by_count)?.update_data(|expr| name.restore(expr)))
+            Ok(expr
+                .transform_up(exists_by_count)?
+                .update_data(|expr| name.restore(expr)))
         }),
         _ => Ok(Transformed::no(node)),
     });
@@ -33,26 +38,37 @@ pub(crate) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 fn exists_by_count(expr: Expr) -> Result<Transformed<Expr>> {
-    let Expr::Exists(Exists { subquery, negated }) = &expr else { return Ok(Transformed::no(expr)) };
+    let Expr::Exists(Exists { subquery, negated }) = &expr else {
+        return Ok(Transformed::no(expr));
+    };
     let rows = count_in(subquery, lit(1))?;
-    Ok(Transformed::yes(if *negated { rows.eq(lit(0)) } else { rows.gt(lit(0)) }))
+    Ok(Transformed::yes(if *negated {
+        rows.eq(lit(0))
+    } else {
+        rows.gt(lit(0))
+    }))
 }
 
-/// Rewrites an expression for which null and false have the same effect. An uncorrelated `NOT IN` that every row must
-/// pass (`is_required`) stays, because DataFusion's join for it handles nulls.
+/// Rewrites an expression for which null and false have the same effect. An uncorrelated `NOT IN`
+/// that every row must pass (`is_required`) stays, because DataFusion's join for it handles nulls.
 fn condition(expr: Expr, is_required: bool, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match &expr {
         Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
             let is_required = is_required && binary.op == Operator::And;
             expr.map_children(|side| condition(side, is_required, schema))
         }
-        Expr::InSubquery(test) if !test.negated || (is_required && test.subquery.outer_ref_columns.is_empty()) => {
+        Expr::InSubquery(test)
+            if !test.negated || (is_required && test.subquery.outer_ref_columns.is_empty()) =>
+        {
             Ok(Transformed::no(expr))
         }
         _ => expr.transform_up(|inner| match inner {
             Expr::InSubquery(test) if can_be_null(&test, schema) => {
                 let negated = test.negated;
-                let found = three_valued_in(InSubquery { negated: false, ..test })?;
+                let found = three_valued_in(InSubquery {
+                    negated: false,
+                    ..test
+                })?;
                 Ok(Transformed::yes(if negated { !found } else { found }))
             }
             other => Ok(Transformed::no(other)),
@@ -61,7 +77,9 @@ fn condition(expr: Expr, is_required: bool, schema: &DFSchema) -> Result<Transfo
 }
 
 fn can_be_null(test: &InSubquery, schema: &DFSchema) -> bool {
-    let [field] = &test.subquery.subquery.schema().fields()[..] else { return false };
+    let [field] = &test.subquery.subquery.schema().fields()[..] else {
+        return false;
+    };
     field.is_nullable() || test.expr.nullable(schema).unwrap_or(true)
 }
 
@@ -79,12 +97,18 @@ fn three_valued_in(test: InSubquery) -> Result<Expr> {
     let column = Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
     let comparable = when(expr.is_null(), lit(0_i64)).otherwise(count_in(&subquery, column)?)?;
     when(Expr::InSubquery(test), lit(true))
-        .when(count_in(&subquery, lit(1))?.gt(comparable), lit(ScalarValue::Boolean(None)))
+        .when(
+            count_in(&subquery, lit(1))?.gt(comparable),
+            lit(ScalarValue::Boolean(None)),
+        )
         .otherwise(lit(false))
 }
 
 fn count_in(subquery: &Subquery, counted: Expr) -> Result<Expr> {
-    let plan = LogicalPlanBuilder::from(subquery.subquery.clone()).aggregate(Vec::<Expr>::new(), [count(counted)])?;
+    let plan = LogicalPlanBuilder::from(subquery.subquery.clone())
+        .aggregate(Vec::<Expr>::new(), [count(counted)])?;
     let columns = plan.schema().columns().into_iter().map(Expr::Column);
-    Ok(Expr::ScalarSubquery(subquery.with_plan(Arc::new(plan.project(columns)?.build()?))))
+    Ok(Expr::ScalarSubquery(
+        subquery.with_plan(Arc::new(plan.project(columns)?.build()?)),
+    ))
 }

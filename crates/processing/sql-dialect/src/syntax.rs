@@ -1,4 +1,5 @@
-//! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands differently.
+//! Rewrites or refuses PostgreSQL's syntax that DataFusion lacks, ignores, or understands
+//! differently.
 
 mod calls;
 pub(crate) mod latest;
@@ -13,9 +14,9 @@ use crate::set_returning::call_with;
 use crate::statement::{identifier, unsupported};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, LimitClause,
-    OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, VisitorMut,
-    visit_expressions,
+    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, LimitClause, OrderByKind, Query, Select, SetExpr, TableAliasColumnDef, TableFactor,
+    Value, Visit, VisitMut, VisitorMut, visit_expressions,
 };
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -28,7 +29,9 @@ pub(crate) fn rewrite(statement: &mut Statement) -> Result<(), Error> {
         _ => return Ok(()),
     };
     let columns = column_names(&*sql);
-    VisitMut::visit(sql, &mut Rewriter { columns }).break_value().map_or(Ok(()), Err)
+    VisitMut::visit(sql, &mut Rewriter { columns })
+        .break_value()
+        .map_or(Ok(()), Err)
 }
 
 /// Returns the names that a part of a statement uses as columns.
@@ -59,24 +62,38 @@ impl VisitorMut for Rewriter {
 
     /// `FETCH FIRST n ROWS ONLY` is `LIMIT n`. DataFusion refuses the other forms.
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
-        let unlimited = || LimitClause::LimitOffset { limit: None, offset: None, limit_by: Vec::new() };
-        if query.fetch.as_ref().is_some_and(|fetch| !fetch.with_ties && !fetch.percent)
-            && let LimitClause::LimitOffset { limit: limit @ None, .. } =
-                query.limit_clause.get_or_insert_with(unlimited)
+        let unlimited = || LimitClause::LimitOffset {
+            limit: None,
+            offset: None,
+            limit_by: Vec::new(),
+        };
+        if query
+            .fetch
+            .as_ref()
+            .is_some_and(|fetch| !fetch.with_ties && !fetch.percent)
+            && let LimitClause::LimitOffset {
+                limit: limit @ None,
+                ..
+            } = query.limit_clause.get_or_insert_with(unlimited)
         {
             let one = || Expr::value(Value::Number("1".to_owned(), false));
-            *limit = query.fetch.take().map(|fetch| fetch.quantity.unwrap_or_else(one));
+            *limit = query
+                .fetch
+                .take()
+                .map(|fetch| fetch.quantity.unwrap_or_else(one));
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
         if let SetExpr::Select(select) = query.body.as_ref()
-            && let Some(OrderByKind::Expressions(keys)) = query.order_by.as_mut().map(|order| &mut order.kind)
+            && let Some(OrderByKind::Expressions(keys)) =
+                query.order_by.as_mut().map(|order| &mut order.kind)
         {
             named_windows::resolve(keys, &select.named_window)?;
             let hidden = sort_keys::hidden_columns(select);
-            keys.iter_mut().try_for_each(|key| sort_keys::rewrite(&mut key.expr, select, &hidden))?;
+            keys.iter_mut()
+                .try_for_each(|key| sort_keys::rewrite(&mut key.expr, select, &hidden))?;
         }
         using::rewrite(query).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
@@ -87,34 +104,71 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Error> {
-        if let TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } = table {
-            return ControlFlow::Break(unsupported("TABLESAMPLE", "use a filter such as WHERE _offset % 10 = 0"));
+        if let TableFactor::Table {
+            sample: Some(_), ..
+        }
+        | TableFactor::Derived {
+            sample: Some(_), ..
+        } = table
+        {
+            return ControlFlow::Break(unsupported(
+                "TABLESAMPLE",
+                "use a filter such as WHERE _offset % 10 = 0",
+            ));
         }
         // The alias of a series also names its column, which is `value` otherwise.
-        if let TableFactor::Table { name, args: Some(_), alias: Some(alias), .. } = table
+        if let TableFactor::Table {
+            name,
+            args: Some(_),
+            alias: Some(alias),
+            ..
+        } = table
             && name.to_string().eq_ignore_ascii_case("generate_series")
             && alias.columns.is_empty()
             && self.columns.contains(&normalized(&alias.name))
         {
-            alias.columns.push(TableAliasColumnDef { name: alias.name.clone(), data_type: None });
+            alias.columns.push(TableAliasColumnDef {
+                name: alias.name.clone(),
+                data_type: None,
+            });
         }
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         match expr {
-            Expr::AtTimeZone { timestamp, time_zone } => {
+            Expr::AtTimeZone {
+                timestamp,
+                time_zone,
+            } => {
                 *expr = call_with("timezone", [*time_zone.clone(), *timestamp.clone()]);
             }
-            Expr::Cast { expr, data_type: DataType::Numeric(_) | DataType::Decimal(_), .. } => keep_digits(expr),
-            Expr::Cast { expr, data_type, .. } => convert_literal(expr, data_type),
+            Expr::Cast {
+                expr,
+                data_type: DataType::Numeric(_) | DataType::Decimal(_),
+                ..
+            } => keep_digits(expr),
+            Expr::Cast {
+                expr, data_type, ..
+            } => convert_literal(expr, data_type),
             Expr::Interval(interval) if interval.leading_field.is_none() => {
-                convert_literal(&mut interval.value, &DataType::Interval { fields: None, precision: None });
+                convert_literal(
+                    &mut interval.value,
+                    &DataType::Interval {
+                        fields: None,
+                        precision: None,
+                    },
+                );
             }
-            Expr::BinaryOp { left, op: BinaryOperator::StringConcat, right }
-                if is_json_cast(left) || is_json_cast(right) =>
-            {
-                return ControlFlow::Break(unsupported("|| on JSON", "select the members with -> and ->>"));
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::StringConcat,
+                right,
+            } if is_json_cast(left) || is_json_cast(right) => {
+                return ControlFlow::Break(unsupported(
+                    "|| on JSON",
+                    "select the members with -> and ->>",
+                ));
             }
             Expr::Function(call) if has_row_argument(call) => {
                 return ControlFlow::Break(unsupported(
@@ -139,7 +193,11 @@ impl VisitorMut for Rewriter {
 
 /// Turns a literal with a fraction into text, because DataFusion would read it as a float.
 fn keep_digits(expr: &mut Expr) {
-    let unsigned = if let Expr::UnaryOp { expr, .. } = &*expr { expr.as_ref() } else { &*expr };
+    let unsigned = if let Expr::UnaryOp { expr, .. } = &*expr {
+        expr.as_ref()
+    } else {
+        &*expr
+    };
     if let Expr::Value(literal) = unsigned
         && matches!(&literal.value, Value::Number(digits, _) if digits.contains('.') && !digits.contains(['e', 'E', '_']))
     {
@@ -147,29 +205,43 @@ fn keep_digits(expr: &mut Expr) {
     }
 }
 
-/// Reads a literal as PostgreSQL does: an interval without a unit has seconds, not months, and `\x` starts hexadecimal bytes.
+/// Reads a literal as PostgreSQL does: an interval without a unit has seconds, not months, and `\x`
+/// starts hexadecimal bytes.
 fn convert_literal(literal: &mut Expr, to: &DataType) {
-    let Some(text) = string_of(literal) else { return };
+    let Some(text) = string_of(literal) else {
+        return;
+    };
     match (to, text.strip_prefix("\\x")) {
         (DataType::Interval { fields: None, .. }, _) if text.trim().parse::<f64>().is_ok() => {
             *literal = string(&format!("{text} seconds"));
         }
-        (DataType::Bytea, Some(digits)) => *literal = Expr::value(Value::HexStringLiteral(digits.to_owned())),
+        (DataType::Bytea, Some(digits)) => {
+            *literal = Expr::value(Value::HexStringLiteral(digits.to_owned()))
+        }
         _ => {}
     }
 }
 
 fn is_json_cast(expr: &Expr) -> bool {
-    matches!(expr, Expr::Cast { data_type: DataType::JSON | DataType::JSONB, .. })
+    matches!(
+        expr,
+        Expr::Cast {
+            data_type: DataType::JSON | DataType::JSONB,
+            ..
+        }
+    )
 }
 
 fn has_row_argument(call: &Function) -> bool {
-    let FunctionArguments::List(list) = &call.args else { return false };
+    let FunctionArguments::List(list) = &call.args else {
+        return false;
+    };
     list.args.iter().any(|arg| {
         matches!(
             arg,
             FunctionArg::Unnamed(
-                FunctionArgExpr::QualifiedWildcard(_) | FunctionArgExpr::Expr(Expr::QualifiedWildcard(..))
+                FunctionArgExpr::QualifiedWildcard(_)
+                    | FunctionArgExpr::Expr(Expr::QualifiedWildcard(..))
             )
         )
     })
@@ -177,7 +249,9 @@ fn has_row_argument(call: &Function) -> bool {
 
 /// Returns the arguments of a call, unless one has a name or is a wildcard.
 fn plain_arguments(call: &Function) -> Option<Vec<&Expr>> {
-    let FunctionArguments::List(list) = &call.args else { return None };
+    let FunctionArguments::List(list) = &call.args else {
+        return None;
+    };
     let args = list.args.iter().map(|arg| match arg {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)) => Some(arg),
         _ => None,
@@ -190,7 +264,9 @@ fn string(text: &str) -> Expr {
 }
 
 fn string_of(expr: &Expr) -> Option<&str> {
-    let Expr::Value(literal) = expr else { return None };
+    let Expr::Value(literal) = expr else {
+        return None;
+    };
     match &literal.value {
         Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Some(text),
         _ => None,

@@ -1,5 +1,5 @@
-//! Catalog of one query. Every topic is a table in the schema `public`, records that do not match its schema are in
-//! `"topic$quarantine"`, and the schema `system` describes the node.
+//! Catalog of one query. Every topic is a table in the schema `public`, records that do not match
+//! its schema are in `"topic$quarantine"`, and the schema `system` describes the node.
 
 use crate::query::Context;
 use crate::system::SystemSchema;
@@ -44,7 +44,8 @@ struct PublicSchema(Arc<Context>);
 impl PublicSchema {
     fn split(name: &str) -> (&str, Rows) {
         let name = name.strip_suffix(LATEST_SUFFIX).unwrap_or(name);
-        name.strip_suffix(QUARANTINE_SUFFIX).map_or((name, Rows::Valid), |topic| (topic, Rows::Quarantined))
+        name.strip_suffix(QUARANTINE_SUFFIX)
+            .map_or((name, Rows::Valid), |topic| (topic, Rows::Quarantined))
     }
 }
 
@@ -56,13 +57,23 @@ impl SchemaProvider for PublicSchema {
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
         let (topic, rows) = Self::split(name);
-        let Some(view) = self.0.log.topic(topic) else { return Ok(None) };
+        let Some(view) = self.0.log.topic(topic) else {
+            return Ok(None);
+        };
         if let Some(spec) = self.0.materialized.spec(name) {
             return Ok(Some(Arc::new(ViewTable::new(self.0.clone(), view, spec)?)));
         }
         let layout = Arc::new(Layout::of(topic, rows, self.0.schemas.as_ref())?);
-        let table = TopicTable { context: self.0.clone(), topic: view, layout };
-        Ok(Some(if name.ends_with(LATEST_SUFFIX) { Arc::new(LatestTable { table }) } else { Arc::new(table) }))
+        let table = TopicTable {
+            context: self.0.clone(),
+            topic: view,
+            layout,
+        };
+        Ok(Some(if name.ends_with(LATEST_SUFFIX) {
+            Arc::new(LatestTable { table })
+        } else {
+            Arc::new(table)
+        }))
     }
 
     fn table_exist(&self, name: &str) -> bool {

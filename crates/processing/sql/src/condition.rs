@@ -1,5 +1,5 @@
-//! A condition over the records of one topic, such as `amount > 100`. It has the semantics of `WHERE` and serves
-//! readers that do not run a query.
+//! A condition over the records of one topic, such as `amount > 100`. It has the semantics of
+//! `WHERE` and serves readers that do not run a query.
 
 use crate::query::Context;
 use crate::topic::layout::{Layout, Rows};
@@ -44,7 +44,8 @@ struct Program {
 pub struct Matches {
     /// Indexes of these records in the input, in order.
     pub rows: Vec<u32>,
-    /// Number of records that do not match the topic's schema, so that no condition is true for them.
+    /// Number of records that do not match the topic's schema, so that no condition is true for
+    /// them.
     pub unfit: usize,
 }
 
@@ -53,13 +54,27 @@ impl Engine {
     ///
     /// # Errors
     /// The text is not a condition, or refers to an unknown column.
-    pub fn condition<'a>(&'a self, topic: &'a str, text: &'a str) -> BoxFuture<'a, Result<Condition, Error>> {
+    pub fn condition<'a>(
+        &'a self,
+        topic: &'a str,
+        text: &'a str,
+    ) -> BoxFuture<'a, Result<Condition, Error>> {
         Box::pin(async move {
             let context = self.context();
-            let (state, topic, text) = (self.session(&context)?, topic.to_owned(), text.to_owned());
-            let compiled = self.runtime().compute.run(async move { compile(state, &context, &topic, &text) });
-            let program = compiled.await.map_err(|error| Error::Aborted { reason: error.to_string() })??;
-            Ok(Condition { program: Arc::new(program), compute: self.runtime().compute.clone() })
+            let state = self.session(&context)?;
+            let topic = topic.to_owned();
+            let text = text.to_owned();
+            let compiled = self
+                .runtime()
+                .compute
+                .run(async move { compile(state, &context, &topic, &text) });
+            let program = compiled.await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })??;
+            Ok(Condition {
+                program: Arc::new(program),
+                compute: self.runtime().compute.clone(),
+            })
         })
     }
 }
@@ -71,26 +86,51 @@ impl Condition {
     /// The condition fails on a record, for example by a division by zero.
     pub async fn matches(&self, partition: i32, records: Arc<Columns>) -> Result<Matches, Error> {
         let program = self.program.clone();
-        let run = self.compute.run(async move { program.run(partition, &records) });
-        run.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
+        let run = self
+            .compute
+            .run(async move { program.run(partition, &records) });
+        run.await.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })?
     }
 }
 
-fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> Result<Program, Error> {
+fn compile(
+    state: SessionState,
+    context: &Context,
+    topic: &str,
+    text: &str,
+) -> Result<Program, Error> {
     let tokens = tokens(text)?;
     check_depth(&tokens)?;
-    if tokens.iter().any(|one| matches!(&one.token, Token::Word(word) if word.keyword == Keyword::SELECT)) {
-        return Err(unsupported("a query within a condition on records", "write the whole query with millstream sql"));
+    if tokens
+        .iter()
+        .any(|one| matches!(&one.token, Token::Word(word) if word.keyword == Keyword::SELECT))
+    {
+        return Err(unsupported(
+            "a query within a condition on records",
+            "write the whole query with millstream sql",
+        ));
     }
     let layout = Layout::of(topic, Rows::Valid, context.schemas.as_ref())?;
     let explain = |error: DataFusionError| context.explain(error);
-    let named = |schema: &SchemaRef| DFSchema::try_from_qualified_schema(topic, schema).map_err(explain);
+    let named =
+        |schema: &SchemaRef| DFSchema::try_from_qualified_schema(topic, schema).map_err(explain);
     let table = named(&layout.schema)?;
-    let condition = state.create_logical_expr(text, &table).map_err(|error| add_field_hint(explain(error), &layout))?;
-    let has_aggregate = |one: &Expr| matches!(one, Expr::AggregateFunction(_) | Expr::WindowFunction(_));
-    if condition.exists(|one| Ok(has_aggregate(one))).map_err(explain)? {
+    let condition = state
+        .create_logical_expr(text, &table)
+        .map_err(|error| add_field_hint(explain(error), &layout))?;
+    let has_aggregate =
+        |one: &Expr| matches!(one, Expr::AggregateFunction(_) | Expr::WindowFunction(_));
+    if condition
+        .exists(|one| Ok(has_aggregate(one)))
+        .map_err(explain)?
+    {
         let what = "an aggregate such as count in a condition on records";
-        return Err(unsupported(what, "write the whole query with millstream sql"));
+        return Err(unsupported(
+            what,
+            "write the whole query with millstream sql",
+        ));
     }
     let mut projection: Vec<usize> = condition
         .column_refs()
@@ -99,21 +139,37 @@ fn compile(state: SessionState, context: &Context, topic: &str, text: &str) -> R
         .collect::<Result<_, _>>()
         .map_err(explain)?;
     projection.sort_unstable();
-    let fields: Vec<_> = projection.iter().map(|index| layout.schema.fields()[*index].clone()).collect();
+    let fields: Vec<_> = projection
+        .iter()
+        .map(|index| layout.schema.fields()[*index].clone())
+        .collect();
     let narrow = named(&Arc::new(Schema::new(fields)))?;
     let condition = apply_rewrites(&state, condition, &narrow).map_err(explain)?;
     let condition = simplify(&state, condition, &narrow).map_err(explain)?;
     let kind = condition.get_type(&narrow).map_err(explain)?;
     if !matches!(kind, DataType::Boolean | DataType::Null) {
-        let reason = format!("{text:?} is not a condition: its type is {kind}; expected a boolean, as in amount > 100");
+        let reason = format!(
+            "{text:?} is not a condition: its type is {kind}; expected a boolean, as in amount > 100"
+        );
         return Err(Error::Invalid { reason });
     }
-    let predicate = state.create_physical_expr(condition, &narrow).map_err(explain)?;
-    Ok(Program { layout, projection, predicate, schemas: context.schemas.clone() })
+    let predicate = state
+        .create_physical_expr(condition, &narrow)
+        .map_err(explain)?;
+    Ok(Program {
+        layout,
+        projection,
+        predicate,
+        schemas: context.schemas.clone(),
+    })
 }
 
 /// Coerces the types of a condition, and evaluates its constants.
-fn simplify(state: &SessionState, condition: Expr, schema: &DFSchema) -> Result<Expr, DataFusionError> {
+fn simplify(
+    state: &SessionState,
+    condition: Expr,
+    schema: &DFSchema,
+) -> Result<Expr, DataFusionError> {
     let simplifier = ExprSimplifier::new(
         SimplifyContext::builder()
             .with_schema(Arc::new(schema.clone()))
@@ -125,9 +181,15 @@ fn simplify(state: &SessionState, condition: Expr, schema: &DFSchema) -> Result<
 }
 
 /// Applies the rewrites that give a query PostgreSQL's semantics. They precede type coercion.
-fn apply_rewrites(state: &SessionState, mut condition: Expr, schema: &DFSchema) -> Result<Expr, DataFusionError> {
+fn apply_rewrites(
+    state: &SessionState,
+    mut condition: Expr,
+    schema: &DFSchema,
+) -> Result<Expr, DataFusionError> {
     for rewrite in state.analyzer().function_rewrites() {
-        condition = condition.transform_up(|one| rewrite.rewrite(one, schema, state.config_options()))?.data;
+        condition = condition
+            .transform_up(|one| rewrite.rewrite(one, schema, state.config_options()))?
+            .data;
     }
     Ok(condition)
 }
@@ -140,7 +202,11 @@ fn add_field_hint(error: Error, layout: &Layout) -> Error {
                 "the topic has no schema, so that its fields are in _value: write _value->>'{column}' for text, or \
                  (_value->>'{column}')::double for a number"
             );
-            Error::UnknownColumn { column, place, hint }
+            Error::UnknownColumn {
+                column,
+                place,
+                hint,
+            }
         }
         other => other,
     }
@@ -148,23 +214,31 @@ fn add_field_hint(error: Error, layout: &Layout) -> Error {
 
 impl Program {
     fn run(&self, partition: i32, records: &Columns) -> Result<Matches, Error> {
-        let converted = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone()).build(
-            records,
-            partition,
-            &Scope::ALL,
-        )?;
-        let failed = |error: DataFusionError| Error::Invalid { reason: error.strip_backtrace() };
+        let converted = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone())
+            .build(records, partition, &Scope::ALL)?;
+        let failed = |error: DataFusionError| Error::Invalid {
+            reason: error.strip_backtrace(),
+        };
         let count = converted.batch.num_rows();
-        let results =
-            self.predicate.evaluate(&converted.batch).and_then(|value| value.into_array(count)).map_err(failed)?;
+        let results = self
+            .predicate
+            .evaluate(&converted.batch)
+            .and_then(|value| value.into_array(count))
+            .map_err(failed)?;
         let Some(results) = results.as_boolean_opt() else {
-            return Ok(Matches { rows: Vec::new(), unfit: converted.bad.len() });
+            return Ok(Matches {
+                rows: Vec::new(),
+                unfit: converted.bad.len(),
+            });
         };
         let is_met = |row: &usize| results.is_valid(*row) && results.value(*row);
         let index = |row: usize| match &converted.records {
             Some(records) => records.get(row).copied(),
             None => u32::try_from(row).ok(),
         };
-        Ok(Matches { rows: (0..count).filter(is_met).filter_map(index).collect(), unfit: converted.bad.len() })
+        Ok(Matches {
+            rows: (0..count).filter(is_met).filter_map(index).collect(),
+            unfit: converted.bad.len(),
+        })
     }
 }

@@ -12,13 +12,13 @@ pub(crate) struct Counters {
     bytes_read: AtomicU64,
     batches_skipped: AtomicU64,
     rows_returned: AtomicU64,
-    /// Maximum number of skipped records in a single scan, by topic and partition. A self-join scans a partition twice
-    /// and skips the same records.
+    /// Maximum number of skipped records in a single scan, by topic and partition. A self-join
+    /// scans a partition twice and skips the same records.
     left_out: Mutex<BTreeMap<(String, i32), u64>>,
 }
 
-/// Number of records that a query skipped because they do not match the schema of their topic. The table
-/// `"topic$quarantine"` contains them.
+/// Number of records that a query skipped because they do not match the schema of their topic. The
+/// table `"topic$quarantine"` contains them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
     pub topic: String,
@@ -30,7 +30,8 @@ pub struct LeftOut {
 pub struct Stats {
     /// Number of rows read from topics.
     pub rows_read: u64,
-    /// Number of skipped records that do not match the schema of their topic. They are in `"topic$quarantine"`.
+    /// Number of skipped records that do not match the schema of their topic. They are in
+    /// `"topic$quarantine"`.
     pub bad_rows: u64,
     /// Bytes read from the log.
     pub bytes_read: u64,
@@ -61,7 +62,10 @@ impl Counters {
         for ((topic, _), records) in self.left_out.lock().iter() {
             match topics.last_mut().filter(|last| last.topic == *topic) {
                 Some(last) => last.records += records,
-                None => topics.push(LeftOut { topic: topic.clone(), records: *records }),
+                None => topics.push(LeftOut {
+                    topic: topic.clone(),
+                    records: *records,
+                }),
             }
         }
         topics

@@ -1,7 +1,8 @@
 //! Incremental evaluation of queries: the engine of materialized views. It has no I/O and no clock.
 //!
-//! [`compile`] converts a logical plan to a graph of operators. Operators exchange rows with weights: +1 inserts a row,
-//! -1 retracts it. They keep all state in one [`Store`], whose undo log makes calls atomic and yields the changelog.
+//! [`compile`] converts a logical plan to a graph of operators. Operators exchange rows with
+//! weights: +1 inserts a row, -1 retracts it. They keep all state in one [`Store`], whose undo log
+//! makes calls atomic and yields the changelog.
 
 mod changes;
 mod codec;
@@ -61,7 +62,12 @@ pub(crate) struct Dataflow {
 impl Dataflow {
     pub(crate) fn new(program: Arc<Program>) -> Result<Self, Error> {
         let store = Store::new(program.tables)?;
-        Ok(Self { program, store, partitions: Partitions::default(), pending: Vec::new() })
+        Ok(Self {
+            program,
+            store,
+            partitions: Partitions::default(),
+            pending: Vec::new(),
+        })
     }
 
     /// Applies an entry of the changelog.
@@ -71,7 +77,12 @@ impl Dataflow {
 
     /// Declares a partition. An idle partition does not hold the watermark back.
     pub(crate) fn set_idle(&mut self, source: usize, partition: i32, is_idle: bool) {
-        if self.program.sources.get(source).is_some_and(|source| source.event_time.is_some()) {
+        if self
+            .program
+            .sources
+            .get(source)
+            .is_some_and(|source| source.event_time.is_some())
+        {
             self.partitions.set_idle(source, partition, is_idle);
         }
     }
@@ -79,26 +90,41 @@ impl Dataflow {
     /// Processes rows. A call that fails changes nothing.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::StateLimit`] if the state exceeds its limit.
+    /// [`Error::Invalid`] if the query fails on one of the rows, [`Error::StateLimit`] if the state
+    /// exceeds its limit.
     pub(crate) fn push(&mut self, input: Input<'_>) -> Result<PushOutput, Error> {
         let (late, delta) = self.atomically(|program, store| {
             let (rows, late) = watermark::admit(program, store, input)?;
-            let delta = program.run(store, Event::Rows(Input { rows: &rows, ..input }))?;
+            let delta = program.run(
+                store,
+                Event::Rows(Input {
+                    rows: &rows,
+                    ..input
+                }),
+            )?;
             let is_stream = program.options.emit == Emit::Stream;
             Ok((late, if is_stream { delta.expanded()? } else { delta }))
         })?;
         if self.program.options.emit == Emit::Stream {
-            return Ok(PushOutput { late, appended: Some((delta.rows, delta.origins)) });
+            return Ok(PushOutput {
+                late,
+                appended: Some((delta.rows, delta.origins)),
+            });
         }
         self.pending.extend((!delta.is_empty()).then_some(delta));
-        Ok(PushOutput { late, appended: None })
+        Ok(PushOutput {
+            late,
+            appended: None,
+        })
     }
 
-    /// Moves the watermark, closes windows and frees their state. If all partitions are idle, event time moves on to
-    /// `quiet_until_ms`. A call that fails changes nothing.
+    /// Moves the watermark, closes windows and frees their state. If all partitions are idle, event
+    /// time moves on to `quiet_until_ms`. A call that fails changes nothing.
     pub(crate) fn advance(&mut self, quiet_until_ms: Option<i64>) -> Result<(), Error> {
         let time = self.partitions.event_time_ms(&self.store, quiet_until_ms);
-        let next = time.zip(self.program.options.lateness_ms).map(|(time, lateness)| time.saturating_sub(lateness));
+        let next = time
+            .zip(self.program.options.lateness_ms)
+            .map(|(time, lateness)| time.saturating_sub(lateness));
         let next = next.filter(|next| Some(*next) > self.watermark_ms());
         let advanced = self.atomically(|program, store| {
             if let Some(next) = next {
@@ -115,13 +141,17 @@ impl Dataflow {
         Ok(())
     }
 
-    /// Returns the changes of the result since the last call, at most one per key. Abort after an error.
+    /// Returns the changes of the result since the last call, at most one per key. Abort after an
+    /// error.
     pub(crate) fn take_changes(&mut self) -> Result<Changes, Error> {
         let pending = std::mem::take(&mut self.pending);
-        self.atomically(|program, store| Changes::of(program, store, Delta::concat(&program.schema, pending)?))
+        self.atomically(|program, store| {
+            Changes::of(program, store, Delta::concat(&program.schema, pending)?)
+        })
     }
 
-    /// Visits the state entries that changed since the last call. Call this after [`Self::take_changes`].
+    /// Visits the state entries that changed since the last call. Call this after
+    /// [`Self::take_changes`].
     pub(crate) fn take_state(&mut self, entry: &mut store::Visitor<'_>) {
         self.store.take_changed(entry);
     }
@@ -160,13 +190,21 @@ impl Dataflow {
         &mut self,
         work: impl FnOnce(&Program, &mut Store) -> Result<T, DataFusionError>,
     ) -> Result<T, Error> {
-        let (savepoint, bytes_before) = (self.store.savepoint(), self.store.bytes());
+        let savepoint = self.store.savepoint();
+        let bytes_before = self.store.bytes();
         let options = &self.program.options;
         let error = match work(&self.program, &mut self.store) {
-            Ok(done) if self.store.bytes() <= options.state_bytes_max.max(bytes_before) => return Ok(done),
-            Ok(_) => Error::StateLimit { view: options.name.clone(), limit: options.state_bytes_max },
+            Ok(done) if self.store.bytes() <= options.state_bytes_max.max(bytes_before) => {
+                return Ok(done);
+            }
+            Ok(_) => Error::StateLimit {
+                view: options.name.clone(),
+                limit: options.state_bytes_max,
+            },
             Err(DataFusionError::Internal(reason)) => Error::Internal { reason },
-            Err(error) => Error::Invalid { reason: error.find_root().message().into_owned() },
+            Err(error) => Error::Invalid {
+                reason: error.find_root().message().into_owned(),
+            },
         };
         self.store.roll_back(savepoint);
         Err(error)

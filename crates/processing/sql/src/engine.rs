@@ -1,4 +1,5 @@
-//! The SQL engine: plans statements and runs queries. Each query has its own session, which sees the current topics.
+//! The SQL engine: plans statements and runs queries. Each query has its own session, which sees
+//! the current topics.
 
 use crate::admission::Admission;
 use crate::catalog::{CATALOG, Catalog, PUBLIC};
@@ -30,7 +31,9 @@ use futures::future::BoxFuture;
 use futures::future::{FutureExt, select};
 use millstream_runtime::Runtime;
 use millstream_schema::{SchemaLookup, UTC};
-use millstream_sql_dialect::{build_session, constant_bytes_max, logical_plan, optimize, parse_query};
+use millstream_sql_dialect::{
+    build_session, constant_bytes_max, logical_plan, optimize, parse_query,
+};
 use millstream_task::{Deployment, Topics};
 use std::any::Any;
 use std::pin::pin;
@@ -65,23 +68,38 @@ impl Engine {
     /// # Errors
     /// DataFusion cannot be set up, which is a bug.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let base = base_session(config.limits.memory_bytes_max)
-            .map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
-        let admission = Admission::new(config.runtime.clock.clone(), config.limits.queries_max, config.limits.idle_max);
+        let base =
+            base_session(config.limits.memory_bytes_max).map_err(|error| Error::Internal {
+                reason: error.strip_backtrace(),
+            })?;
+        let admission = Admission::new(
+            config.runtime.clock.clone(),
+            config.limits.queries_max,
+            config.limits.idle_max,
+        );
         let materialized = Arc::new(MaterializedViews::new(config.runtime.clock.clone()));
-        Ok(Self { config, materialized, base, admission, memory_bytes: Arc::default() })
+        Ok(Self {
+            config,
+            materialized,
+            base,
+            admission,
+            memory_bytes: Arc::default(),
+        })
     }
 
-    /// Runs one statement that returns rows: SELECT, WITH, VALUES, EXPLAIN, SHOW or DESCRIBE. The query reads up to the
-    /// current high watermarks.
+    /// Runs one statement that returns rows: SELECT, WITH, VALUES, EXPLAIN, SHOW or DESCRIBE. The
+    /// query reads up to the current high watermarks.
     ///
     /// # Errors
-    /// The statement cannot be parsed or planned, refers to something that does not exist, or too many queries are
-    /// running.
+    /// The statement cannot be parsed or planned, refers to something that does not exist, or too
+    /// many queries are running.
     pub async fn query(&self, sql: &str) -> Result<QueryStream, Error> {
         let context = self.context();
-        let (state, sql, inner) = (self.session(&context)?, sql.to_owned(), context.clone());
-        self.run(context, async move { start(state, &sql, &inner).await }).await
+        let state = self.session(&context)?;
+        let sql = sql.to_owned();
+        let inner = context.clone();
+        self.run(context, async move { start(state, &sql, &inner).await })
+            .await
     }
 
     /// Plans and runs a query within the limits, on threads of its own.
@@ -92,7 +110,11 @@ impl Engine {
     ) -> Result<QueryStream, Error> {
         let permit = self.admission.admit()?;
         let mut end = self.interruption().boxed();
-        let threads = Threads::new(&self.config.runtime.compute, threads_max(), self.config.limits.memory_bytes_max);
+        let threads = Threads::new(
+            &self.config.runtime.compute,
+            threads_max(),
+            self.config.limits.memory_bytes_max,
+        );
         let planned = threads.run(plan);
         let plan = match select(planned.boxed(), &mut end).await {
             futures::future::Either::Left((planned, _)) => planned??,
@@ -103,19 +125,23 @@ impl Engine {
 
     /// Returns the error that ends a running query: its time is over, or the node stops.
     fn interruption(&self) -> impl Future<Output = Error> + Send + 'static {
-        let (clock, time_max) = (self.config.runtime.clock.clone(), self.config.limits.time_max);
+        let clock = self.config.runtime.clock.clone();
+        let time_max = self.config.limits.time_max;
         let shutdown = self.config.runtime.tasks.shutdown();
         async move {
-            let (stop, time) = (pin!(shutdown.requested()), pin!(clock.sleep(time_max)));
+            let stop = pin!(shutdown.requested());
+            let time = pin!(clock.sleep(time_max));
             match select(stop, time).await {
                 futures::future::Either::Left(_) => Error::Stopping,
-                futures::future::Either::Right(_) => Error::TimeLimit { limit_ms: time_max.as_millis() },
+                futures::future::Either::Right(_) => Error::TimeLimit {
+                    limit_ms: time_max.as_millis(),
+                },
             }
         }
     }
 
-    /// Parses a `CREATE STREAM` statement and plans its query. Returns the spec to deploy, with the schema to register
-    /// for the topic. Nothing is stored or created.
+    /// Parses a `CREATE STREAM` statement and plans its query. Returns the spec to deploy, with the
+    /// schema to register for the topic. Nothing is stored or created.
     ///
     /// # Errors
     /// The statement cannot be parsed or planned, or streams do not support its query.
@@ -129,9 +155,16 @@ impl Engine {
         sql: &'a str,
     ) -> BoxFuture<'a, Result<StreamSpec, Error>> {
         Box::pin(async move {
-            let (state, sql) = (self.session(&context)?, sql.to_owned());
-            let planned = self.config.runtime.compute.run(async move { compile::spec(&state, &sql, &context).await });
-            planned.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
+            let state = self.session(&context)?;
+            let sql = sql.to_owned();
+            let planned = self
+                .config
+                .runtime
+                .compute
+                .run(async move { compile::spec(&state, &sql, &context).await });
+            planned.await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })?
         })
     }
 
@@ -152,14 +185,21 @@ impl Engine {
         query: &'a str,
     ) -> BoxFuture<'a, Result<compile::Program, Error>> {
         Box::pin(async move {
-            let (state, query) = (self.session(&context)?, query.to_owned());
-            let planned =
-                self.config.runtime.compute.run(async move { compile::program(&state, &query, &context).await });
-            planned.await.map_err(|error| Error::Aborted { reason: error.to_string() })?
+            let state = self.session(&context)?;
+            let query = query.to_owned();
+            let planned = self
+                .config
+                .runtime
+                .compute
+                .run(async move { compile::program(&state, &query, &context).await });
+            planned.await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })?
         })
     }
 
-    /// Makes the materialized views among these deployments known to queries. Only the first call has an effect.
+    /// Makes the materialized views among these deployments known to queries. Only the first call
+    /// has an effect.
     pub fn watch_views(&self, deployments: tokio::sync::watch::Receiver<Vec<Deployment>>) {
         self.materialized.deployments.get_or_init(|| deployments);
     }
@@ -186,12 +226,16 @@ impl Engine {
     }
 
     pub(crate) fn unshared_context(&self) -> Context {
-        self.materialized.evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
+        self.materialized
+            .evict(|name| self.config.topics.topic(name).map(|topic| topic.id));
         let compute = &self.config.runtime.compute;
         Context {
             log: Log::new(self.config.topics.clone(), compute.clone()),
             schemas: self.config.schemas.clone(),
-            system: Arc::new(SharedSystem { inner: self.config.system.clone(), compute: compute.clone() }),
+            system: Arc::new(SharedSystem {
+                inner: self.config.system.clone(),
+                compute: compute.clone(),
+            }),
             materialized: self.materialized.clone(),
             counters: Arc::new(Counters::default()),
             limits: self.config.limits.clone(),
@@ -200,8 +244,13 @@ impl Engine {
 
     /// Creates the session of one query, with its own memory pool and catalog.
     pub(crate) fn session(&self, context: &Arc<Context>) -> Result<SessionState, Error> {
-        let internal = |error: DataFusionError| Error::Internal { reason: error.strip_backtrace() };
-        let memory = Arc::new(QueryPool::new(&self.config.limits, self.memory_bytes.clone()));
+        let internal = |error: DataFusionError| Error::Internal {
+            reason: error.strip_backtrace(),
+        };
+        let memory = Arc::new(QueryPool::new(
+            &self.config.limits,
+            self.memory_bytes.clone(),
+        ));
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let env = RuntimeEnvBuilder::new()
             .with_memory_pool(memory)
@@ -211,7 +260,10 @@ impl Engine {
         let catalogs = MemoryCatalogProviderList::new();
         catalogs.register_catalog(CATALOG.to_owned(), Arc::new(Catalog(context.clone())));
         let builder = SessionStateBuilder::new_from_existing(self.base.clone());
-        let mut state = builder.with_runtime_env(env).with_catalog_list(Arc::new(catalogs)).build();
+        let mut state = builder
+            .with_runtime_env(env)
+            .with_catalog_list(Arc::new(catalogs))
+            .build();
         // Sets the time that `now()` and similar functions return.
         state.mark_start_execution();
         Ok(state)
@@ -220,7 +272,9 @@ impl Engine {
 
 /// Returns the number of threads for one query.
 fn threads_max() -> usize {
-    std::thread::available_parallelism().map_or(2, usize::from).min(THREADS_MAX)
+    std::thread::available_parallelism()
+        .map_or(2, usize::from)
+        .min(THREADS_MAX)
 }
 
 fn base_session(memory_bytes_max: usize) -> Result<SessionState, DataFusionError> {
@@ -251,16 +305,26 @@ fn reads_topics(plan: &LogicalPlan) -> Result<bool, DataFusionError> {
         if let LogicalPlan::TableScan(scan) = node {
             let provider = source_as_provider(&scan.source)?;
             let provider: &dyn Any = provider.as_ref();
-            found |= provider.is::<TopicTable>() || provider.is::<LatestTable>() || provider.is::<ViewTable>();
+            found |= provider.is::<TopicTable>()
+                || provider.is::<LatestTable>()
+                || provider.is::<ViewTable>();
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(found)
 }
 
-async fn start(state: SessionState, sql: &str, context: &Arc<Context>) -> Result<SendableRecordBatchStream, Error> {
-    let plan = logical_plan(&state, parse_query(sql)?).await.map_err(|error| context.explain(error))?;
-    execute_plan(state, plan).await.map_err(|error| context.explain(error))
+async fn start(
+    state: SessionState,
+    sql: &str,
+    context: &Arc<Context>,
+) -> Result<SendableRecordBatchStream, Error> {
+    let plan = logical_plan(&state, parse_query(sql)?)
+        .await
+        .map_err(|error| context.explain(error))?;
+    execute_plan(state, plan)
+        .await
+        .map_err(|error| context.explain(error))
 }
 
 /// Optimizes a plan and starts it.
@@ -270,10 +334,17 @@ pub(crate) async fn execute_plan(
 ) -> Result<SendableRecordBatchStream, DataFusionError> {
     let optimized = optimize(&state, &logical)?;
     // Operators copy a constant for each row of a batch, so large constants need smaller batches.
-    let rows_max = if reads_topics(&optimized)? { BATCH_ROWS_MAX } else { SMALL_BATCH_ROWS_MAX };
+    let rows_max = if reads_topics(&optimized)? {
+        BATCH_ROWS_MAX
+    } else {
+        SMALL_BATCH_ROWS_MAX
+    };
     let rows = (CONSTANTS_BYTES_MAX / constant_bytes_max(&optimized)?.max(1)).clamp(1, rows_max);
     *state.config_mut() = state.config().clone().with_batch_size(rows);
-    let physical = state.query_planner().create_physical_plan(&optimized, &state).await?;
+    let physical = state
+        .query_planner()
+        .create_physical_plan(&optimized, &state)
+        .await?;
     if rows == BATCH_ROWS_MAX && is_two_ended(&physical)? {
         *state.config_mut() = state.config().clone().with_batch_size(TWO_ENDED_BATCH_ROWS);
     }

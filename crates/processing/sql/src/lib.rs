@@ -1,12 +1,14 @@
 //! SQL: topics as tables, queries over their history, and continuous queries as tasks.
 //!
-//! Every topic is a table ([`Engine::query`]). Its columns are the fields of the schema registered under
-//! `<topic>-value`, or `_value` without a schema, plus `_partition`, `_offset`, `_timestamp`, `_key` and `_headers`. A
-//! record that does not match the schema never fails a query: it is counted in [`Stats::bad_rows`] and is a row of
-//! `"topic$quarantine"`. A tombstone is a row whose fields are all null. All reads go through
-//! [`millstream_task::Topics`], so this crate does not depend on the location of records.
+//! Every topic is a table ([`Engine::query`]). Its columns are the fields of the schema registered
+//! under `<topic>-value`, or `_value` without a schema, plus `_partition`, `_offset`, `_timestamp`,
+//! `_key` and `_headers`. A record that does not match the schema never fails a query: it is
+//! counted in [`Stats::bad_rows`] and is a row of `"topic$quarantine"`. A tombstone is a row whose
+//! fields are all null. All reads go through [`millstream_task::Topics`], so this crate does not
+//! depend on the location of records.
 //!
-//! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also the error of this crate.
+//! Parsing and PostgreSQL's semantics are in [`millstream_sql_dialect`], whose [`Error`] is also
+//! the error of this crate.
 
 mod admission;
 mod catalog;
@@ -35,12 +37,15 @@ pub use millstream_sql_dialect::{Error, split_statements};
 pub use output::{Format, encode};
 pub use query::QueryStream;
 pub use session::{
-    Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter, RecordWriter, Relation,
-    RelationKind, Relations, Request, Right, Rows, SavedViews, Session, Words, parameter_count, table_schema,
+    Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter,
+    RecordWriter, Relation, RelationKind, Relations, Request, Right, Rows, SavedViews, Session,
+    Words, parameter_count, table_schema,
 };
 pub use stream::{
-    Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream, drop_stream_name,
-    drops_view,
+    Creation, ExistingNames, ExistingTopic, StreamKind, StreamSpec, decide as decide_stream,
+    drop_stream_name, drops_view,
 };
 pub use system::{NoSystem, SystemTable, SystemTables, rows as system_rows};
-pub use view::{Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read};
+pub use view::{
+    Follower, OwnedSchema, StateSpec, ViewCreation, ViewSpec, decide as decide_view, refuse_if_read,
+};

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// Limits of the engine and of each query.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Memory limit of one query for joins, sorts, groups and buffered data. A query that exceeds it fails; nothing is
-    /// spilled to disk.
+    /// Memory limit of one query for joins, sorts, groups and buffered data. A query that exceeds
+    /// it fails; nothing is spilled to disk.
     pub memory_bytes_max: usize,
     /// Memory limit of all queries together. It is never below that of one query.
     pub total_memory_bytes_max: usize,
@@ -37,9 +37,11 @@ impl Default for Limits {
 pub(crate) const BUFFERED_BATCHES_MAX: usize = 2;
 /// Maximum number of threads of one query.
 pub(crate) const THREADS_MAX: usize = 8;
-/// Maximum rows of a batch. DataFusion limits batches by rows only, and a record can have a size of 1 MiB.
+/// Maximum rows of a batch. DataFusion limits batches by rows only, and a record can have a size of
+/// 1 MiB.
 pub(crate) const BATCH_ROWS_MAX: usize = 1024;
-/// Maximum rows of a batch in queries that read no topic. Their rows are small, and some aggregates need time for each batch.
+/// Maximum rows of a batch in queries that read no topic. Their rows are small, and some aggregates
+/// need time for each batch.
 pub(crate) const SMALL_BATCH_ROWS_MAX: usize = 8192;
 /// Maximum size of all copies of a constant in one batch.
 pub(crate) const CONSTANTS_BYTES_MAX: usize = 16 << 20;

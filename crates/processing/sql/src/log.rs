@@ -11,8 +11,8 @@ use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Reads the log on the shared compute threads. A read can start background tasks, such as a connection to an object store, that must
-/// outlive the query and its dedicated threads.
+/// Reads the log on the shared compute threads. A read can start background tasks, such as a
+/// connection to an object store, that must outlive the query and its dedicated threads.
 #[derive(Clone)]
 pub(crate) struct Log {
     topics: Arc<dyn Topics>,
@@ -27,7 +27,13 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn new(topics: Arc<dyn Topics>, compute: Compute) -> Self {
-        Self { topics, compute, bounds: Arc::default(), access: None, referenced: Arc::default() }
+        Self {
+            topics,
+            compute,
+            bounds: Arc::default(),
+            access: None,
+            referenced: Arc::default(),
+        }
     }
 
     /// Hides the topics that a caller may not describe.
@@ -37,18 +43,30 @@ impl Log {
 
     /// Checks a right on all topics that the plan has named so far.
     pub(crate) fn require_on_referenced(&self, right: Right) -> Result<(), Error> {
-        let Some(access) = &self.access else { return Ok(()) };
-        self.referenced.lock().iter().try_for_each(|topic| access.require(right, topic))
+        let Some(access) = &self.access else {
+            return Ok(());
+        };
+        self.referenced
+            .lock()
+            .iter()
+            .try_for_each(|topic| access.require(right, topic))
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<TopicView> {
-        let topic = self.topics.topic(name).filter(|topic| self.is_visible(topic))?;
+        let topic = self
+            .topics
+            .topic(name)
+            .filter(|topic| self.is_visible(topic))?;
         self.referenced.lock().insert(topic.name.clone());
         Some(topic)
     }
 
     pub(crate) fn topics(&self) -> Vec<TopicView> {
-        self.topics.topics().into_iter().filter(|topic| self.is_visible(topic)).collect()
+        self.topics
+            .topics()
+            .into_iter()
+            .filter(|topic| self.is_visible(topic))
+            .collect()
     }
 
     pub(crate) async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
@@ -58,7 +76,9 @@ impl Log {
             return Ok(*bounds);
         }
         let topics = self.topics.clone();
-        let bounds = self.run(async move { topics.bounds(partition).await }).await??;
+        let bounds = self
+            .run(async move { topics.bounds(partition).await })
+            .await??;
         known.insert(partition, bounds);
         Ok(bounds)
     }
@@ -70,7 +90,9 @@ impl Log {
         bytes_max: usize,
     ) -> Result<Fetched, Error> {
         let topics = self.topics.clone();
-        Ok(self.run(async move { topics.read(partition, from, bytes_max).await }).await??)
+        Ok(self
+            .run(async move { topics.read(partition, from, bytes_max).await })
+            .await??)
     }
 
     /// Returns the first offset whose record has a timestamp of `time` or later.
@@ -80,15 +102,27 @@ impl Log {
         time: TimestampMs,
     ) -> Result<Option<Offset>, Error> {
         let topics = self.topics.clone();
-        Ok(self.run(async move { topics.offset_for_time(partition, time).await }).await??)
+        Ok(self
+            .run(async move { topics.offset_for_time(partition, time).await })
+            .await??)
     }
 
     fn is_visible(&self, topic: &TopicView) -> bool {
-        self.access.as_ref().is_none_or(|access| access.may(Right::Describe, &topic.name))
+        self.access
+            .as_ref()
+            .is_none_or(|access| access.may(Right::Describe, &topic.name))
     }
 
-    async fn run<T: Send + 'static>(&self, read: impl Future<Output = T> + Send + 'static) -> Result<T, Error> {
-        self.compute.run(read).await.map_err(|error| Error::Aborted { reason: error.to_string() })
+    async fn run<T: Send + 'static>(
+        &self,
+        read: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.compute
+            .run(read)
+            .await
+            .map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })
     }
 }
 
@@ -102,7 +136,10 @@ pub(crate) struct SharedSystem {
 impl SystemTables for SharedSystem {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
         let inner = self.inner.clone();
-        let rows = self.compute.run(async move { inner.rows(table).await }).await;
+        let rows = self
+            .compute
+            .run(async move { inner.rows(table).await })
+            .await;
         rows.map_err(|error| TaskError::new(ErrorKind::Unavailable, error.to_string()))?
     }
 }

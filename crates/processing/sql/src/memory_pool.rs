@@ -2,12 +2,15 @@
 
 use crate::{Error, Limits};
 use datafusion::common::Result;
-use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryLimit, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    GreedyMemoryPool, MemoryLimit, MemoryPool, MemoryReservation,
+};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Every query gets this much memory whatever the others use, so that large queries do not stop small ones.
+/// Every query gets this much memory whatever the others use, so that large queries do not stop
+/// small ones.
 const GUARANTEED_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -21,7 +24,11 @@ pub(crate) struct QueryPool {
 impl QueryPool {
     pub(crate) fn new(limits: &Limits, total_bytes: Arc<AtomicUsize>) -> Self {
         let total_bytes_max = limits.total_memory_bytes_max.max(limits.memory_bytes_max);
-        Self { own: GreedyMemoryPool::new(limits.memory_bytes_max), total_bytes, total_bytes_max }
+        Self {
+            own: GreedyMemoryPool::new(limits.memory_bytes_max),
+            total_bytes,
+            total_bytes_max,
+        }
     }
 }
 
@@ -51,7 +58,10 @@ impl MemoryPool for QueryPool {
         let total = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if total > self.total_bytes_max && self.own.reserved() > GUARANTEED_BYTES {
             self.shrink(reservation, bytes);
-            return Err(Error::TotalMemoryLimit { limit: self.total_bytes_max }.into());
+            return Err(Error::TotalMemoryLimit {
+                limit: self.total_bytes_max,
+            }
+            .into());
         }
         Ok(())
     }
@@ -72,7 +82,11 @@ mod tests {
 
     #[test]
     fn queries_share_one_limit_and_small_ones_always_run() {
-        let limits = Limits { memory_bytes_max: 100 << 20, total_memory_bytes_max: 150 << 20, ..Limits::default() };
+        let limits = Limits {
+            memory_bytes_max: 100 << 20,
+            total_memory_bytes_max: 150 << 20,
+            ..Limits::default()
+        };
         let total = Arc::new(AtomicUsize::new(0));
         let [first, second, small] = [(); 3].map(|()| {
             let pool: Arc<dyn MemoryPool> = Arc::new(QueryPool::new(&limits, total.clone()));
@@ -80,7 +94,13 @@ mod tests {
         });
         first.try_grow(100 << 20).unwrap();
         second.try_grow(50 << 20).unwrap();
-        assert!(second.try_grow(1).unwrap_err().to_string().contains("sql.memory.total.bytes"));
+        assert!(
+            second
+                .try_grow(1)
+                .unwrap_err()
+                .to_string()
+                .contains("sql.memory.total.bytes")
+        );
         small.try_grow(1 << 20).unwrap();
         drop(first);
         second.try_grow(50 << 20).unwrap();

@@ -1,7 +1,8 @@
 //! Wrappers for operators that DataFusion can't cancel, or whose memory it does not count.
 //!
-//! Tokio can only abort a task that yields, and DataFusion's operators yield when they read input. A join can produce billions of rows from
-//! a small input within one poll. The wrapper checks for cancellation at every batch that such an operator produces.
+//! Tokio can only abort a task that yields, and DataFusion's operators yield when they read input.
+//! A join can produce billions of rows from a small input within one poll. The wrapper checks for
+//! cancellation at every batch that such an operator produces.
 
 use crate::topic::exec::TopicExec;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -27,8 +28,8 @@ use millstream_sql_dialect::{QueryBudget, array_bytes};
 use std::fmt;
 use std::sync::Arc;
 
-/// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, so a small size lets rows
-/// reach the operator that stops the scan sooner.
+/// Batch size of a plan that reads a topic from its ends. Operators buffer this many rows, so a
+/// small size lets rows reach the operator that stops the scan sooner.
 pub(crate) const TWO_ENDED_BATCH_ROWS: usize = 32;
 
 /// Operator that passes on the rows of `inner`.
@@ -51,27 +52,43 @@ enum RowUse {
 
 /// Returns whether a scan in `plan` reads a topic from its ends.
 pub(crate) fn is_two_ended(plan: &Arc<dyn ExecutionPlan>) -> Result<bool, DataFusionError> {
-    plan.exists(|node| Ok(node.downcast_ref::<TopicExec>().is_some_and(TopicExec::is_two_ended)))
+    plan.exists(|node| {
+        Ok(node
+            .downcast_ref::<TopicExec>()
+            .is_some_and(TopicExec::is_two_ended))
+    })
 }
 
 /// Wraps the operators of `plan` that need it.
-pub(crate) fn guard_operators(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+pub(crate) fn guard_operators(
+    plan: Arc<dyn ExecutionPlan>,
+) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
     let wrap = |inner, rows| Arc::new(Guarded { inner, rows }) as Arc<dyn ExecutionPlan>;
     let is_two_ended = is_two_ended(&plan)?;
     let guarded = plan.transform_up(|node| {
         if let Some(filter) = node.downcast_ref::<FilterExec>().filter(|_| is_two_ended) {
             return Ok(Transformed::yes(
-                Arc::new(filter.with_batch_size(TWO_ENDED_BATCH_ROWS)?) as Arc<dyn ExecutionPlan>
+                Arc::new(filter.with_batch_size(TWO_ENDED_BATCH_ROWS)?) as Arc<dyn ExecutionPlan>,
             ));
         }
         if let Some(unnest) = node.downcast_ref::<UnnestExec>() {
-            let lists = unnest.list_column_indices().iter().map(|list| list.index_in_input_schema).collect();
+            let lists = unnest
+                .list_column_indices()
+                .iter()
+                .map(|list| list.index_in_input_schema)
+                .collect();
             let input = wrap(unnest.input().clone(), RowUse::Unnested(lists));
-            return Ok(Transformed::yes(wrap(replace_children_if_necessary(node, vec![input])?, RowUse::Passed)));
+            return Ok(Transformed::yes(wrap(
+                replace_children_if_necessary(node, vec![input])?,
+                RowUse::Passed,
+            )));
         }
         if let Some(window) = node.downcast_ref::<WindowAggExec>() {
             let input = wrap(window.input().clone(), RowUse::Kept);
-            return Ok(Transformed::yes(replace_children_if_necessary(node, vec![input])?));
+            return Ok(Transformed::yes(replace_children_if_necessary(
+                node,
+                vec![input],
+            )?));
         }
         let makes_rows = node.children().is_empty()
             || node.is::<CrossJoinExec>()
@@ -79,13 +96,21 @@ pub(crate) fn guard_operators(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Ex
             || node.is::<NestedLoopJoinExec>()
             || node.is::<PiecewiseMergeJoinExec>()
             || node.is::<SortMergeJoinExec>();
-        Ok(if makes_rows { Transformed::yes(wrap(node, RowUse::Passed)) } else { Transformed::no(node) })
+        Ok(if makes_rows {
+            Transformed::yes(wrap(node, RowUse::Passed))
+        } else {
+            Transformed::no(node)
+        })
     })?;
     Ok(guarded.data)
 }
 
 impl RowUse {
-    fn check(&self, batch: &RecordBatch, reservation: &MemoryReservation) -> Result<(), DataFusionError> {
+    fn check(
+        &self,
+        batch: &RecordBatch,
+        reservation: &MemoryReservation,
+    ) -> Result<(), DataFusionError> {
         match self {
             Self::Passed => Ok(()),
             Self::Kept => reservation.try_grow(batch.get_array_memory_size()),
@@ -96,18 +121,38 @@ impl RowUse {
 
 /// Fails if the copies of one row would exceed the maximum size of a value.
 fn check_copies(batch: &RecordBatch, lists: &[usize]) -> Result<(), DataFusionError> {
-    let Some(budget) = QueryBudget::current() else { return Ok(()) };
-    let others = batch.columns().iter().enumerate().filter(|(index, _)| !lists.contains(index));
+    let Some(budget) = QueryBudget::current() else {
+        return Ok(());
+    };
+    let others = batch
+        .columns()
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !lists.contains(index));
     let others: Vec<&ArrayRef> = others.map(|(_, column)| column).collect();
-    let width = |from, rows| others.iter().map(|column| array_bytes(&column.slice(from, rows))).sum::<usize>();
+    let width = |from, rows| {
+        others
+            .iter()
+            .map(|column| array_bytes(&column.slice(from, rows)))
+            .sum::<usize>()
+    };
     let fits = |bytes: usize, items: usize| bytes.saturating_mul(items) <= budget.value_bytes_max();
-    for list in lists.iter().filter_map(|index| batch.column(*index).as_list_opt::<i32>()) {
+    for list in lists
+        .iter()
+        .filter_map(|index| batch.column(*index).as_list_opt::<i32>())
+    {
         let lengths = || list.offsets().lengths();
         if fits(width(0, batch.num_rows()), lengths().max().unwrap_or(0)) {
             continue;
         }
-        if let Some((row, items)) = lengths().enumerate().find(|(row, items)| !fits(width(*row, 1), *items)) {
-            let reason = format!("unnest would copy a row of {} bytes for each of {items} items", width(row, 1));
+        if let Some((row, items)) = lengths()
+            .enumerate()
+            .find(|(row, items)| !fits(width(*row, 1), *items))
+        {
+            let reason = format!(
+                "unnest would copy a row of {} bytes for each of {items} items",
+                width(row, 1)
+            );
             return Err(DataFusionError::ResourcesExhausted(reason));
         }
     }
@@ -142,14 +187,19 @@ impl ExecutionPlan for Guarded {
         mut children: Vec<Arc<dyn ExecutionPlan>>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         match (children.pop(), children.is_empty()) {
-            (Some(inner), true) => Ok(Arc::new(Self { inner, rows: self.rows.clone() })),
+            (Some(inner), true) => Ok(Arc::new(Self {
+                inner,
+                rows: self.rows.clone(),
+            })),
             _ => internal_err!("a guard is around one operator"),
         }
     }
 
     fn apply_expressions(
         &self,
-        _visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion, DataFusionError>,
+        _visit: &mut dyn FnMut(
+            &Arc<dyn PhysicalExpr>,
+        ) -> Result<TreeNodeRecursion, DataFusionError>,
     ) -> Result<TreeNodeRecursion, DataFusionError> {
         Ok(TreeNodeRecursion::Continue)
     }
@@ -161,13 +211,16 @@ impl ExecutionPlan for Guarded {
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let reservation = MemoryConsumer::new("rows of a window").register(context.memory_pool());
         let input = self.inner.execute(partition, context)?;
-        let (schema, row_use) = (input.schema(), self.rows.clone());
+        let schema = input.schema();
+        let row_use = self.rows.clone();
         let rows = input.map(move |batch| {
             QueryBudget::check_current()?;
             let batch = batch?;
             row_use.check(&batch, &reservation)?;
             Ok(batch)
         });
-        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(schema, rows))))
+        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(
+            schema, rows,
+        ))))
     }
 }

@@ -1,4 +1,5 @@
-//! Encodes rows as a stream of bytes: tables for people, JSON lines, CSV or an Arrow IPC stream for programs.
+//! Encodes rows as a stream of bytes: tables for people, JSON lines, CSV or an Arrow IPC stream for
+//! programs.
 
 use crate::{Error, Rows};
 use arrow::array::RecordBatch;
@@ -54,24 +55,36 @@ impl FromStr for Format {
     }
 }
 
-/// Maximum number of rows per aligned table. The width of its columns depends on all its rows, which are therefore
-/// buffered.
+/// Maximum number of rows per aligned table. The width of its columns depends on all its rows,
+/// which are therefore buffered.
 const TABLE_ROWS_MAX: usize = 1000;
 
-/// Encodes the rows of a query. The concatenated chunks are the complete output; a failed query leaves an incomplete
-/// one. Columns with the same name, as in a join, are numbered: `carrier`, `carrier_2`.
-pub fn encode(rows: impl Into<Rows>, format: Format) -> impl Stream<Item = Result<Bytes, Error>> + Send {
-    let Rows { schema, batches, .. } = rows.into();
+/// Encodes the rows of a query. The concatenated chunks are the complete output; a failed query
+/// leaves an incomplete one. Columns with the same name, as in a join, are numbered: `carrier`,
+/// `carrier_2`.
+pub fn encode(
+    rows: impl Into<Rows>,
+    format: Format,
+) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+    let Rows {
+        schema, batches, ..
+    } = rows.into();
     let numbered = numbered(&schema);
     let writer = Writer::new(format, numbered.clone().unwrap_or(schema));
-    let state = State { query: batches, numbered, writer, done: false };
+    let state = State {
+        query: batches,
+        numbered,
+        writer,
+        done: false,
+    };
     stream::unfold(state, |mut state| async move {
         loop {
             if state.done {
                 return None;
             }
             let bytes = match state.query.next().await {
-                Some(Ok(batch)) => renamed(batch, state.numbered.as_ref()).and_then(|batch| state.writer.write(&batch)),
+                Some(Ok(batch)) => renamed(batch, state.numbered.as_ref())
+                    .and_then(|batch| state.writer.write(&batch)),
                 Some(Err(error)) => Err(error),
                 None => {
                     state.done = true;
@@ -96,7 +109,11 @@ struct State {
 }
 
 fn numbered(schema: &SchemaRef) -> Option<SchemaRef> {
-    let mut taken: HashSet<String> = schema.fields().iter().map(|field| field.name().clone()).collect();
+    let mut taken: HashSet<String> = schema
+        .fields()
+        .iter()
+        .map(|field| field.name().clone())
+        .collect();
     if taken.len() == schema.fields().len() {
         return None;
     }
@@ -105,7 +122,9 @@ fn numbered(schema: &SchemaRef) -> Option<SchemaRef> {
         if seen.insert(field.name().clone()) {
             return field.clone();
         }
-        let free = (2..).map(|number| format!("{}_{number}", field.name())).find(|name| taken.insert(name.clone()));
+        let free = (2..)
+            .map(|number| format!("{}_{number}", field.name()))
+            .find(|name| taken.insert(name.clone()));
         Arc::new(field.as_ref().clone().with_name(free.unwrap_or_default()))
     };
     let fields: Vec<FieldRef> = schema.fields().iter().map(name).collect();
@@ -113,23 +132,40 @@ fn numbered(schema: &SchemaRef) -> Option<SchemaRef> {
 }
 
 fn renamed(batch: RecordBatch, schema: Option<&SchemaRef>) -> Result<RecordBatch, Error> {
-    let Some(schema) = schema else { return Ok(batch) };
-    RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(|error| encoding_error(&error))
+    let Some(schema) = schema else {
+        return Ok(batch);
+    };
+    RecordBatch::try_new(schema.clone(), batch.columns().to_vec())
+        .map_err(|error| encoding_error(&error))
 }
 
 enum Writer {
-    Table { schema: SchemaRef, buffered: Vec<RecordBatch>, rows: usize, has_output: bool },
+    Table {
+        schema: SchemaRef,
+        buffered: Vec<RecordBatch>,
+        rows: usize,
+        has_output: bool,
+    },
     Json(Encoder),
-    Csv { header: Option<SchemaRef> },
+    Csv {
+        header: Option<SchemaRef>,
+    },
     Arrow(Option<Box<StreamWriter<Vec<u8>>>>, SchemaRef),
 }
 
 impl Writer {
     fn new(format: Format, schema: SchemaRef) -> Self {
         match format {
-            Format::Table => Self::Table { schema, buffered: Vec::new(), rows: 0, has_output: false },
+            Format::Table => Self::Table {
+                schema,
+                buffered: Vec::new(),
+                rows: 0,
+                has_output: false,
+            },
             Format::Json => Self::Json(Encoder::for_results()),
-            Format::Csv => Self::Csv { header: Some(schema) },
+            Format::Csv => Self::Csv {
+                header: Some(schema),
+            },
             Format::Arrow => Self::Arrow(None, schema),
         }
     }
@@ -154,7 +190,9 @@ impl Writer {
             }
             Self::Json(encoder) => {
                 let mut out = Vec::new();
-                encoder.lines(batch, &mut out).map_err(|error| encoding_error(&error))?;
+                encoder
+                    .lines(batch, &mut out)
+                    .map_err(|error| encoding_error(&error))?;
                 Ok(out.into())
             }
             Self::Csv { header } => {
@@ -176,7 +214,9 @@ impl Writer {
     /// Returns the output after the last row.
     fn finish(&mut self) -> Result<Bytes, Error> {
         match self {
-            Self::Table { has_output, rows, .. } if *rows > 0 || !*has_output => {
+            Self::Table {
+                has_output, rows, ..
+            } if *rows > 0 || !*has_output => {
                 let mut out = Vec::new();
                 self.flush_table(&mut out)?;
                 Ok(out.into())
@@ -205,9 +245,17 @@ impl Writer {
     }
 
     fn flush_table(&mut self, out: &mut Vec<u8>) -> Result<(), Error> {
-        let Self::Table { schema, buffered, rows, has_output } = self else { return Ok(()) };
-        let table =
-            pretty_format_batches_with_schema(schema.clone(), buffered).map_err(|error| encoding_error(&error))?;
+        let Self::Table {
+            schema,
+            buffered,
+            rows,
+            has_output,
+        } = self
+        else {
+            return Ok(());
+        };
+        let table = pretty_format_batches_with_schema(schema.clone(), buffered)
+            .map_err(|error| encoding_error(&error))?;
         out.extend_from_slice(table.to_string().as_bytes());
         out.push(b'\n');
         buffered.clear();
@@ -216,36 +264,54 @@ impl Writer {
     }
 }
 
-fn open(writer: Option<Box<StreamWriter<Vec<u8>>>>, schema: &SchemaRef) -> Result<Box<StreamWriter<Vec<u8>>>, Error> {
+fn open(
+    writer: Option<Box<StreamWriter<Vec<u8>>>>,
+    schema: &SchemaRef,
+) -> Result<Box<StreamWriter<Vec<u8>>>, Error> {
     match writer {
         Some(open) => Ok(open),
-        None => StreamWriter::try_new(Vec::new(), schema).map(Box::new).map_err(|error| encoding_error(&error)),
+        None => StreamWriter::try_new(Vec::new(), schema)
+            .map(Box::new)
+            .map_err(|error| encoding_error(&error)),
     }
 }
 
 /// CSV has no nested values, so such columns are written as JSON text.
 fn csv(batch: &RecordBatch, with_header: bool, out: &mut Vec<u8>) -> Result<(), Error> {
     let flat = flatten(batch)?;
-    WriterBuilder::new().with_header(with_header).build(out).write(&flat).map_err(|error| encoding_error(&error))
+    WriterBuilder::new()
+        .with_header(with_header)
+        .build(out)
+        .write(&flat)
+        .map_err(|error| encoding_error(&error))
 }
 
 fn flatten(batch: &RecordBatch) -> Result<RecordBatch, Error> {
-    if !batch.schema().fields().iter().any(|field| field.data_type().is_nested()) {
+    if !batch
+        .schema()
+        .fields()
+        .iter()
+        .any(|field| field.data_type().is_nested())
+    {
         return Ok(batch.clone());
     }
     let schema = batch.schema();
-    let (mut fields, mut columns) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut columns = Vec::new();
     for (field, column) in schema.fields().iter().zip(batch.columns()) {
         if !field.data_type().is_nested() {
             fields.push(field.clone());
             columns.push(column.clone());
             continue;
         }
-        let texts = Encoder::for_results().texts(field, column.as_ref()).map_err(|error| encoding_error(&error))?;
+        let texts = Encoder::for_results()
+            .texts(field, column.as_ref())
+            .map_err(|error| encoding_error(&error))?;
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));
         columns.push(Arc::new(texts));
     }
-    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(|error| encoding_error(&error))
+    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
+        .map_err(|error| encoding_error(&error))
 }
 
 fn encoding_error(error: &dyn std::fmt::Display) -> Error {

@@ -41,12 +41,16 @@ impl Context {
     pub(crate) fn explain(&self, error: DataFusionError) -> Error {
         explain_error(
             error,
-            &ErrorContext { tables: &|| self.table_names(), memory_bytes_max: self.limits.memory_bytes_max },
+            &ErrorContext {
+                tables: &|| self.table_names(),
+                memory_bytes_max: self.limits.memory_bytes_max,
+            },
         )
     }
 }
 
-/// Dedicated threads of one query. Dropping them cancels the query; a thread that is busy ends after its current batch.
+/// Dedicated threads of one query. Dropping them cancels the query; a thread that is busy ends
+/// after its current batch.
 pub(crate) struct Threads {
     compute: Compute,
     budget: Arc<QueryBudget>,
@@ -56,16 +60,26 @@ impl Threads {
     pub(crate) fn new(shared: &Compute, count: usize, memory_bytes_max: usize) -> Self {
         let budget = Arc::new(QueryBudget::new(memory_bytes_max));
         let thread_budget = budget.clone();
-        Self { compute: shared.dedicated("query", count, move || thread_budget.clone().enter()), budget }
+        Self {
+            compute: shared.dedicated("query", count, move || thread_budget.clone().enter()),
+            budget,
+        }
     }
 
     /// Runs `part` on the threads of the query.
-    pub(crate) fn run<F>(&self, part: F) -> impl Future<Output = Result<F::Output, Error>> + Send + use<F>
+    pub(crate) fn run<F>(
+        &self,
+        part: F,
+    ) -> impl Future<Output = Result<F::Output, Error>> + Send + use<F>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let compute = self.compute.clone();
-        async move { compute.run(part).await.map_err(|error| Error::Aborted { reason: error.to_string() }) }
+        async move {
+            compute.run(part).await.map_err(|error| Error::Aborted {
+                reason: error.to_string(),
+            })
+        }
     }
 }
 
@@ -99,12 +113,30 @@ impl QueryStream {
     ) -> Self {
         let (sender, batches) = mpsc::channel(BUFFERED_BATCHES_MAX);
         let schema = plan.schema();
-        let pump = pump(plan, sender, context.clone(), threads.budget.value_bytes_max()).map(Ok).boxed();
-        // The eviction runs on the threads of the query, so that it frees the memory of the plan even if the client never polls again.
-        let pump = select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
+        let pump = pump(
+            plan,
+            sender,
+            context.clone(),
+            threads.budget.value_bytes_max(),
+        )
+        .map(Ok)
+        .boxed();
+        // The eviction runs on the threads of the query, so that it frees the memory of the plan
+        // even if the client never polls again.
+        let pump =
+            select(permit.evicted().map(Err).boxed(), pump).map(|first| first.factor_first().0);
         let pump = threads.run(pump).map(Result::flatten).boxed();
         permit.set_idle(true);
-        Self { schema, context, batches, pump: Some(pump), interruption, is_finished: false, threads, permit }
+        Self {
+            schema,
+            context,
+            batches,
+            pump: Some(pump),
+            interruption,
+            is_finished: false,
+            threads,
+            permit,
+        }
     }
 
     #[must_use]
@@ -124,8 +156,8 @@ impl QueryStream {
         move || context.counters.stats()
     }
 
-    /// Returns a function that reads the number of skipped records by topic; final once the stream has ended. It can
-    /// outlive the stream.
+    /// Returns a function that reads the number of skipped records by topic; final once the stream
+    /// has ended. It can outlive the stream.
     pub fn watch_left_out(&self) -> impl Fn() -> Vec<LeftOut> + Send + 'static {
         let context = self.context.clone();
         move || context.counters.left_out()
@@ -160,8 +192,9 @@ async fn pump(
     row_bytes_max: usize,
 ) {
     while let Some(batch) = plan.next().await {
-        let split_batch =
-            batch.and_then(|batch| split_batch(&batch, row_bytes_max)).map_err(|error| context.explain(error));
+        let split_batch = batch
+            .and_then(|batch| split_batch(&batch, row_bytes_max))
+            .map_err(|error| context.explain(error));
         let (split_batch, failed) = match split_batch {
             Ok(split_batch) => (split_batch.into_iter().map(Ok).collect(), false),
             Err(error) => (vec![Err(error)], true),
@@ -178,8 +211,12 @@ async fn pump(
 }
 
 /// Splits a batch, because its rows are encoded on the I/O thread of the client's connection.
-fn split_batch(batch: &RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBatch>, DataFusionError> {
-    let (rows, bytes) = (batch.num_rows(), batch_bytes(batch));
+fn split_batch(
+    batch: &RecordBatch,
+    row_bytes_max: usize,
+) -> Result<Vec<RecordBatch>, DataFusionError> {
+    let rows = batch.num_rows();
+    let bytes = batch_bytes(batch);
     if bytes <= RESULT_BYTES_MAX || rows == 0 {
         return Ok(vec![batch.clone()]);
     }
@@ -198,13 +235,20 @@ fn split_batch(batch: &RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBa
 }
 
 fn batch_bytes(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(|column| array_bytes(column)).sum()
+    batch
+        .columns()
+        .iter()
+        .map(|column| array_bytes(column))
+        .sum()
 }
 
 impl Stream for QueryStream {
     type Item = Result<RecordBatch, Error>;
 
-    fn poll_next(mut self: Pin<&mut Self>, task: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<Option<Self::Item>> {
         if self.is_finished {
             return Poll::Ready(None);
         }

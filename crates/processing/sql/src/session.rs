@@ -1,4 +1,5 @@
-//! Statements of one caller: queries with parameters over the topics and views that the caller may use.
+//! Statements of one caller: queries with parameters over the topics and views that the caller may
+//! use.
 
 mod access;
 mod command;
@@ -42,7 +43,10 @@ pub struct Request {
 impl Request {
     #[must_use]
     pub fn new(sql: impl Into<String>) -> Self {
-        Self { sql: sql.into(), ..Self::default() }
+        Self {
+            sql: sql.into(),
+            ..Self::default()
+        }
     }
 }
 
@@ -71,8 +75,8 @@ impl Session {
         Ok(self.start(request, Goal::Columns).await?.schema())
     }
 
-    /// Infers the types of the parameters that have none from their use. Returns one entry per parameter, which is
-    /// `Null` if nothing was inferred.
+    /// Infers the types of the parameters that have none from their use. Returns one entry per
+    /// parameter, which is `Null` if nothing was inferred.
     ///
     /// # Errors
     /// The engine cannot plan now. The errors of the statement itself are reported when it runs.
@@ -81,13 +85,24 @@ impl Session {
             Command::Insert(insert) => Some(insert),
             _ => None,
         };
-        let sql = insert.as_ref().map_or(request.sql, |insert| insert.query.clone());
-        let inferred = self.start(Request { sql, ..request }, Goal::ParameterTypes).await?.schema();
-        let mut types: Vec<DataType> = inferred.fields().iter().map(|field| field.data_type().clone()).collect();
+        let sql = insert
+            .as_ref()
+            .map_or(request.sql, |insert| insert.query.clone());
+        let inferred = self
+            .start(Request { sql, ..request }, Goal::ParameterTypes)
+            .await?
+            .schema();
+        let mut types: Vec<DataType> = inferred
+            .fields()
+            .iter()
+            .map(|field| field.data_type().clone())
+            .collect();
         if let Some(insert) = insert.filter(|insert| self.access.may(Right::Write, &insert.topic)) {
             let columns = records::target_columns(&insert, self.engine.schemas().as_ref())?;
             for (parameter, column) in parameters::in_values(&insert.query)? {
-                if let (Some(inferred), Some(column)) = (types.get_mut(parameter), columns.get(column)) {
+                if let (Some(inferred), Some(column)) =
+                    (types.get_mut(parameter), columns.get(column))
+                {
                     inferred.clone_from(column.data_type());
                 }
             }
@@ -100,7 +115,10 @@ impl Session {
     /// # Errors
     /// A column does not exist, or the rows are malformed.
     pub fn insert_query(&self, insert: &Insert) -> Result<String, Error> {
-        typed_values::rewrite(&insert.query, &records::target_columns(insert, self.engine.schemas().as_ref())?)
+        typed_values::rewrite(
+            &insert.query,
+            &records::target_columns(insert, self.engine.schemas().as_ref())?,
+        )
     }
 
     /// Checks that the query of a new view can be planned, and that the view does not read itself.
@@ -108,7 +126,9 @@ impl Session {
     /// # Errors
     /// As for [`Self::query`].
     pub async fn check_view(&self, view: &CreateView) -> Result<(), Error> {
-        self.start(Request::new(&view.query), Goal::View(view.name.clone())).await.map(drop)
+        self.start(Request::new(&view.query), Goal::View(view.name.clone()))
+            .await
+            .map(drop)
     }
 
     /// Plans a stream or materialized view over topics that the caller may read.
@@ -117,8 +137,15 @@ impl Session {
     /// Those of [`Engine::create_stream_spec`], or a missing right.
     pub async fn create_stream_spec(&self, sql: &str) -> Result<StreamSpec, Error> {
         let context = self.context();
-        let spec = self.engine.stream_spec_in(context.clone(), sql).await.map_err(|error| self.without_views(error))?;
-        context.log.require_on_referenced(Right::Read).map(|()| spec)
+        let spec = self
+            .engine
+            .stream_spec_in(context.clone(), sql)
+            .await
+            .map_err(|error| self.without_views(error))?;
+        context
+            .log
+            .require_on_referenced(Right::Read)
+            .map(|()| spec)
     }
 
     /// Follows a topic or materialized view that the caller may read.
@@ -126,37 +153,53 @@ impl Session {
     /// # Errors
     /// Those of [`Engine::follow`], or a missing right.
     pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
-        let follower = self.engine.follow_in(self.context(), query).await.map_err(|error| self.without_views(error))?;
-        self.access.require(Right::Read, follower.topic()).map(|()| follower)
+        let follower = self
+            .engine
+            .follow_in(self.context(), query)
+            .await
+            .map_err(|error| self.without_views(error))?;
+        self.access
+            .require(Right::Read, follower.topic())
+            .map(|()| follower)
     }
 
     /// Explains why a continuous query does not find a view.
     fn without_views(&self, error: Error) -> Error {
         match error {
             Error::UnknownTable { table, .. }
-                if self.views.query(&table).is_some() && self.access.may(Right::Describe, &table) =>
+                if self.views.query(&table).is_some()
+                    && self.access.may(Right::Describe, &table) =>
             {
-                unsupported(&format!("reading the view {table:?} continuously"), "write its query in its place")
+                unsupported(
+                    &format!("reading the view {table:?} continuously"),
+                    "write its query in its place",
+                )
             }
             other => other,
         }
     }
 
-    /// The future is boxed to save compile time. Otherwise the compiler proves again for every `async_trait` method above
-    /// it that all of DataFusion's types are `Send`.
+    /// The future is boxed to save compile time. Otherwise the compiler proves again for every
+    /// `async_trait` method above it that all of DataFusion's types are `Send`.
     fn start(&self, request: Request, goal: Goal) -> BoxFuture<'_, Result<QueryStream, Error>> {
         Box::pin(async move {
             let context = self.context();
             let planner = Planner::new(self.clone(), context.clone());
-            self.engine.run(context, async move { planner.start(request, goal).await }).await
+            self.engine
+                .run(context, async move { planner.start(request, goal).await })
+                .await
         })
     }
 
-    /// Creates the context of one query, without the topics and system rows that the caller may not see.
+    /// Creates the context of one query, without the topics and system rows that the caller may not
+    /// see.
     fn context(&self) -> Arc<Context> {
         let mut context = self.engine.unshared_context();
         context.log.restrict(self.access.clone());
-        context.system = Arc::new(VisibleRows { all: context.system, access: self.access.clone() });
+        context.system = Arc::new(VisibleRows {
+            all: context.system,
+            access: self.access.clone(),
+        });
         Arc::new(context)
     }
 }

@@ -1,4 +1,5 @@
-//! Continuous queries: `CREATE STREAM name AS SELECT ...` becomes a task that reads one topic and writes to another.
+//! Continuous queries: `CREATE STREAM name AS SELECT ...` becomes a task that reads one topic and
+//! writes to another.
 
 pub(crate) mod compile;
 mod drop_statement;

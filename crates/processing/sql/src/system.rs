@@ -21,7 +21,10 @@ use std::sync::Arc;
 #[async_trait]
 pub trait SystemTables: Send + Sync + 'static {
     /// Returns the rows of a table, each converted from the table's struct in [`rows`].
-    async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, millstream_task::Error>;
+    async fn rows(
+        &self,
+        table: SystemTable,
+    ) -> Result<Vec<Map<String, Value>>, millstream_task::Error>;
 }
 
 /// Schema `system` of the catalog.
@@ -31,13 +34,22 @@ pub(crate) struct SystemSchema(pub(crate) Arc<Context>);
 #[async_trait]
 impl SchemaProvider for SystemSchema {
     fn table_names(&self) -> Vec<String> {
-        SystemTable::ALL.iter().map(|table| table.name().to_owned()).collect()
+        SystemTable::ALL
+            .iter()
+            .map(|table| table.name().to_owned())
+            .collect()
     }
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>, DataFusionError> {
-        let found = SystemTable::ALL.into_iter().find(|table| table.name() == name);
-        Ok(found
-            .map(|table| Arc::new(SystemTableProvider { context: self.0.clone(), table }) as Arc<dyn TableProvider>))
+        let found = SystemTable::ALL
+            .into_iter()
+            .find(|table| table.name() == name);
+        Ok(found.map(|table| {
+            Arc::new(SystemTableProvider {
+                context: self.0.clone(),
+                table,
+            }) as Arc<dyn TableProvider>
+        }))
     }
 
     fn table_exist(&self, name: &str) -> bool {
@@ -68,16 +80,27 @@ impl TableProvider for SystemTableProvider {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let rows = self.context.system.rows(self.table).await.map_err(Error::from)?;
+        let rows = self
+            .context
+            .system
+            .rows(self.table)
+            .await
+            .map_err(Error::from)?;
         let batch = batch(self.table, &rows)?;
-        MemTable::try_new(self.schema(), vec![vec![batch]])?.scan(state, projection, filters, limit).await
+        MemTable::try_new(self.schema(), vec![vec![batch]])?
+            .scan(state, projection, filters, limit)
+            .await
     }
 }
 
 fn batch(table: SystemTable, rows: &[Map<String, Value>]) -> Result<RecordBatch, DataFusionError> {
-    let mut decoder = ReaderBuilder::new(table.schema()).with_batch_size(rows.len().max(1)).build_decoder()?;
+    let mut decoder = ReaderBuilder::new(table.schema())
+        .with_batch_size(rows.len().max(1))
+        .build_decoder()?;
     decoder.serialize(rows)?;
-    Ok(decoder.flush()?.unwrap_or_else(|| RecordBatch::new_empty(table.schema())))
+    Ok(decoder
+        .flush()?
+        .unwrap_or_else(|| RecordBatch::new_empty(table.schema())))
 }
 
 /// Source of empty system tables.
@@ -86,7 +109,10 @@ pub struct NoSystem;
 
 #[async_trait]
 impl SystemTables for NoSystem {
-    async fn rows(&self, _table: SystemTable) -> Result<Vec<Map<String, Value>>, millstream_task::Error> {
+    async fn rows(
+        &self,
+        _table: SystemTable,
+    ) -> Result<Vec<Map<String, Value>>, millstream_task::Error> {
         Ok(Vec::new())
     }
 }

@@ -1,8 +1,8 @@
-//! The table functions `hop` and `session`. Both return the rows of a table with the columns `window_start` and
-//! `window_end`, and leave out rows without a time.
+//! The table functions `hop` and `session`. Both return the rows of a table with the columns
+//! `window_start` and `window_end`, and leave out rows without a time.
 //!
-//! They expand to ordinary plans, so that batch queries and views share them: `hop` to an unnest, `session` to window
-//! functions.
+//! They expand to ordinary plans, so that batch queries and views share them: `hop` to an unnest,
+//! `session` to window functions.
 
 mod hop;
 mod session;
@@ -15,7 +15,9 @@ use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
-use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
+use datafusion::logical_expr::planner::{
+    PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
+};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::sql::sqlparser::ast::{Expr as SqlExpr, FunctionArg, FunctionArgExpr, TableFactor};
 
@@ -24,10 +26,8 @@ const START: &str = "window_start";
 const END: &str = "window_end";
 /// Longest window or gap. It fits into 64 bits as nanoseconds.
 pub(crate) const LENGTH_MS_MAX: i64 = 36_600 * DAY_MS;
-const HOP_USAGE: &str =
-    "hop(topic, time, slide, size), such as hop(clicks, _timestamp, INTERVAL '1 minute', INTERVAL '1 hour')";
-const SESSION_USAGE: &str =
-    "session(topic, time, gap, keys...), such as session(clicks, _timestamp, INTERVAL '30 minutes', user_id)";
+const HOP_USAGE: &str = "hop(topic, time, slide, size), such as hop(clicks, _timestamp, INTERVAL '1 minute', INTERVAL '1 hour')";
+const SESSION_USAGE: &str = "session(topic, time, gap, keys...), such as session(clicks, _timestamp, INTERVAL '30 minutes', user_id)";
 
 #[derive(Debug)]
 pub(crate) struct WindowPlanner;
@@ -38,7 +38,13 @@ impl RelationPlanner for WindowPlanner {
         relation: TableFactor,
         context: &mut dyn RelationPlannerContext,
     ) -> Result<RelationPlanning> {
-        let TableFactor::Table { name, alias, args: Some(arguments), .. } = &relation else {
+        let TableFactor::Table {
+            name,
+            alias,
+            args: Some(arguments),
+            ..
+        } = &relation
+        else {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         };
         let plan = match name.to_string().to_ascii_lowercase().as_str() {
@@ -46,7 +52,10 @@ impl RelationPlanner for WindowPlanner {
             "session" => session::plan(Call::new(SESSION_USAGE, &arguments.args, context)?)?,
             _ => return Ok(RelationPlanning::Original(Box::new(relation))),
         };
-        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, alias.clone()))))
+        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(
+            plan,
+            alias.clone(),
+        ))))
     }
 }
 
@@ -60,38 +69,74 @@ struct Call {
 }
 
 impl Call {
-    fn new(usage: &'static str, arguments: &[FunctionArg], context: &mut dyn RelationPlannerContext) -> Result<Self> {
+    fn new(
+        usage: &'static str,
+        arguments: &[FunctionArg],
+        context: &mut dyn RelationPlannerContext,
+    ) -> Result<Self> {
         let mut arguments = arguments.iter().map(|argument| match argument {
             FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr.clone()),
-            other => Err(usage_error(usage, &format!("the argument {other} is not an expression"))),
+            other => Err(usage_error(
+                usage,
+                &format!("the argument {other} is not an expression"),
+            )),
         });
         let (Some(table), Some(time)) = (arguments.next(), arguments.next()) else {
             return Err(usage_error(usage, "arguments are missing"));
         };
         let SqlExpr::Subquery(subquery) = table? else {
-            return Err(usage_error(usage, "the first argument is neither a table nor a subquery"));
+            return Err(usage_error(
+                usage,
+                "the first argument is neither a table nor a subquery",
+            ));
         };
-        let table = context.plan(TableFactor::Derived { lateral: false, subquery, alias: None, sample: None })?;
+        let table = context.plan(TableFactor::Derived {
+            lateral: false,
+            subquery,
+            alias: None,
+            sample: None,
+        })?;
         let time = timestamp(usage, context.sql_to_expr(time?, table.schema())?, &table)?;
-        let rest = arguments.map(|argument| context.sql_to_expr(argument?, table.schema())).collect::<Result<_>>()?;
-        Ok(Self { usage, table, time, rest })
+        let rest = arguments
+            .map(|argument| context.sql_to_expr(argument?, table.schema()))
+            .collect::<Result<_>>()?;
+        Ok(Self {
+            usage,
+            table,
+            time,
+            rest,
+        })
     }
 
     /// Returns the length of the interval `rest[index]`.
     fn length_ms(&self, index: usize, name: &str) -> Result<i64> {
-        let length = self.rest.get(index).and_then(interval_ms).filter(|ms| (1..=LENGTH_MS_MAX).contains(ms));
-        let problem = format!("the {name} is not a positive constant interval of whole milliseconds, without months");
+        let length = self
+            .rest
+            .get(index)
+            .and_then(interval_ms)
+            .filter(|ms| (1..=LENGTH_MS_MAX).contains(ms));
+        let problem = format!(
+            "the {name} is not a positive constant interval of whole milliseconds, without months"
+        );
         length.ok_or_else(|| usage_error(self.usage, &problem))
     }
 
     fn columns(&self) -> Vec<Expr> {
-        self.table.schema().columns().into_iter().map(Expr::Column).collect()
+        self.table
+            .schema()
+            .columns()
+            .into_iter()
+            .map(Expr::Column)
+            .collect()
     }
 }
 
-/// Returns the length of a constant interval, if it has neither months nor fractions of a millisecond.
+/// Returns the length of a constant interval, if it has neither months nor fractions of a
+/// millisecond.
 pub(crate) fn interval_ms(expr: &Expr) -> Option<i64> {
-    let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = expr else { return None };
+    let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = expr else {
+        return None;
+    };
     let is_fixed = interval.months == 0 && interval.nanoseconds % 1_000_000 == 0;
     is_fixed.then(|| i64::from(interval.days) * DAY_MS + interval.nanoseconds / 1_000_000)
 }
@@ -107,25 +152,38 @@ pub(crate) const fn ticks_per_second(unit: TimeUnit) -> i64 {
 
 /// Converts a length to the unit of a timestamp type.
 pub(crate) const fn length_in(data_type: &DataType, length_ms: i64) -> i64 {
-    if let DataType::Timestamp(unit, _) = data_type { length_ms * (ticks_per_second(*unit) / 1000) } else { length_ms }
+    if let DataType::Timestamp(unit, _) = data_type {
+        length_ms * (ticks_per_second(*unit) / 1000)
+    } else {
+        length_ms
+    }
 }
 
 /// Returns timestamps, durations or integers as plain numbers.
 pub(crate) fn ticks(times: &ArrayRef) -> Result<Int64Array> {
-    Ok(cast(times, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
+    Ok(cast(times, &DataType::Int64)?
+        .as_primitive::<Int64Type>()
+        .clone())
 }
 
 /// Checks the type of the time, and gives it a unit of milliseconds or finer.
 fn timestamp(usage: &str, time: Expr, table: &LogicalPlan) -> Result<Expr> {
     match time.get_type(table.schema())? {
-        DataType::Timestamp(TimeUnit::Second, zone) => {
-            time.cast_to(&DataType::Timestamp(TimeUnit::Millisecond, zone), table.schema())
-        }
+        DataType::Timestamp(TimeUnit::Second, zone) => time.cast_to(
+            &DataType::Timestamp(TimeUnit::Millisecond, zone),
+            table.schema(),
+        ),
         DataType::Timestamp(..) => Ok(time),
-        other => Err(usage_error(usage, &format!("the time {time} has the type {other}, expected a timestamp"))),
+        other => Err(usage_error(
+            usage,
+            &format!("the time {time} has the type {other}, expected a timestamp"),
+        )),
     }
 }
 
 fn usage_error(usage: &str, problem: &str) -> DataFusionError {
-    Error::Invalid { reason: format!("{problem}; write {usage}") }.into()
+    Error::Invalid {
+        reason: format!("{problem}; write {usage}"),
+    }
+    .into()
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// Number of doublings after which the delay is at its maximum for any `min`.
 const DOUBLINGS_MAX: u32 = 20;
 
-/// Returns the delay before retry `attempt`, counted from 0: between half and all of `min * 2^attempt`, but at most
-/// `max`. `draw` is a random number.
+/// Returns the delay before retry `attempt`, counted from 0: between half and all of
+/// `min * 2^attempt`, but at most `max`. `draw` is a random number.
 pub(crate) fn delay(attempt: u32, min: Duration, max: Duration, draw: u64) -> Duration {
     let whole = min.saturating_mul(1 << attempt.min(DOUBLINGS_MAX)).min(max);
     let half = whole / 2;
@@ -32,7 +32,9 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_the_maximum() {
-        let waits: Vec<_> = [0, 1, 2, 9, 30].map(|attempt| delay(attempt, MIN, MAX, 0).as_millis()).into();
+        let waits: Vec<_> = [0, 1, 2, 9, 30]
+            .map(|attempt| delay(attempt, MIN, MAX, 0).as_millis())
+            .into();
         assert_eq!(waits, [50, 100, 200, 15_000, 15_000]);
     }
 }

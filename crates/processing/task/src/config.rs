@@ -6,12 +6,14 @@ use std::time::Duration;
 /// Configuration of the task runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Interval between commits of tasks' progress for deployments without their own (`commit.interval.ms`). A higher
-    /// value commits less often, delays the visibility of transactional outputs and repeats more work after a crash.
+    /// Interval between commits of tasks' progress for deployments without their own
+    /// (`commit.interval.ms`). A higher value commits less often, delays the visibility of
+    /// transactional outputs and repeats more work after a crash.
     pub commit_interval: Duration,
     /// Interval between commits of a source's position. The same trade-offs apply.
     pub position_interval: Duration,
-    /// Maximum duration of a transaction before its coordinator aborts it (`transaction.timeout.ms`).
+    /// Maximum duration of a transaction before its coordinator aborts it
+    /// (`transaction.timeout.ms`).
     pub transaction_timeout: Duration,
     /// Delay before the first retry.
     pub retry_min: Duration,
@@ -19,8 +21,8 @@ pub struct Config {
     pub retry_max: Duration,
     /// Time that a stopping task has to finish its batch.
     pub stop_grace: Duration,
-    /// Maximum size of keys, values and headers in one append, in bytes. A higher value makes larger batches; the log
-    /// refuses batches above `max.message.bytes`.
+    /// Maximum size of keys, values and headers in one append, in bytes. A higher value makes
+    /// larger batches; the log refuses batches above `max.message.bytes`.
     pub append_bytes_max: usize,
     /// Interval at which a deployment checks its inputs for new partitions.
     pub topology_interval: Duration,

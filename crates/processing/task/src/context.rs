@@ -39,7 +39,8 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// Waits before the next attempt. Fails if the task is asked to stop in the meantime.
     pub async fn wait(&mut self, context: &Context, shutdown: &Shutdown) -> Result<(), Halt> {
-        let (min, max) = (context.config.retry_min, context.config.retry_max);
+        let min = context.config.retry_min;
+        let max = context.config.retry_max;
         let wait = backoff::delay(self.attempt, min, max, context.runtime.random.next_u64());
         self.attempt = self.attempt.saturating_add(1);
         tokio::select! {

@@ -1,4 +1,5 @@
-//! Writes dead letters. If the topic refuses one, it is written again without its largest parts, so that none is lost.
+//! Writes dead letters. If the topic refuses one, it is written again without its largest parts, so
+//! that none is lost.
 
 use crate::context::{Backoff, Halt};
 use crate::writer::{Refusal, Write, Writer};
@@ -39,7 +40,8 @@ pub(crate) struct DeadLetterTopic<'a> {
 /// Parts omitted from a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Omitted {
-    /// Nothing. A dead letter without a key gets its origin as the key, because compacted topics require one.
+    /// Nothing. A dead letter without a key gets its origin as the key, because compacted topics
+    /// require one.
     Nothing,
     Value,
     /// Key, value, and every header outside of `CAUSE_HEADERS`.
@@ -47,35 +49,43 @@ enum Omitted {
 }
 
 impl Writer<'_> {
-    /// Writes dead letters. If the topic refuses one, it is written again without its value, and then with only its
-    /// reason and origin. If the topic was deleted, it is created again. If the topic accepts nothing, the task retries
-    /// and its status shows the error.
-    pub async fn write_dead_letters(&self, topic: DeadLetterTopic<'_>, dead_letters: &Columns) -> Result<(), Halt> {
+    /// Writes dead letters. If the topic refuses one, it is written again without its value, and
+    /// then with only its reason and origin. If the topic was deleted, it is created again. If the
+    /// topic accepts nothing, the task retries and its status shows the error.
+    pub async fn write_dead_letters(
+        &self,
+        topic: DeadLetterTopic<'_>,
+        dead_letters: &Columns,
+    ) -> Result<(), Halt> {
         let Some(name) = topic.name else {
             let message = "the error policy is dead-letter, but no dead-letter topic is set";
             return Err(Error::new(ErrorKind::Internal, message).into());
         };
         let mut backoff = Backoff::default();
         let mut left: Option<Columns> = None;
-        while let Some((unwritten, error)) =
-            self.write_with_fallback(name, topic, left.as_ref().unwrap_or(dead_letters)).await?
+        while let Some((unwritten, error)) = self
+            .write_with_fallback(name, topic, left.as_ref().unwrap_or(dead_letters))
+            .await?
         {
             if let Some(transaction) = self.transaction {
                 transaction.mark_failed(error.clone());
                 return Err(Halt::Aborted(error));
             }
-            self.progress.error(State::Retrying, &error, self.context.runtime.clock.now());
+            self.progress
+                .error(State::Retrying, &error, self.context.runtime.clock.now());
             backoff.wait(self.context, self.shutdown).await?;
             left = Some(unwritten);
         }
         if left.is_some() {
             self.progress.recovered();
         }
-        self.progress.update(|task| task.counts.dead_letters += dead_letters.len() as u64);
+        self.progress
+            .update(|task| task.counts.dead_letters += dead_letters.len() as u64);
         Ok(())
     }
 
-    /// Writes dead letters, shortened if necessary. Returns those that could not be written now, with the error.
+    /// Writes dead letters, shortened if necessary. Returns those that could not be written now,
+    /// with the error.
     async fn write_with_fallback(
         &self,
         name: &str,
@@ -85,26 +95,48 @@ impl Writer<'_> {
         let topics = self.context.topics.as_ref();
         match start::create_topics(topics, &[name.to_owned()], topic.partitions).await {
             Ok(()) => {}
-            Err(error) if error.kind.is_retriable() => return Ok(Some((dead_letters.clone(), error))),
+            Err(error) if error.kind.is_retriable() => {
+                return Ok(Some((dead_letters.clone(), error)));
+            }
             Err(error) => return Err(error.into()),
         }
-        let mut refused = self.append_dead_letters(name, topic.keyless_partition, dead_letters).await?;
-        for omitted in [Omitted::Nothing, Omitted::Value, Omitted::AllButCauseHeaders] {
+        let mut refused = self
+            .append_dead_letters(name, topic.keyless_partition, dead_letters)
+            .await?;
+        for omitted in [
+            Omitted::Nothing,
+            Omitted::Value,
+            Omitted::AllButCauseHeaders,
+        ] {
             if refused.is_empty() {
                 return Ok(None);
             }
             let mut shorter = Columns::default();
-            refused.iter().for_each(|(at, _)| push_without(&mut shorter, dead_letters, *at as usize, omitted));
-            let again = self.append_dead_letters(name, topic.keyless_partition, &shorter).await?;
-            refused = again.into_iter().map(|(at, message)| (refused[at as usize].0, message)).collect();
+            refused.iter().for_each(|(at, _)| {
+                push_without(&mut shorter, dead_letters, *at as usize, omitted)
+            });
+            let again = self
+                .append_dead_letters(name, topic.keyless_partition, &shorter)
+                .await?;
+            refused = again
+                .into_iter()
+                .map(|(at, message)| (refused[at as usize].0, message))
+                .collect();
         }
-        let Some((_, message)) = refused.first() else { return Ok(None) };
+        let Some((_, message)) = refused.first() else {
+            return Ok(None);
+        };
         let message = format!(
             "the dead-letter topic {name:?} rejects even a dead letter without the record: {message}; correct the topic's options (max.message.bytes), and the task continues automatically"
         );
         let mut unwritten = Columns::default();
-        refused.iter().for_each(|(at, _)| unwritten.push_from(dead_letters, *at as usize));
-        Ok(Some((unwritten, Error::new(ErrorKind::Unavailable, message))))
+        refused
+            .iter()
+            .for_each(|(at, _)| unwritten.push_from(dead_letters, *at as usize));
+        Ok(Some((
+            unwritten,
+            Error::new(ErrorKind::Unavailable, message),
+        )))
     }
 
     async fn append_dead_letters(
@@ -114,26 +146,57 @@ impl Writer<'_> {
         dead_letters: &Columns,
     ) -> Result<Vec<Refusal>, Halt> {
         let timestamp = |at: usize| dead_letters.timestamps[at];
-        self.write(&Write { topic, records: dead_letters, keyless_partition, timestamp: &timestamp }).await
+        self.write(&Write {
+            topic,
+            records: dead_letters,
+            keyless_partition,
+            timestamp: &timestamp,
+        })
+        .await
     }
 }
 
-/// Adds dead letter `at` of `dead_letters` without the `omitted` parts. An omitted value becomes empty rather than null: if
-/// someone sends the record back to a compacted topic, a null would delete the key.
+/// Adds dead letter `at` of `dead_letters` without the `omitted` parts. An omitted value becomes
+/// empty rather than null: if someone sends the record back to a compacted topic, a null would
+/// delete the key.
 fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitted: Omitted) {
-    let (key, value) = (dead_letters.keys.get(at), dead_letters.values.get(at));
+    let key = dead_letters.keys.get(at);
+    let value = dead_letters.values.get(at);
     let origin = origin(dead_letters, at);
-    let key = key.filter(|_| omitted != Omitted::AllButCauseHeaders).unwrap_or(origin.as_bytes());
+    let key = key
+        .filter(|_| omitted != Omitted::AllButCauseHeaders)
+        .unwrap_or(origin.as_bytes());
     if omitted == Omitted::Nothing {
-        return shorter.push(dead_letters.timestamps[at], Some(key), value, dead_letters.headers.get(at));
+        return shorter.push(
+            dead_letters.timestamps[at],
+            Some(key),
+            value,
+            dead_letters.headers.get(at),
+        );
     }
     let bytes = value.map_or(0, <[u8]>::len).to_string();
-    let what = if omitted == Omitted::Value { "value" } else { "key, value, headers" };
-    let notes = [(OMITTED, Some(what.as_bytes())), (VALUE_BYTES, Some(bytes.as_bytes()))];
+    let what = if omitted == Omitted::Value {
+        "value"
+    } else {
+        "key, value, headers"
+    };
+    let notes = [
+        (OMITTED, Some(what.as_bytes())),
+        (VALUE_BYTES, Some(bytes.as_bytes())),
+    ];
     let value = value.map(|_| &b""[..]);
     if omitted == Omitted::Value {
         // An error message may quote the value that was too large.
-        let short = |(name, value)| (name, if name == ERROR { Option::map(value, truncate) } else { value });
+        let short = |(name, value)| {
+            (
+                name,
+                if name == ERROR {
+                    Option::map(value, truncate)
+                } else {
+                    value
+                },
+            )
+        };
         return shorter.push(
             dead_letters.timestamps[at],
             Some(key),
@@ -141,19 +204,33 @@ fn push_without(shorter: &mut Columns, dead_letters: &Columns, at: usize, omitte
             dead_letters.headers.get(at).map(short).chain(notes),
         );
     }
-    let causes = CAUSE_HEADERS.iter().filter_map(|name| Some((*name, Some(truncate(cause(dead_letters, at, name)?)))));
-    shorter.push(dead_letters.timestamps[at], Some(key), value, causes.chain(notes));
+    let causes = CAUSE_HEADERS
+        .iter()
+        .filter_map(|name| Some((*name, Some(truncate(cause(dead_letters, at, name)?)))));
+    shorter.push(
+        dead_letters.timestamps[at],
+        Some(key),
+        value,
+        causes.chain(notes),
+    );
 }
 
 /// Returns the last header with that name. A record that was a dead letter before has several.
 fn cause<'a>(dead_letters: &'a Columns, at: usize, name: &str) -> Option<&'a [u8]> {
-    dead_letters.headers.get(at).filter(|(header, _)| *header == name).last()?.1
+    dead_letters
+        .headers
+        .get(at)
+        .filter(|(header, _)| *header == name)
+        .last()?
+        .1
 }
 
 /// Returns the origin of a dead letter: `orders-0@41`, or a source's own description.
 fn origin(dead_letters: &Columns, at: usize) -> String {
-    let text =
-        |name: &str| cause(dead_letters, at, name).map(|cause| String::from_utf8_lossy(truncate(cause)).into_owned());
+    let text = |name: &str| {
+        cause(dead_letters, at, name)
+            .map(|cause| String::from_utf8_lossy(truncate(cause)).into_owned())
+    };
     let [topic, partition, offset] =
         ["topic", "partition", "offset"].map(|part| text(&format!("millstream.source.{part}")));
     match (topic, partition, offset) {

@@ -59,8 +59,8 @@ pub enum DeploymentState {
     Paused,
 }
 
-/// A deployment as stored. Each deploy under the same name creates the next generation, which continues from the last
-/// committed offset.
+/// A deployment as stored. Each deploy under the same name creates the next generation, which
+/// continues from the last committed offset.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
     /// Unique key.
@@ -73,7 +73,8 @@ pub struct Deployment {
     pub state: DeploymentState,
     /// Specification in the format of the kind.
     pub spec: serde_json::Value,
-    /// Specs of earlier generations for rollbacks, newest last; at most [`Deployment::HISTORY_MAX`].
+    /// Specs of earlier generations for rollbacks, newest last; at most
+    /// [`Deployment::HISTORY_MAX`].
     pub history: Vec<(u32, serde_json::Value)>,
 }
 
@@ -88,8 +89,8 @@ pub trait DeploymentStore: Send + Sync + 'static {
     /// Returns a receiver of all deployments, sorted by key, which is updated at each change.
     fn watch(&self) -> watch::Receiver<Vec<Deployment>>;
 
-    /// Stores a deployment under its key. Returns `Conflict` if the stored generation is not the previous one, which
-    /// means that a concurrent deploy won.
+    /// Stores a deployment under its key. Returns `Conflict` if the stored generation is not the
+    /// previous one, which means that a concurrent deploy won.
     async fn put(&self, deployment: Deployment) -> Result<(), Error>;
 
     /// Deletes a deployment. Returns `NotFound` if it does not exist.

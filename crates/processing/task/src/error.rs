@@ -11,8 +11,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// Message for the user: the failure with its values, and how to fix it.
     pub message: String,
-    /// Offsets of damaged batches, if a read failed because of them. Readers may continue after them if their error
-    /// policy allows it.
+    /// Offsets of damaged batches, if a read failed because of them. Readers may continue after
+    /// them if their error policy allows it.
     pub damaged: Option<Range<Offset>>,
 }
 
@@ -20,12 +20,20 @@ impl Error {
     /// Creates an error from its kind and message.
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), damaged: None }
+        Self {
+            kind,
+            message: message.into(),
+            damaged: None,
+        }
     }
 
     /// Creates the error of a read that found damaged batches at these offsets.
     #[must_use]
     pub fn damaged(offsets: Range<Offset>, message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Corrupt, message: message.into(), damaged: Some(offsets) }
+        Self {
+            kind: ErrorKind::Corrupt,
+            message: message.into(),
+            damaged: Some(offsets),
+        }
     }
 }

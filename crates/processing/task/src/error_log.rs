@@ -1,4 +1,5 @@
-//! In-memory log of a deployment's last errors, which survives restarts and new generations of the deployment.
+//! In-memory log of a deployment's last errors, which survives restarts and new generations of the
+//! deployment.
 
 use crate::{Error, LastError};
 use millstream_types::TimestampMs;
@@ -8,7 +9,8 @@ use std::collections::VecDeque;
 
 /// Maximum number of errors per deployment.
 const ERRORS_MAX: usize = 100;
-/// Maximum stored length of a message in bytes. Messages may quote the response of an external system.
+/// Maximum stored length of a message in bytes. Messages may quote the response of an external
+/// system.
 const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// Error of a deployment with the times of its first and last occurrence.
@@ -30,11 +32,23 @@ impl ErrorLog {
     pub fn push(&self, error: &Error, at: TimestampMs) -> LastError {
         let mut message = error.message.clone();
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-        let error = LastError { at, kind: error.kind, message };
+        let error = LastError {
+            at,
+            kind: error.kind,
+            message,
+        };
         let mut errors = self.0.lock();
-        let same = |known: &LoggedError| known.error.kind == error.kind && known.error.message == error.message;
-        let known = errors.iter().rposition(same).and_then(|known| errors.remove(known));
-        errors.push_back(LoggedError { since: known.map_or(at, |known| known.since), error: error.clone() });
+        let same = |known: &LoggedError| {
+            known.error.kind == error.kind && known.error.message == error.message
+        };
+        let known = errors
+            .iter()
+            .rposition(same)
+            .and_then(|known| errors.remove(known));
+        errors.push_back(LoggedError {
+            since: known.map_or(at, |known| known.since),
+            error: error.clone(),
+        });
         let surplus = errors.len().saturating_sub(ERRORS_MAX);
         errors.drain(..surplus);
         error
@@ -67,18 +81,29 @@ mod tests {
             log.push(&error("away"), TimestampMs(at));
         }
         let lines = log.all();
-        assert_eq!((lines.len(), lines[0].since, lines[0].error.at), (1, TimestampMs(1), TimestampMs(3)));
+        assert_eq!(
+            (lines.len(), lines[0].since, lines[0].error.at),
+            (1, TimestampMs(1), TimestampMs(3))
+        );
         for number in 0..ERRORS_MAX {
             log.push(&error(&number.to_string()), TimestampMs(4));
         }
-        assert_eq!((log.all().len(), log.all()[0].error.message.as_str()), (ERRORS_MAX, "0"));
-        assert_eq!(log.last().map(|last| last.message), Some((ERRORS_MAX - 1).to_string()));
+        assert_eq!(
+            (log.all().len(), log.all()[0].error.message.as_str()),
+            (ERRORS_MAX, "0")
+        );
+        assert_eq!(
+            log.last().map(|last| last.message),
+            Some((ERRORS_MAX - 1).to_string())
+        );
     }
 
     #[test]
     fn a_long_message_is_cut_between_characters() {
-        let kept =
-            ErrorLog::default().push(&Error::new(ErrorKind::Guest, "ä".repeat(MESSAGE_BYTES_MAX)), TimestampMs(0));
+        let kept = ErrorLog::default().push(
+            &Error::new(ErrorKind::Guest, "ä".repeat(MESSAGE_BYTES_MAX)),
+            TimestampMs(0),
+        );
         assert_eq!(kept.message.len(), MESSAGE_BYTES_MAX);
     }
 }

@@ -1,4 +1,5 @@
-//! Output side of a task: applies the error policy to an operator's results, and writes outputs and dead letters.
+//! Output side of a task: applies the error policy to an operator's results, and writes outputs and
+//! dead letters.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::dead_letters::DeadLetterTopic;
@@ -43,24 +44,37 @@ pub(crate) struct TaskHandle {
 impl TaskHandle {
     /// Returns a handle with which an operator reports its own retries.
     pub fn report(&self) -> Report {
-        let (progress, retries) = (self.progress.clone(), self.job.instruments.restarts.clone());
-        Report { progress, retries, clock: self.job.context.runtime.clock.clone() }
+        let progress = self.progress.clone();
+        let retries = self.job.instruments.restarts.clone();
+        Report {
+            progress,
+            retries,
+            clock: self.job.context.runtime.clock.clone(),
+        }
     }
 
-    /// Waits before the next attempt if the error is retriable. Otherwise the task fails. The status shows the error
-    /// until [`Progress::recovered`].
+    /// Waits before the next attempt if the error is retriable. Otherwise the task fails. The
+    /// status shows the error until [`Progress::recovered`].
     pub async fn retry(&self, error: Error, backoff: &mut Backoff) -> Result<(), Halt> {
         if !error.kind.is_retriable() {
             return Err(Halt::Failed(error));
         }
-        self.progress.error(State::Retrying, &error, self.job.context.runtime.clock.now());
+        self.progress.error(
+            State::Retrying,
+            &error,
+            self.job.context.runtime.clock.now(),
+        );
         self.job.instruments.restarts.inc();
         backoff.wait(&self.job.context, &self.shutdown).await
     }
 
-    /// Writes the results of a batch. If the task must stop, returns the offset and the error; all results before that
-    /// offset are written.
-    pub async fn write_results(&self, input: &Columns, outcome: Outcome) -> Result<Option<(Offset, Error)>, Halt> {
+    /// Writes the results of a batch. If the task must stop, returns the offset and the error; all
+    /// results before that offset are written.
+    pub async fn write_results(
+        &self,
+        input: &Columns,
+        outcome: Outcome,
+    ) -> Result<Option<(Offset, Error)>, Halt> {
         let origin = self.origin();
         let outcome = self.fail_rejected_outputs(input, outcome).await;
         let decision = policy::decide(input, outcome, self.job.policy, &origin);
@@ -71,7 +85,8 @@ impl TaskHandle {
         if let (Some(first), Some(transaction), ErrorPolicy::Fail) =
             (refused.first(), &self.transaction, self.job.policy)
         {
-            // The topic's options changed after the check. Outputs of later records must not be committed.
+            // The topic's options changed after the check. Outputs of later records must not be
+            // committed.
             let error = Error::new(ErrorKind::Unavailable, first.message.clone());
             transaction.mark_failed(error.clone());
             return Err(Halt::Aborted(error));
@@ -79,59 +94,105 @@ impl TaskHandle {
         self.skip_failures(input, &decision).await?;
         refused.sort_by_key(|failure| failure.input);
         refused.dedup_by_key(|failure| failure.input);
-        let late = policy::decide(input, Outcome { outputs: Vec::new(), failures: refused }, self.job.policy, &origin);
+        let late = policy::decide(
+            input,
+            Outcome {
+                outputs: Vec::new(),
+                failures: refused,
+            },
+            self.job.policy,
+            &origin,
+        );
         self.skip_failures(input, &late).await?;
-        let stop = [decision.stop, late.stop].into_iter().flatten().min_by_key(|stop| stop.input);
+        let stop = [decision.stop, late.stop]
+            .into_iter()
+            .flatten()
+            .min_by_key(|stop| stop.input);
         Ok(stop.map(|stop| self.stop_at(input, &stop)))
     }
 
-    /// Applies the error policy to damaged records. If the task must stop, returns the offset and the error.
+    /// Applies the error policy to damaged records. If the task must stop, returns the offset and
+    /// the error.
     pub async fn handle_damage(&self, damage: &Damage) -> Result<Option<(Offset, Error)>, Halt> {
         let Damage { offsets, message } = damage;
-        let (name, deployment) = (self.input.name(), &self.job.key.name);
-        let (last, end) = (offsets.end + -1, offsets.end);
+        let name = self.input.name();
+        let deployment = &self.job.key.name;
+        let last = offsets.end + -1;
+        let end = offsets.end;
         if self.job.policy == ErrorPolicy::Fail {
             let message = format!(
                 "offsets {} to {last} of {name} are damaged: {message}; no later record of the partition is processed. To continue after them, set the error policy of {deployment:?} to skip or dead-letter{}",
                 offsets.start,
                 self.reset_hint(end)
             );
-            return Ok(Some((offsets.start, Error::new(ErrorKind::Corrupt, message))));
+            return Ok(Some((
+                offsets.start,
+                Error::new(ErrorKind::Corrupt, message),
+            )));
         }
-        tracing::warn!(task = name, deployment, first = offsets.start.0, last = last.0, "damaged records are skipped");
-        let mut decision =
-            Decision { failed: u64::try_from(end - offsets.start).unwrap_or_default(), ..Decision::default() };
+        tracing::warn!(
+            task = name,
+            deployment,
+            first = offsets.start.0,
+            last = last.0,
+            "damaged records are skipped"
+        );
+        let mut decision = Decision {
+            failed: u64::try_from(end - offsets.start).unwrap_or_default(),
+            ..Decision::default()
+        };
         if self.job.policy == ErrorPolicy::DeadLetter {
             let now = self.job.context.runtime.clock.now();
-            decision.dead_letters = policy::unreadable((offsets.start, now), message, &self.origin());
+            decision.dead_letters =
+                policy::unreadable((offsets.start, now), message, &self.origin());
         }
-        let left_out = format!("offsets {} to {last} of {name} are damaged and were skipped: {message}", offsets.start);
-        self.progress.log(&Error::new(ErrorKind::Corrupt, left_out), self.job.context.runtime.clock.now());
+        let left_out = format!(
+            "offsets {} to {last} of {name} are damaged and were skipped: {message}",
+            offsets.start
+        );
+        self.progress.log(
+            &Error::new(ErrorKind::Corrupt, left_out),
+            self.job.context.runtime.clock.now(),
+        );
         self.skip_failures(&Columns::default(), &decision).await?;
         Ok(None)
     }
 
-    /// Fails each input with an output that its topic would refuse. This happens before any write: otherwise the other
-    /// outputs would be written again when the task resumes, or when a dead letter is sent back.
+    /// Fails each input with an output that its topic would refuse. This happens before any write:
+    /// otherwise the other outputs would be written again when the task resumes, or when a dead
+    /// letter is sent back.
     async fn fail_rejected_outputs(&self, input: &Columns, mut outcome: Outcome) -> Outcome {
         let mut failed = BTreeMap::new();
         for output in &mut outcome.outputs {
             let times = output.records.timestamps.iter_mut().zip(&output.inputs);
-            times.filter(|(time, _)| **time < 0).for_each(|(time, from)| *time = input.timestamps[*from as usize]);
+            times
+                .filter(|(time, _)| **time < 0)
+                .for_each(|(time, from)| *time = input.timestamps[*from as usize]);
             let topic = &self.job.outputs[output.topic];
-            for (at, message) in self.job.context.topics.refusals(topic, &output.records).await {
-                failed.entry(output.inputs[at]).or_insert_with(|| rejected(topic, &message));
+            for (at, message) in self
+                .job
+                .context
+                .topics
+                .refusals(topic, &output.records)
+                .await
+            {
+                failed
+                    .entry(output.inputs[at])
+                    .or_insert_with(|| rejected(topic, &message));
             }
         }
         policy::with_failures(outcome, failed)
     }
 
-    /// Mentions the reset that skips a failure. A sink gets no such hint, because it would lose its buffered records.
+    /// Mentions the reset that skips a failure. A sink gets no such hint, because it would lose its
+    /// buffered records.
     fn reset_hint(&self, to: Offset) -> String {
         if self.job.outputs.is_empty() {
             return String::new();
         }
-        format!(", or reset it to offset {to} if this is its only partition (a reset moves all partitions)")
+        format!(
+            ", or reset it to offset {to} if this is its only partition (a reset moves all partitions)"
+        )
     }
 
     fn origin(&self) -> Origin {
@@ -145,7 +206,8 @@ impl TaskHandle {
 
     fn stop_at(&self, input: &Columns, stop: &Failure) -> (Offset, Error) {
         let at = Offset(input.offsets[stop.input as usize]);
-        let (kind, name) = (self.job.key.kind.as_str(), &self.job.key.name);
+        let kind = self.job.key.kind.as_str();
+        let name = &self.job.key.name;
         let message = format!(
             "the record at offset {at} of {} can't be processed: {}; no later record of the partition is processed. Correct the {kind} and resume {name:?}, or set its error policy to skip or dead-letter{}",
             self.input.name(),
@@ -157,7 +219,12 @@ impl TaskHandle {
 
     pub fn writer(&self) -> Writer<'_> {
         let transaction = self.transaction.as_deref();
-        Writer { context: &self.job.context, progress: &self.progress, shutdown: &self.shutdown, transaction }
+        Writer {
+            context: &self.job.context,
+            progress: &self.progress,
+            shutdown: &self.shutdown,
+            transaction,
+        }
     }
 
     /// Writes one output. Returns the inputs whose results the log refused.
@@ -165,11 +232,17 @@ impl TaskHandle {
         let topic = &self.job.outputs[output.topic];
         let timestamp = |at: usize| input.timestamps[output.inputs[at] as usize];
         let keyless_partition = self.input.partition.partition.0;
-        let write = Write { topic, records: &output.records, keyless_partition, timestamp: &timestamp };
+        let write = Write {
+            topic,
+            records: &output.records,
+            keyless_partition,
+            timestamp: &timestamp,
+        };
         let refused = self.writer().write(&write).await?;
         let written = (output.records.len() - refused.len()) as u64;
         self.job.instruments.records_out.add(written);
-        self.progress.update(|task| task.counts.records_out += written);
+        self.progress
+            .update(|task| task.counts.records_out += written);
         let failure = |(at, message): (u32, String)| Failure {
             input: output.inputs[at as usize],
             message: rejected(topic, &message),
@@ -177,23 +250,34 @@ impl TaskHandle {
         Ok(refused.into_iter().map(failure).collect())
     }
 
-    /// Counts and logs failed records after which the task continues, and writes their dead letters.
+    /// Counts and logs failed records after which the task continues, and writes their dead
+    /// letters.
     async fn skip_failures(&self, input: &Columns, decision: &Decision) -> Result<(), Halt> {
         if decision.failed > 0 {
             self.job.instruments.records_failed.add(decision.failed);
-            self.progress.update(|task| task.counts.records_failed += decision.failed);
+            self.progress
+                .update(|task| task.counts.records_failed += decision.failed);
         }
         if let Some(first) = &decision.first_skipped {
             let message = self.explain(input, first, decision.failed - 1);
-            self.progress.log(&Error::new(ErrorKind::Invalid, message), self.job.context.runtime.clock.now());
+            self.progress.log(
+                &Error::new(ErrorKind::Invalid, message),
+                self.job.context.runtime.clock.now(),
+            );
         }
         if decision.dead_letters.is_empty() {
             return Ok(());
         }
         let keyless_partition = self.input.partition.partition.0;
         let name = self.job.dead_letter_topic.as_deref();
-        let topic = DeadLetterTopic { name, partitions: self.job.partitions, keyless_partition };
-        self.writer().write_dead_letters(topic, &decision.dead_letters).await
+        let topic = DeadLetterTopic {
+            name,
+            partitions: self.job.partitions,
+            keyless_partition,
+        };
+        self.writer()
+            .write_dead_letters(topic, &decision.dead_letters)
+            .await
     }
 
     fn explain(&self, input: &Columns, failure: &Failure, others: u64) -> String {
@@ -203,9 +287,17 @@ impl TaskHandle {
             }
             _ => "was skipped".to_owned(),
         };
-        let more = if others == 0 { String::new() } else { format!(", with {others} more of its batch") };
-        let (at, partition) = (input.offsets[failure.input as usize], self.input.name());
-        format!("the record at offset {at} of {partition} failed and {became}{more}: {}", failure.message)
+        let more = if others == 0 {
+            String::new()
+        } else {
+            format!(", with {others} more of its batch")
+        };
+        let at = input.offsets[failure.input as usize];
+        let partition = self.input.name();
+        format!(
+            "the record at offset {at} of {partition} failed and {became}{more}: {}",
+            failure.message
+        )
     }
 }
 

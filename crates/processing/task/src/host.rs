@@ -1,4 +1,5 @@
-//! Task host: reconciles running deployments with the stored ones and implements the lifecycle operations.
+//! Task host: reconciles running deployments with the stored ones and implements the lifecycle
+//! operations.
 
 mod entry;
 mod lifecycle;
@@ -8,8 +9,8 @@ use crate::context::Context;
 use crate::positions::Positions;
 use crate::status::StatusBoard;
 use crate::{
-    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore, Kind, LoggedError, State,
-    Topics, instruments,
+    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore, Kind,
+    LoggedError, State, Topics, instruments,
 };
 use entry::Entry;
 use futures::StreamExt;
@@ -24,7 +25,8 @@ use tokio::sync::Notify;
 
 /// Interval at which the gauges are updated from the status.
 const GAUGES_INTERVAL: Duration = Duration::from_secs(1);
-/// Time allowed for stopping all deployments, in addition to the time for stopping a single deployment.
+/// Time allowed for stopping all deployments, in addition to the time for stopping a single
+/// deployment.
 const STOP_SLACK: Duration = Duration::from_secs(5);
 
 /// Ports of a host.
@@ -60,10 +62,20 @@ impl Host {
     /// Creates a host, which runs nothing until [`Self::start`].
     #[must_use]
     pub fn new(ports: Ports, config: Config) -> Self {
-        let Ports { runtime, topics, store, metrics } = ports;
+        let Ports {
+            runtime,
+            topics,
+            store,
+            metrics,
+        } = ports;
         let tasks = runtime.tasks.child();
         let positions = Arc::new(Positions::new(topics.clone()));
-        let context = Arc::new(Context { runtime, topics, config, metrics });
+        let context = Arc::new(Context {
+            runtime,
+            topics,
+            config,
+            metrics,
+        });
         let inner = Inner {
             context,
             positions,
@@ -73,7 +85,9 @@ impl Host {
             reconcile_needed: Notify::new(),
             tasks,
         };
-        Self { inner: Arc::new(inner) }
+        Self {
+            inner: Arc::new(inner),
+        }
     }
 
     /// Registers a kind. Deployments of unregistered kinds are stored but do not run.
@@ -85,10 +99,13 @@ impl Host {
     /// Starts to run the stored deployments.
     pub fn start(&self) {
         let host = self.clone();
-        self.inner.tasks.spawn("task-host", async move { host.reconcile_loop().await });
+        self.inner
+            .tasks
+            .spawn("task-host", async move { host.reconcile_loop().await });
     }
 
-    /// Stops all tasks gracefully: each finishes its batch and commits. Returns whether all of them stopped in time.
+    /// Stops all tasks gracefully: each finishes its batch and commits. Returns whether all of them
+    /// stopped in time.
     pub async fn stop(&self) -> bool {
         let limit = self.inner.context.config.stop_grace + STOP_SLACK;
         self.inner.tasks.stop_and_wait(limit).await
@@ -109,50 +126,76 @@ impl Host {
     /// Returns a stored deployment.
     #[must_use]
     pub fn deployment(&self, key: &DeploymentKey) -> Option<Deployment> {
-        self.inner.store.watch().borrow().iter().find(|stored| stored.key == *key).cloned()
+        self.inner
+            .store
+            .watch()
+            .borrow()
+            .iter()
+            .find(|stored| stored.key == *key)
+            .cloned()
     }
 
     /// Returns the status of every stored deployment, sorted by key.
     #[must_use]
     pub fn status(&self) -> Vec<DeploymentStatus> {
-        self.deployments().iter().map(|deployment| self.status_of(deployment)).collect()
+        self.deployments()
+            .iter()
+            .map(|deployment| self.status_of(deployment))
+            .collect()
     }
 
     /// Returns the status of a deployment.
     #[must_use]
     pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
-        self.deployment(key).map(|deployment| self.status_of(&deployment))
+        self.deployment(key)
+            .map(|deployment| self.status_of(&deployment))
     }
 
-    /// Returns the last errors of a deployment, oldest first. They are held in memory and survive its restarts and
-    /// generations.
+    /// Returns the last errors of a deployment, oldest first. They are held in memory and survive
+    /// its restarts and generations.
     #[must_use]
     pub fn errors(&self, key: &DeploymentKey) -> Vec<LoggedError> {
-        self.inner.entries.lock().get(key).map(|entry| entry.errors.all()).unwrap_or_default()
+        self.inner
+            .entries
+            .lock()
+            .get(key)
+            .map(|entry| entry.errors.all())
+            .unwrap_or_default()
     }
 
     fn status_of(&self, deployment: &Deployment) -> DeploymentStatus {
         let entry = self.inner.entries.lock().get(&deployment.key).cloned();
         let board = entry.map_or_else(
-            || Arc::new(StatusBoard::new(deployment, State::Starting, Arc::default())),
+            || {
+                Arc::new(StatusBoard::new(
+                    deployment,
+                    State::Starting,
+                    Arc::default(),
+                ))
+            },
             |entry| entry.board(),
         );
         board.status()
     }
 
-    /// Follows the store until the host stops. Each deployment follows it on its own, so that one that is slow to stop
-    /// delays no other.
+    /// Follows the store until the host stops. Each deployment follows it on its own, so that one
+    /// that is slow to stop delays no other.
     async fn reconcile_loop(&self) {
         let shutdown = self.inner.tasks.shutdown();
         let mut stored = self.inner.store.watch();
         let clock = self.inner.context.runtime.clock.clone();
         let mut steps = FuturesUnordered::new();
         // Deployments with a step in progress, and those that need a step after it.
-        let (mut busy, mut due) = (BTreeSet::new(), BTreeSet::new());
+        let mut busy = BTreeSet::new();
+        let mut due = BTreeSet::new();
         let mut has_changed = true;
         loop {
             if std::mem::take(&mut has_changed) {
-                let wanted: Vec<_> = stored.borrow_and_update().iter().map(|one| one.key.clone()).collect();
+                let wanted: Vec<_> = stored
+                    .borrow_and_update()
+                    .iter()
+                    .map(|one| one.key.clone())
+                    .collect();
                 due.extend(wanted);
                 due.extend(self.inner.entries.lock().keys().cloned());
             }
@@ -179,11 +222,18 @@ impl Host {
         }
         while steps.next().await.is_some() {}
         let entries: Vec<_> = self.inner.entries.lock().values().cloned().collect();
-        futures::future::join_all(entries.iter().map(|entry| self.inner.stop_deployment(entry))).await;
+        futures::future::join_all(
+            entries
+                .iter()
+                .map(|entry| self.inner.stop_deployment(entry)),
+        )
+        .await;
     }
 
     fn update_gauges(&self) {
-        self.status().iter().for_each(|status| instruments::update_gauges(&self.inner.context.metrics, status));
+        self.status()
+            .iter()
+            .for_each(|status| instruments::update_gauges(&self.inner.context.metrics, status));
     }
 
     /// Starts, stops or removes a deployment to match the store, and returns its key.

@@ -6,7 +6,8 @@ use millstream_record::{Columns, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use std::ops::Range;
 
-/// Size of decoded records after which a read ends. Compressed batches can grow by a factor of thousands.
+/// Size of decoded records after which a read ends. Compressed batches can grow by a factor of
+/// thousands.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 
 /// Reader of one partition.
@@ -48,16 +49,40 @@ impl Input {
 
     /// Reads once from `from`. Distinguishes deleted input from temporary errors.
     pub async fn read(&self, context: &Context, from: Offset) -> Result<Batch, Error> {
-        let fetched = match context.topics.read(self.partition, from, self.bytes_max).await {
+        let fetched = match context
+            .topics
+            .read(self.partition, from, self.bytes_max)
+            .await
+        {
             Ok(fetched) => fetched,
             Err(error) if error.kind == ErrorKind::Invalid => {
                 return Err(self.out_of_range(context, from, error).await);
             }
-            Err(Error { damaged: Some(offsets), message, .. }) => {
-                let damage = Damage { offsets: offsets.start.max(from)..offsets.end.max(from + 1), message };
-                let bounds = context.topics.bounds(self.partition).await.map_err(|error| self.explain(error))?;
-                let (records, next, epoch) = (Columns::default(), damage.offsets.end, LeaderEpoch::NONE);
-                return Ok(Batch { records, next, epoch, bounds, damage: Some(damage), gaps_end: None });
+            Err(Error {
+                damaged: Some(offsets),
+                message,
+                ..
+            }) => {
+                let damage = Damage {
+                    offsets: offsets.start.max(from)..offsets.end.max(from + 1),
+                    message,
+                };
+                let bounds = context
+                    .topics
+                    .bounds(self.partition)
+                    .await
+                    .map_err(|error| self.explain(error))?;
+                let records = Columns::default();
+                let next = damage.offsets.end;
+                let epoch = LeaderEpoch::NONE;
+                return Ok(Batch {
+                    records,
+                    next,
+                    epoch,
+                    bounds,
+                    damage: Some(damage),
+                    gaps_end: None,
+                });
             }
             Err(error) => return Err(self.explain(error)),
         };
@@ -65,7 +90,9 @@ impl Input {
             return Err(self.lost(from, fetched.bounds));
         }
         let gaps_end = fetched.gaps_end(from);
-        let (mut records, mut next, mut epoch) = (Columns::default(), from, LeaderEpoch::NONE);
+        let mut records = Columns::default();
+        let mut next = from;
+        let mut epoch = LeaderEpoch::NONE;
         'read: for bytes in fetched.batches {
             let batches = split(bytes).map_err(|error| self.corrupt(next, &error))?;
             for batch in batches.iter().filter(|batch| batch.next_offset() > from) {
@@ -80,12 +107,23 @@ impl Input {
                 }
             }
         }
-        Ok(Batch { records, next, epoch, bounds: fetched.bounds, damage: None, gaps_end })
+        Ok(Batch {
+            records,
+            next,
+            epoch,
+            bounds: fetched.bounds,
+            damage: None,
+            gaps_end,
+        })
     }
 
     /// Checks that retention has not deleted records between `from` and the log start.
     pub fn check(&self, from: Offset, bounds: Bounds) -> Result<(), Error> {
-        if from < bounds.log_start || from > bounds.high_watermark { Err(self.lost(from, bounds)) } else { Ok(()) }
+        if from < bounds.log_start || from > bounds.high_watermark {
+            Err(self.lost(from, bounds))
+        } else {
+            Ok(())
+        }
     }
 
     async fn out_of_range(&self, context: &Context, from: Offset, error: Error) -> Error {
@@ -104,12 +142,16 @@ impl Input {
             );
             return Error::new(ErrorKind::NotFound, message);
         }
-        Error::new(error.kind, format!("could not read {}: {error}", self.name()))
+        Error::new(
+            error.kind,
+            format!("could not read {}: {error}", self.name()),
+        )
     }
 
     fn lost(&self, from: Offset, bounds: Bounds) -> Error {
         let name = self.name();
-        let (start, end) = (bounds.log_start, bounds.high_watermark);
+        let start = bounds.log_start;
+        let end = bounds.high_watermark;
         let message = if from < start {
             format!(
                 "{} records of {name} were deleted before they were read (next to read: {from}, the log now starts at {start}): retention is shorter than the lag, or records were deleted; reset to earliest to continue from {start}",

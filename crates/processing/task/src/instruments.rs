@@ -23,7 +23,10 @@ impl TaskMetrics {
         Self {
             records_in: metrics.counter(&catalogue::TASK_RECORDS_IN, &labels),
             records_out: metrics.counter(&catalogue::TASK_RECORDS_OUT, &labels),
-            records_failed: metrics.counter(&catalogue::TASK_RECORDS_FAILED, &[labels[0], labels[1], action]),
+            records_failed: metrics.counter(
+                &catalogue::TASK_RECORDS_FAILED,
+                &[labels[0], labels[1], action],
+            ),
             restarts: metrics.counter(&catalogue::TASK_RESTARTS, &labels),
             batch_time: metrics.histogram(&catalogue::TASK_BATCH_TIME, &labels),
         }
@@ -32,31 +35,46 @@ impl TaskMetrics {
 
 /// Updates the gauges of a deployment from its status.
 pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
-    let (kind, name) = (status.key.kind.as_str(), status.key.name.as_str());
+    let kind = status.key.kind.as_str();
+    let name = status.key.name.as_str();
     for state in State::ALL {
-        let count = status.tasks.iter().filter(|task| task.state == state).count();
-        metrics.gauge(&catalogue::TASKS, &[kind, name, state.as_str()]).set(i64::try_from(count).unwrap_or(i64::MAX));
+        let count = status
+            .tasks
+            .iter()
+            .filter(|task| task.state == state)
+            .count();
+        metrics
+            .gauge(&catalogue::TASKS, &[kind, name, state.as_str()])
+            .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
     if let Some(last) = &status.last_error {
-        metrics.gauge(&catalogue::TASK_LAST_ERROR, &[kind, name]).set(last.at.0 / 1000);
+        metrics
+            .gauge(&catalogue::TASK_LAST_ERROR, &[kind, name])
+            .set(last.at.0 / 1000);
     }
     for task in &status.tasks {
         let (topic, partition) = task.task.rsplit_once('-').unwrap_or((&task.task, ""));
         if let Some(lag) = &task.lag {
             let amount = i64::try_from(lag.amount).unwrap_or(i64::MAX);
-            metrics.gauge(&catalogue::TASK_LAG, &[kind, name, topic, partition]).set(amount);
+            metrics
+                .gauge(&catalogue::TASK_LAG, &[kind, name, topic, partition])
+                .set(amount);
         }
     }
 }
 
 /// Removes the gauges of a deleted deployment.
 pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
-    let (kind, name) = (status.key.kind.as_str(), status.key.name.as_str());
+    let kind = status.key.kind.as_str();
+    let name = status.key.name.as_str();
     for state in State::ALL {
         metrics.forget(catalogue::TASKS.definition(), &[kind, name, state.as_str()]);
     }
     for action in ["fail", "skip", "dead-letter"] {
-        metrics.forget(catalogue::TASK_RECORDS_FAILED.definition(), &[kind, name, action]);
+        metrics.forget(
+            catalogue::TASK_RECORDS_FAILED.definition(),
+            &[kind, name, action],
+        );
     }
     metrics.forget(catalogue::TASK_RECORDS_IN.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_RECORDS_OUT.definition(), &[kind, name]);
@@ -65,6 +83,9 @@ pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
     metrics.forget(catalogue::TASK_BATCH_TIME.definition(), &[kind, name]);
     for task in &status.tasks {
         let (topic, partition) = task.task.rsplit_once('-').unwrap_or((&task.task, ""));
-        metrics.forget(catalogue::TASK_LAG.definition(), &[kind, name, topic, partition]);
+        metrics.forget(
+            catalogue::TASK_LAG.definition(),
+            &[kind, name, topic, partition],
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Start of a deployment at the end of its inputs (`StartAt::Latest`).
 //!
-//! It applies once to each input name. A topic that is created later, or again, has only records that are newer than
-//! the deployment, and is read from its start. The offsets cannot tell these cases apart, because they are deleted with
-//! their topic. So the names are stored beside the positions of sources.
+//! It applies once to each input name. A topic that is created later, or again, has only records
+//! that are newer than the deployment, and is read from its start. The offsets cannot tell these
+//! cases apart, because they are deleted with their topic. So the names are stored beside the
+//! positions of sources.
 
 use crate::positions::Positions;
 use crate::{DeploymentKey, Error, SOURCE_POSITIONS_TOPIC, StartAt, Topics, start};
@@ -13,8 +14,8 @@ use std::collections::BTreeSet;
 /// Task name under which the names of the inputs are stored.
 const INPUTS: &str = "inputs";
 
-/// Commits the end offsets of the inputs that the deployment has never had. Afterwards, every partition without an
-/// offset is to be read from its start.
+/// Commits the end offsets of the inputs that the deployment has never had. Afterwards, every
+/// partition without an offset is to be read from its start.
 pub(crate) async fn skip_old_records(
     (topics, positions): (&dyn Topics, &Positions),
     key: &DeploymentKey,
@@ -23,8 +24,13 @@ pub(crate) async fn skip_old_records(
 ) -> Result<(), Error> {
     let owner = owner(key);
     let stored = positions.load(&owner, INPUTS).await?;
-    let mut known: BTreeSet<String> = stored.and_then(|names| serde_json::from_value(names).ok()).unwrap_or_default();
-    let new: Vec<&String> = inputs.iter().filter(|name| !known.contains(*name)).collect();
+    let mut known: BTreeSet<String> = stored
+        .and_then(|names| serde_json::from_value(names).ok())
+        .unwrap_or_default();
+    let new: Vec<&String> = inputs
+        .iter()
+        .filter(|name| !known.contains(*name))
+        .collect();
     if new.is_empty() {
         return Ok(());
     }
@@ -37,7 +43,9 @@ pub(crate) async fn skip_old_records(
         }
         known.insert(name.clone());
     }
-    positions.store(&owner, INPUTS, Some(&json!(known)), now).await
+    positions
+        .store(&owner, INPUTS, Some(&json!(known)), now)
+        .await
 }
 
 /// Deletes the stored names of a deployment.
@@ -54,5 +62,8 @@ pub(crate) async fn forget(
 
 /// Returns a key that no source has, because the names of deployments have no colon.
 fn owner(key: &DeploymentKey) -> DeploymentKey {
-    DeploymentKey { kind: key.kind, name: format!("{}:{}", key.kind.as_str(), key.name) }
+    DeploymentKey {
+        kind: key.kind,
+        name: format!("{}:{}", key.kind.as_str(), key.name),
+    }
 }

@@ -1,8 +1,9 @@
 //! Task runtime: the common basis of functions, streams, connectors and bus rules.
 //!
-//! A task reads a partition, applies an operator, writes the results and commits its progress. This crate owns the
-//! ports to the log ([`Topics`]), to the stored deployments ([`DeploymentStore`]) and to the behavior of deployments
-//! ([`Kind`], [`Operator`]). It does not depend on Wasm, SQL or any external system.
+//! A task reads a partition, applies an operator, writes the results and commits its progress. This
+//! crate owns the ports to the log ([`Topics`]), to the stored deployments ([`DeploymentStore`])
+//! and to the behavior of deployments ([`Kind`], [`Operator`]). It does not depend on Wasm, SQL or
+//! any external system.
 #![warn(missing_docs)]
 
 mod backoff;
@@ -49,10 +50,15 @@ pub use partitioner::partition_for_key as partition_of;
 pub use positions::SOURCE_POSITIONS_TOPIC;
 pub use producer::Producer;
 pub use report::Report;
-pub use source::{Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker};
+pub use source::{
+    Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker,
+};
 pub use start::ResetTo;
 pub use stateful::{
-    InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan,
+    InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
+    StatefulOutput, StatefulPlan,
 };
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
-pub use topics::{Bounds, CommittedOffset, Compaction, Fetched, TopicView, Topics, check_not_internal};
+pub use topics::{
+    Bounds, CommittedOffset, Compaction, Fetched, TopicView, Topics, check_not_internal,
+};

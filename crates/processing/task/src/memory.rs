@@ -1,7 +1,8 @@
 //! In-memory ports to the log and to the stored deployments, for tests of code that runs on tasks.
 //!
-//! [`MemoryTopics`] behaves like the log of a single node: whole batches, ordered offsets, a movable log start, groups
-//! and transactions. Tests can inject errors, delete old records, and delete a topic while it is read.
+//! [`MemoryTopics`] behaves like the log of a single node: whole batches, ordered offsets, a
+//! movable log start, groups and transactions. Tests can inject errors, delete old records, and
+//! delete a topic while it is read.
 
 mod batch;
 mod deployments;

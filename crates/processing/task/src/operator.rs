@@ -1,4 +1,5 @@
-//! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus implement it.
+//! Operator port: processes the batches of a deployment. Wasm, SQL, connectors and the bus
+//! implement it.
 
 use crate::{Deployment, DeploymentKey, DeploymentKind, Error, Report, SourcePlan, StatefulPlan};
 use async_trait::async_trait;
@@ -25,8 +26,8 @@ pub enum ErrorPolicy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
-    /// Outputs, dead letters and progress are committed in one transaction. Readers of committed records see the
-    /// results of each input exactly once.
+    /// Outputs, dead letters and progress are committed in one transaction. Readers of committed
+    /// records see the results of each input exactly once.
     #[default]
     ExactlyOnce,
     /// Outputs are visible as soon as they are written, and some are repeated after a crash.
@@ -44,9 +45,9 @@ pub enum StartAt {
     Latest,
 }
 
-/// Error for a whole batch. After a retriable kind, the task retries the batch with backoff. After `Guest`, it bisects
-/// the batch to find the record that causes the error, and applies the error policy to that record. Any other kind
-/// stops the task.
+/// Error for a whole batch. After a retriable kind, the task retries the batch with backoff. After
+/// `Guest`, it bisects the batch to find the record that causes the error, and applies the error
+/// policy to that record. Any other kind stops the task.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct OperatorError {
@@ -60,7 +61,10 @@ impl OperatorError {
     /// Creates an error from its kind and message.
     #[must_use]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self {
+            kind,
+            message: message.into(),
+        }
     }
 }
 
@@ -73,42 +77,44 @@ impl From<OperatorError> for Error {
 /// Operator of one task. It gets the batches of the task's partition in order, one at a time.
 #[async_trait]
 pub trait Operator: Send {
-    /// Called once before the first batch. An operator with its own retries keeps `report` and reports each failed
-    /// attempt to it.
+    /// Called once before the first batch. An operator with its own retries keeps `report` and
+    /// reports each failed attempt to it.
     fn report_to(&mut self, report: Report) {
         drop(report);
     }
 
-    /// Announces the records of one read, and returns the maximum number of them for each call of [`Self::process`]. The
-    /// task can commit and stop between these calls, so a sink repeats less after a restart.
+    /// Announces the records of one read, and returns the maximum number of them for each call of
+    /// [`Self::process`]. The task can commit and stop between these calls, so a sink repeats less
+    /// after a restart.
     fn begin_batch(&mut self, records: &Columns) -> usize {
         records.len()
     }
 
-    /// Processes one batch. It may get the same records again after an error, a restart or a move to another node.
-    /// Under [`Guarantee::ExactlyOnce`] this happens only if their earlier results were aborted.
+    /// Processes one batch. It may get the same records again after an error, a restart or a move
+    /// to another node. Under [`Guarantee::ExactlyOnce`] this happens only if their earlier results
+    /// were aborted.
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError>;
 
     /// Called when the results of [`Self::process`] are written and have left the memory.
     fn outputs_written(&mut self) {}
 
-    /// Returns the offset up to which progress may be committed, if all records before `processed` were passed to this
-    /// operator. A sink that buffers records returns the first buffered offset, so that it gets these records again
-    /// after a restart. This method is not called under [`Guarantee::ExactlyOnce`], where all results of a batch are
-    /// written with it.
+    /// Returns the offset up to which progress may be committed, if all records before `processed`
+    /// were passed to this operator. A sink that buffers records returns the first buffered offset,
+    /// so that it gets these records again after a restart. This method is not called under
+    /// [`Guarantee::ExactlyOnce`], where all results of a batch are written with it.
     fn committable_offset(&self, processed: Offset) -> Offset {
         processed
     }
 
-    /// Returns whether part of a batch was completed since the last call. After an error, this resets the backoff for
-    /// the rest of the batch.
+    /// Returns whether part of a batch was completed since the last call. After an error, this
+    /// resets the backoff for the rest of the batch.
     fn has_advanced(&mut self) -> bool {
         false
     }
 
-    /// Returns the records of earlier batches that the operator has given up on, with the errors. The `input` of a
-    /// failure is an index into these records. The task applies the error policy to them before it commits. They remain
-    /// unsettled until [`Self::clear_abandoned`].
+    /// Returns the records of earlier batches that the operator has given up on, with the errors.
+    /// The `input` of a failure is an index into these records. The task applies the error policy
+    /// to them before it commits. They remain unsettled until [`Self::clear_abandoned`].
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         (Columns::default(), Vec::new())
     }
@@ -118,8 +124,8 @@ pub trait Operator: Send {
         let _ = count;
     }
 
-    /// Called at every commit interval, even without input, so that an operator can write records that were buffered
-    /// for too long.
+    /// Called at every commit interval, even without input, so that an operator can write records
+    /// that were buffered for too long.
     async fn tick(&mut self) -> Result<(), OperatorError> {
         Ok(())
     }
@@ -134,14 +140,15 @@ pub trait Operator: Send {
 pub struct Plan {
     /// Input topics. Each partition of each topic gets one task.
     pub inputs: Vec<String>,
-    /// Output topics, indexed by [`Output::topic`](crate::Output::topic). Missing ones are created with the partition
-    /// count of the inputs.
+    /// Output topics, indexed by [`Output::topic`](crate::Output::topic). Missing ones are created
+    /// with the partition count of the inputs.
     pub outputs: Vec<String>,
     /// Handling of records that the operator could not process.
     pub policy: ErrorPolicy,
     /// Dead-letter topic, if the policy needs one.
     pub dead_letter_topic: Option<String>,
-    /// Processing guarantee. Without output topics it has no effect, and progress is committed without a transaction.
+    /// Processing guarantee. Without output topics it has no effect, and progress is committed
+    /// without a transaction.
     pub guarantee: Guarantee,
     /// Commit interval, or `None` for the host's default.
     pub commit_interval: Option<Duration>,
@@ -150,7 +157,10 @@ pub struct Plan {
     /// Maximum number of log bytes to read for one batch.
     pub batch_bytes_max: usize,
     /// Creates the operator of one task.
-    #[expect(clippy::type_complexity, reason = "a factory is a function, and this is its type")]
+    #[expect(
+        clippy::type_complexity,
+        reason = "a factory is a function, and this is its type"
+    )]
     pub operator: Box<dyn Fn(TopicPartition) -> Result<Box<dyn Operator>, Error> + Send + Sync>,
 }
 
@@ -177,15 +187,15 @@ pub trait Kind: Send + Sync + 'static {
         None
     }
 
-    /// Returns the names of the settings in `spec` whose values are secret, in addition to those that
-    /// [`secret`](crate::secret) recognizes by itself.
+    /// Returns the names of the settings in `spec` whose values are secret, in addition to those
+    /// that [`secret`](crate::secret) recognizes by itself.
     fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {
         let _ = spec;
         &[]
     }
 
-    /// Prepares a stored deployment, for example by compiling it and looking up topics. It is never called while a
-    /// client request waits.
+    /// Prepares a stored deployment, for example by compiling it and looking up topics. It is never
+    /// called while a client request waits.
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error>;
 
     /// Like [`Self::plan`], for kinds that also have deployments without an input topic.
@@ -193,8 +203,8 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Work::Operator(self.plan(deployment).await?))
     }
 
-    /// Deletes what the kind itself stores about the progress of a deployment, which is stopped. Called when the
-    /// deployment is reset or deleted.
+    /// Deletes what the kind itself stores about the progress of a deployment, which is stopped.
+    /// Called when the deployment is reset or deleted.
     async fn forget(&self, key: &DeploymentKey) -> Result<(), Error> {
         let _ = key;
         Ok(())

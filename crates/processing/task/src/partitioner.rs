@@ -1,5 +1,5 @@
-//! Assigns records to partitions by key like Kafka's default partitioner, so that equal keys of different topics are in
-//! the same partition.
+//! Assigns records to partitions by key like Kafka's default partitioner, so that equal keys of
+//! different topics are in the same partition.
 
 use millstream_record::Columns;
 
@@ -18,7 +18,10 @@ pub(crate) fn murmur2(key: &[u8]) -> u32 {
     }
     let tail = words.remainder();
     if !tail.is_empty() {
-        let bits = tail.iter().rev().fold(0, |bits, byte| (bits << 8) | u32::from(*byte));
+        let bits = tail
+            .iter()
+            .rev()
+            .fold(0, |bits, byte| (bits << 8) | u32::from(*byte));
         hash = (hash ^ bits).wrapping_mul(MIX);
     }
     hash ^= hash >> 13;
@@ -59,21 +62,36 @@ pub(crate) struct Chunk {
 /// Splits records by partition and size. The order within a partition is preserved.
 pub(crate) fn split_by_partition(records: &Columns, placement: &Placement<'_>) -> Vec<Chunk> {
     let mut done = Vec::new();
-    let mut open: Vec<Option<Chunk>> = vec![None; usize::try_from(placement.partitions.max(1)).unwrap_or(1)];
+    let mut open: Vec<Option<Chunk>> =
+        vec![None; usize::try_from(placement.partitions.max(1)).unwrap_or(1)];
     for at in 0..records.len() {
         let key = records.keys.get(at);
-        let partition = key.map_or(placement.keyless_partition % placement.partitions.max(1), |key| {
-            partition_for_key(key, placement.partitions)
-        });
+        let partition = key.map_or(
+            placement.keyless_partition % placement.partitions.max(1),
+            |key| partition_for_key(key, placement.partitions),
+        );
         let slot = &mut open[usize::try_from(partition).unwrap_or(0)];
         let bytes = key.map_or(0, <[u8]>::len) + records.values.get(at).map_or(0, <[u8]>::len);
-        if slot.as_ref().is_some_and(|chunk| chunk.records.payload_bytes() + bytes > placement.bytes_max) {
+        if slot
+            .as_ref()
+            .is_some_and(|chunk| chunk.records.payload_bytes() + bytes > placement.bytes_max)
+        {
             done.extend(slot.take());
         }
-        let chunk = slot.get_or_insert_with(|| Chunk { partition, records: Columns::default(), indexes: Vec::new() });
-        let timestamp =
-            Some(records.timestamps[at]).filter(|given| *given >= 0).unwrap_or_else(|| (placement.timestamp)(at));
-        chunk.records.push(timestamp, key, records.values.get(at), records.headers.get(at));
+        let chunk = slot.get_or_insert_with(|| Chunk {
+            partition,
+            records: Columns::default(),
+            indexes: Vec::new(),
+        });
+        let timestamp = Some(records.timestamps[at])
+            .filter(|given| *given >= 0)
+            .unwrap_or_else(|| (placement.timestamp)(at));
+        chunk.records.push(
+            timestamp,
+            key,
+            records.values.get(at),
+            records.headers.get(at),
+        );
         chunk.indexes.push(u32::try_from(at).unwrap_or(u32::MAX));
     }
     done.extend(open.into_iter().flatten());
@@ -91,7 +109,11 @@ pub(crate) fn part(chunk: &Chunk, range: std::ops::Range<usize>) -> Chunk {
             chunk.records.headers.get(at),
         );
     }
-    Chunk { partition: chunk.partition, records, indexes: chunk.indexes[range].to_vec() }
+    Chunk {
+        partition: chunk.partition,
+        records,
+        indexes: chunk.indexes[range].to_vec(),
+    }
 }
 
 #[cfg(test)]
@@ -107,7 +129,10 @@ mod tests {
             ("foobar", -790_332_482),
             ("a-little-bit-long-string", -985_981_536),
             ("a-little-bit-longer-string", -1_486_304_829),
-            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
+            (
+                "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8",
+                -58_897_971,
+            ),
             ("abc", 479_470_107),
         ];
         for (key, hash) in cases {
@@ -148,8 +173,20 @@ mod tests {
         records.push(5, None, Some(b"v"), []);
         let chunks = split_by_partition(
             &records,
-            &Placement { partitions: 3, keyless_partition: 4, bytes_max: 100, timestamp: &|_| 0 },
+            &Placement {
+                partitions: 3,
+                keyless_partition: 4,
+                bytes_max: 100,
+                timestamp: &|_| 0,
+            },
         );
-        assert_eq!((chunks.len(), chunks[0].partition, chunks[0].records.timestamps[0]), (1, 1, 5));
+        assert_eq!(
+            (
+                chunks.len(),
+                chunks[0].partition,
+                chunks[0].records.timestamps[0]
+            ),
+            (1, 1, 5)
+        );
     }
 }

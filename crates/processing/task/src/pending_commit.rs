@@ -1,4 +1,5 @@
-//! Uncommitted progress of a deployment's tasks: it decides when to commit and which offsets, without I/O.
+//! Uncommitted progress of a deployment's tasks: it decides when to commit and which offsets,
+//! without I/O.
 //!
 //! ```text
 //!            settle              take                       the commit succeeds
@@ -18,7 +19,8 @@ use std::time::Duration;
 pub(crate) struct InputPosition {
     /// Next offset to read.
     pub offset: Offset,
-    /// Leader epoch of the last batch read. It reveals whether the log was truncated before the task continues.
+    /// Leader epoch of the last batch read. It reveals whether the log was truncated before the
+    /// task continues.
     pub epoch: LeaderEpoch,
 }
 
@@ -44,8 +46,9 @@ pub(crate) enum ErrorScope {
     Deployment,
 }
 
-/// Returns the scope of an append error by its kind. A fenced producer also retries: its coordinator may have aborted a
-/// transaction that exceeded its timeout. If instead another node has taken over, the deployment is stopped anyway.
+/// Returns the scope of an append error by its kind. A fenced producer also retries: its
+/// coordinator may have aborted a transaction that exceeded its timeout. If instead another node
+/// has taken over, the deployment is stopped anyway.
 pub(crate) const fn error_scope(kind: ErrorKind) -> ErrorScope {
     match kind {
         ErrorKind::Invalid => ErrorScope::Records,
@@ -56,9 +59,11 @@ pub(crate) const fn error_scope(kind: ErrorKind) -> ErrorScope {
         | ErrorKind::Exhausted
         | ErrorKind::Unavailable
         | ErrorKind::Timeout => ErrorScope::Attempt,
-        ErrorKind::Unauthorized | ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Guest | ErrorKind::Internal => {
-            ErrorScope::Deployment
-        }
+        ErrorKind::Unauthorized
+        | ErrorKind::NotFound
+        | ErrorKind::Corrupt
+        | ErrorKind::Guest
+        | ErrorKind::Internal => ErrorScope::Deployment,
     }
 }
 
@@ -72,9 +77,14 @@ pub(crate) struct PendingCommit {
 }
 
 impl PendingCommit {
-    /// Records that a task has written all results of its input before `input_position`. Returns whether this is the first
-    /// progress since the last commit.
-    pub fn record_progress(&mut self, partition: TopicPartition, input_position: InputPosition, now: Duration) -> bool {
+    /// Records that a task has written all results of its input before `input_position`. Returns
+    /// whether this is the first progress since the last commit.
+    pub fn record_progress(
+        &mut self,
+        partition: TopicPartition,
+        input_position: InputPosition,
+        now: Duration,
+    ) -> bool {
         self.positions.insert(partition, input_position);
         let is_first = self.opened_at.is_none();
         self.opened_at.get_or_insert(now);
@@ -100,7 +110,8 @@ impl PendingCommit {
         }
     }
 
-    /// Takes the offsets to commit, which may be none. The caller must commit them or call [`Self::mark_failed`].
+    /// Takes the offsets to commit, which may be none. The caller must commit them or call
+    /// [`Self::mark_failed`].
     ///
     /// # Errors
     /// The error that prevents further commits.
@@ -125,7 +136,10 @@ mod tests {
     }
 
     const fn input_position(offset: i64) -> InputPosition {
-        InputPosition { offset: Offset(offset), epoch: LeaderEpoch::FIRST }
+        InputPosition {
+            offset: Offset(offset),
+            epoch: LeaderEpoch::FIRST,
+        }
     }
 
     fn failure(message: &str) -> Error {
@@ -135,7 +149,10 @@ mod tests {
     #[test]
     fn no_commit_is_due_without_progress() {
         let mut pending_commit = PendingCommit::default();
-        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Never, Ok(vec![])));
+        assert_eq!(
+            (pending_commit.due(MS), pending_commit.take()),
+            (CommitDeadline::Never, Ok(vec![]))
+        );
     }
 
     #[test]
@@ -147,9 +164,15 @@ mod tests {
         assert_eq!(pending_commit.due(MS * 100), CommitDeadline::At(MS * 110));
         assert_eq!(
             pending_commit.take(),
-            Ok(vec![(partition(0), input_position(3)), (partition(1), input_position(9))])
+            Ok(vec![
+                (partition(0), input_position(3)),
+                (partition(1), input_position(9))
+            ])
         );
-        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Never, Ok(vec![])));
+        assert_eq!(
+            (pending_commit.due(MS), pending_commit.take()),
+            (CommitDeadline::Never, Ok(vec![]))
+        );
     }
 
     #[test]
@@ -159,7 +182,10 @@ mod tests {
         pending_commit.mark_failed(failure("first"));
         pending_commit.mark_failed(failure("second"));
         pending_commit.record_progress(partition(0), input_position(2), MS);
-        assert_eq!((pending_commit.due(MS), pending_commit.take()), (CommitDeadline::Broken, Err(failure("first"))));
+        assert_eq!(
+            (pending_commit.due(MS), pending_commit.take()),
+            (CommitDeadline::Broken, Err(failure("first")))
+        );
         assert_eq!(pending_commit.failure_cause(), Some(&failure("first")));
     }
 
@@ -177,9 +203,13 @@ mod tests {
         ] {
             assert_eq!(error_scope(kind), ErrorScope::Attempt, "{kind:?}");
         }
-        for kind in
-            [ErrorKind::NotFound, ErrorKind::Unauthorized, ErrorKind::Corrupt, ErrorKind::Internal, ErrorKind::Guest]
-        {
+        for kind in [
+            ErrorKind::NotFound,
+            ErrorKind::Unauthorized,
+            ErrorKind::Corrupt,
+            ErrorKind::Internal,
+            ErrorKind::Guest,
+        ] {
             assert_eq!(error_scope(kind), ErrorScope::Deployment, "{kind:?}");
         }
     }

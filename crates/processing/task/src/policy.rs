@@ -1,5 +1,5 @@
-//! Applies the error policy to an operator's outcome, without I/O: decides the writes, the dead letters and whether the
-//! task stops.
+//! Applies the error policy to an operator's outcome, without I/O: decides the writes, the dead
+//! letters and whether the task stops.
 
 use crate::dead_letters;
 use crate::{ErrorPolicy, Failure, OperatorError, Outcome, Output};
@@ -36,27 +36,60 @@ pub(crate) struct Decision {
 }
 
 /// Decides about a batch. The outcome must have passed [`check`].
-pub(crate) fn decide(input: &Columns, outcome: Outcome, policy: ErrorPolicy, origin: &Origin) -> Decision {
-    let Outcome { outputs, mut failures } = outcome;
+pub(crate) fn decide(
+    input: &Columns,
+    outcome: Outcome,
+    policy: ErrorPolicy,
+    origin: &Origin,
+) -> Decision {
+    let Outcome {
+        outputs,
+        mut failures,
+    } = outcome;
     failures.sort_by_key(|failure| failure.input);
-    let (failed, first_skipped) = (failures.len() as u64, failures.first().cloned());
+    let failed = failures.len() as u64;
+    let first_skipped = failures.first().cloned();
     match policy {
         ErrorPolicy::Fail => stop_at_first_failure(outputs, failures),
-        ErrorPolicy::Skip => Decision { writes: outputs, failed, first_skipped, ..Decision::default() },
+        ErrorPolicy::Skip => Decision {
+            writes: outputs,
+            failed,
+            first_skipped,
+            ..Decision::default()
+        },
         ErrorPolicy::DeadLetter => {
             let mut dead_letters = Columns::default();
-            failures.iter().for_each(|failure| push_dead_letter(&mut dead_letters, input, failure, origin));
-            Decision { writes: outputs, dead_letters, failed, first_skipped, stop: None }
+            failures
+                .iter()
+                .for_each(|failure| push_dead_letter(&mut dead_letters, input, failure, origin));
+            Decision {
+                writes: outputs,
+                dead_letters,
+                failed,
+                first_skipped,
+                stop: None,
+            }
         }
     }
 }
 
 fn stop_at_first_failure(outputs: Vec<Output>, failures: Vec<Failure>) -> Decision {
     let Some(first) = failures.into_iter().next() else {
-        return Decision { writes: outputs, ..Decision::default() };
+        return Decision {
+            writes: outputs,
+            ..Decision::default()
+        };
     };
-    let writes = outputs.into_iter().map(|output| filter_by_input(output, |input| input < first.input)).collect();
-    Decision { writes, failed: 1, stop: Some(first), ..Decision::default() }
+    let writes = outputs
+        .into_iter()
+        .map(|output| filter_by_input(output, |input| input < first.input))
+        .collect();
+    Decision {
+        writes,
+        failed: 1,
+        stop: Some(first),
+        ..Decision::default()
+    }
 }
 
 /// Adds failures by input to an outcome, and removes all outputs of these inputs.
@@ -69,8 +102,19 @@ pub(crate) fn with_failures(outcome: Outcome, mut failed: BTreeMap<u32, String>)
         .into_iter()
         .map(|output| filter_by_input(output, |input| !failed.contains_key(&input)))
         .collect();
-    failed.extend(outcome.failures.into_iter().map(|failure| (failure.input, failure.message)));
-    Outcome { outputs, failures: failed.into_iter().map(|(input, message)| Failure { input, message }).collect() }
+    failed.extend(
+        outcome
+            .failures
+            .into_iter()
+            .map(|failure| (failure.input, failure.message)),
+    );
+    Outcome {
+        outputs,
+        failures: failed
+            .into_iter()
+            .map(|(input, message)| Failure { input, message })
+            .collect(),
+    }
 }
 
 /// Returns the part of an output that results from the wanted inputs.
@@ -78,20 +122,39 @@ fn filter_by_input(output: Output, is_wanted: impl Fn(u32) -> bool) -> Output {
     if output.inputs.iter().all(|from| is_wanted(*from)) {
         return output;
     }
-    let mut kept = Output { topic: output.topic, ..Output::default() };
-    for (at, from) in output.inputs.iter().enumerate().filter(|(_, from)| is_wanted(**from)) {
+    let mut kept = Output {
+        topic: output.topic,
+        ..Output::default()
+    };
+    for (at, from) in output
+        .inputs
+        .iter()
+        .enumerate()
+        .filter(|(_, from)| is_wanted(**from))
+    {
         kept.records.push_from(&output.records, at);
         kept.inputs.push(*from);
     }
     kept
 }
 
-/// Returns the dead letter of a damaged batch. It has neither key nor value, and the offset of the batch's first
-/// record.
-pub(crate) fn unreadable((first, now): (Offset, TimestampMs), message: &str, origin: &Origin) -> Columns {
+/// Returns the dead letter of a damaged batch. It has neither key nor value, and the offset of the
+/// batch's first record.
+pub(crate) fn unreadable(
+    (first, now): (Offset, TimestampMs),
+    message: &str,
+    origin: &Origin,
+) -> Columns {
     let mut dead_letters = Columns::default();
     let causes = cause_headers(message, first.0, origin);
-    dead_letters.push(now.0, None, None, causes.iter().map(|(name, value)| (*name, Some(value.as_bytes()))));
+    dead_letters.push(
+        now.0,
+        None,
+        None,
+        causes
+            .iter()
+            .map(|(name, value)| (*name, Some(value.as_bytes()))),
+    );
     dead_letters
 }
 
@@ -107,20 +170,39 @@ fn cause_headers(message: &str, offset: i64, origin: &Origin) -> [(&'static str,
     ]
 }
 
-fn push_dead_letter(dead_letters: &mut Columns, input: &Columns, failure: &Failure, origin: &Origin) {
+fn push_dead_letter(
+    dead_letters: &mut Columns,
+    input: &Columns,
+    failure: &Failure,
+    origin: &Origin,
+) {
     let at = failure.input as usize;
     let causes = cause_headers(&failure.message, input.offsets[at], origin);
-    let causes = causes.iter().map(|(name, value)| (*name, Some(value.as_bytes())));
+    let causes = causes
+        .iter()
+        .map(|(name, value)| (*name, Some(value.as_bytes())));
     let headers = input.headers.get(at).chain(causes);
-    dead_letters.push(input.timestamps[at], input.keys.get(at), input.values.get(at), headers);
+    dead_letters.push(
+        input.timestamps[at],
+        input.keys.get(at),
+        input.values.get(at),
+        headers,
+    );
 }
 
 /// Validates an operator's outcome, because guest code is not trusted.
-pub(crate) fn check(input_len: usize, output_topics: usize, outcome: &Outcome) -> Result<(), OperatorError> {
+pub(crate) fn check(
+    input_len: usize,
+    output_topics: usize,
+    outcome: &Outcome,
+) -> Result<(), OperatorError> {
     let invalid = |message: String| Err(OperatorError::new(ErrorKind::Guest, message));
     for output in &outcome.outputs {
         if output.topic >= output_topics {
-            return invalid(format!("it wrote to output {}; it has {output_topics} (counted from 0)", output.topic));
+            return invalid(format!(
+                "it wrote to output {}; it has {output_topics} (counted from 0)",
+                output.topic
+            ));
         }
         if output.inputs.len() != output.records.len() {
             return invalid(format!(
@@ -129,20 +211,37 @@ pub(crate) fn check(input_len: usize, output_topics: usize, outcome: &Outcome) -
                 output.inputs.len()
             ));
         }
-        if let Some(input) = output.inputs.iter().find(|input| **input as usize >= input_len) {
-            return invalid(format!("it returned a record for input {input} of a batch of {input_len}"));
+        if let Some(input) = output
+            .inputs
+            .iter()
+            .find(|input| **input as usize >= input_len)
+        {
+            return invalid(format!(
+                "it returned a record for input {input} of a batch of {input_len}"
+            ));
         }
     }
-    match outcome.failures.iter().find(|failure| failure.input as usize >= input_len) {
-        Some(failure) => invalid(format!("it failed input {} of a batch of {input_len}", failure.input)),
+    match outcome
+        .failures
+        .iter()
+        .find(|failure| failure.input as usize >= input_len)
+    {
+        Some(failure) => invalid(format!(
+            "it failed input {} of a batch of {input_len}",
+            failure.input
+        )),
         None => Ok(()),
     }
 }
 
-/// Returns the number of inputs without an output or a failure, which the operator dropped on purpose.
+/// Returns the number of inputs without an output or a failure, which the operator dropped on
+/// purpose.
 pub(crate) fn dropped(input_len: usize, outcome: &Outcome) -> u64 {
     let mut seen = vec![false; input_len];
-    let inputs = outcome.outputs.iter().flat_map(|output| output.inputs.iter().copied());
+    let inputs = outcome
+        .outputs
+        .iter()
+        .flat_map(|output| output.inputs.iter().copied());
     for input in inputs.chain(outcome.failures.iter().map(|failure| failure.input)) {
         seen[input as usize] = true;
     }

@@ -1,5 +1,5 @@
-//! Positions of sources in their external input, in an internal compacted topic with one key per task of each
-//! connector.
+//! Positions of sources in their external input, in an internal compacted topic with one key per
+//! task of each connector.
 
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Topic for source positions. The key is "name/task"; the value is the position as JSON, or null after a reset.
+/// Topic for source positions. The key is "name/task"; the value is the position as JSON, or null
+/// after a reset.
 pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
 /// Maximum number of log bytes per read.
@@ -30,7 +31,10 @@ struct PositionCache {
 
 impl Positions {
     pub fn new(topics: Arc<dyn Topics>) -> Self {
-        Self { topics, cache: Mutex::default() }
+        Self {
+            topics,
+            cache: Mutex::default(),
+        }
     }
 
     /// Returns the stored position of a task, after reading all new records of the topic.
@@ -49,7 +53,8 @@ impl Positions {
         now: TimestampMs,
     ) -> Result<(), Error> {
         let mut cache = self.cache.lock().await;
-        self.append(&mut cache, &[(name(key, task), position.cloned())], now).await
+        self.append(&mut cache, &[(name(key, task), position.cloned())], now)
+            .await
     }
 
     /// Deletes all positions of a deployment.
@@ -57,8 +62,12 @@ impl Positions {
         let mut cache = self.cache.lock().await;
         self.catch_up(&mut cache).await?;
         let prefix = name(key, "");
-        let entries: Vec<_> =
-            cache.positions.keys().filter(|kept| kept.starts_with(&prefix)).map(|kept| (kept.clone(), None)).collect();
+        let entries: Vec<_> = cache
+            .positions
+            .keys()
+            .filter(|kept| kept.starts_with(&prefix))
+            .map(|kept| (kept.clone(), None))
+            .collect();
         self.append(&mut cache, &entries, now).await
     }
 
@@ -72,7 +81,9 @@ impl Positions {
             return Ok(());
         }
         let partition = self.partition(cache).await?;
-        self.topics.append(partition, &records(entries, now)).await?;
+        self.topics
+            .append(partition, &records(entries, now))
+            .await?;
         for (key, position) in entries {
             match position {
                 Some(position) => cache.positions.insert(key.clone(), position.clone()),
@@ -82,26 +93,40 @@ impl Positions {
         Ok(())
     }
 
-    /// Returns the topic's only partition. If the topic was lost, it is created again with the known positions, so that
-    /// no source starts over.
+    /// Returns the topic's only partition. If the topic was lost, it is created again with the
+    /// known positions, so that no source starts over.
     async fn partition(&self, cache: &mut PositionCache) -> Result<TopicPartition, Error> {
         let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
         let topic = match self.topics.topic(SOURCE_POSITIONS_TOPIC) {
             Some(topic) => topic,
-            None => match self.topics.create(SOURCE_POSITIONS_TOPIC, 1, &configs).await {
+            None => match self
+                .topics
+                .create(SOURCE_POSITIONS_TOPIC, 1, &configs)
+                .await
+            {
                 Err(error) if error.kind == ErrorKind::Conflict => {
                     self.topics.topic(SOURCE_POSITIONS_TOPIC).ok_or(error)?
                 }
                 made => made?,
             },
         };
-        let none = || Error::new(ErrorKind::Internal, format!("{SOURCE_POSITIONS_TOPIC} has no partition"));
+        let none = || {
+            Error::new(
+                ErrorKind::Internal,
+                format!("{SOURCE_POSITIONS_TOPIC} has no partition"),
+            )
+        };
         let partition = topic.topic_partitions().next().ok_or_else(none)?;
         if cache.partition != Some(partition) {
             if !cache.positions.is_empty() {
-                let entries = cache.positions.iter().map(|(key, position)| (key.clone(), Some(position.clone())));
+                let entries = cache
+                    .positions
+                    .iter()
+                    .map(|(key, position)| (key.clone(), Some(position.clone())));
                 let now = TimestampMs::default();
-                self.topics.append(partition, &records(&entries.collect::<Vec<_>>(), now)).await?;
+                self.topics
+                    .append(partition, &records(&entries.collect::<Vec<_>>(), now))
+                    .await?;
             }
             (cache.partition, cache.read_to) = (Some(partition), Offset(0));
         }
@@ -113,14 +138,18 @@ impl Positions {
         let start = self.topics.bounds(partition).await?.log_start;
         cache.read_to = cache.read_to.max(start);
         loop {
-            let fetched = self.topics.read(partition, cache.read_to, READ_BYTES_MAX).await?;
+            let fetched = self
+                .topics
+                .read(partition, cache.read_to, READ_BYTES_MAX)
+                .await?;
             let before = cache.read_to;
             for bytes in fetched.batches {
                 let batches = split(bytes).map_err(|error| unreadable(cache.read_to, &error))?;
                 for batch in batches {
                     let mut records = Columns::default();
                     if !batch.is_control() {
-                        let appended = records.append_batch(&batch, cache.read_to, &Limits::default());
+                        let appended =
+                            records.append_batch(&batch, cache.read_to, &Limits::default());
                         appended.map_err(|error| unreadable(batch.base_offset(), &error))?;
                     }
                     cache.replay(&records)?;
@@ -137,7 +166,8 @@ impl Positions {
 impl PositionCache {
     fn replay(&mut self, records: &Columns) -> Result<(), Error> {
         for at in 0..records.len() {
-            let key = String::from_utf8_lossy(records.keys.get(at).unwrap_or_default()).into_owned();
+            let key =
+                String::from_utf8_lossy(records.keys.get(at).unwrap_or_default()).into_owned();
             match records.values.get(at) {
                 None => self.positions.remove(&key),
                 Some(value) => {
@@ -160,7 +190,12 @@ fn records(entries: &[(String, Option<Value>)], now: TimestampMs) -> Columns {
     let mut records = Columns::default();
     for (key, position) in entries {
         let value = position.as_ref().map(Value::to_string);
-        records.push(now.0, Some(key.as_bytes()), value.as_deref().map(str::as_bytes), []);
+        records.push(
+            now.0,
+            Some(key.as_bytes()),
+            value.as_deref().map(str::as_bytes),
+            [],
+        );
     }
     records
 }

@@ -5,23 +5,24 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_types::{Offset, TopicPartition};
 
-/// Exclusive transactional producer: it fences the previous producer with the same transactional id, and is fenced by
-/// the next one.
+/// Exclusive transactional producer: it fences the previous producer with the same transactional
+/// id, and is fenced by the next one.
 ///
-/// After an `Invalid` error of [`Producer::append`], nothing was written and the transaction continues. After any other
-/// error the state is unknown, and a new producer with the same id must abort the transaction.
+/// After an `Invalid` error of [`Producer::append`], nothing was written and the transaction
+/// continues. After any other error the state is unknown, and a new producer with the same id must
+/// abort the transaction.
 #[async_trait]
 pub trait Producer: Send + Sync + 'static {
-    /// Appends records to one partition in the open transaction, which starts with the first append. Returns the offset
-    /// of the first record.
+    /// Appends records to one partition in the open transaction, which starts with the first
+    /// append. Returns the offset of the first record.
     ///
     /// # Errors
-    /// `Invalid` for records that the log refuses, `NotFound` for a deleted partition, `Fenced` if another producer has
-    /// taken over the id.
+    /// `Invalid` for records that the log refuses, `NotFound` for a deleted partition, `Fenced` if
+    /// another producer has taken over the id.
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error>;
 
-    /// Atomically commits the appended records and a group's offsets. Both are visible to readers of committed records
-    /// when it returns. It must not be called during an append.
+    /// Atomically commits the appended records and a group's offsets. Both are visible to readers
+    /// of committed records when it returns. It must not be called during an append.
     ///
     /// # Errors
     /// See [`Producer::append`].

@@ -6,8 +6,8 @@ use millstream_runtime::Clock;
 use millstream_telemetry::Counter;
 use std::sync::Arc;
 
-/// Reports retries from the first failed attempt on, to the deployment's status, error log and metrics. Clones report
-/// for the same task.
+/// Reports retries from the first failed attempt on, to the deployment's status, error log and
+/// metrics. Clones report for the same task.
 #[derive(Clone)]
 pub struct Report {
     pub(crate) progress: Arc<Progress>,
@@ -16,9 +16,11 @@ pub struct Report {
 }
 
 impl Report {
-    /// Reports a failed attempt that the operator will retry. The status shows the error until [`Self::recovered`].
+    /// Reports a failed attempt that the operator will retry. The status shows the error until
+    /// [`Self::recovered`].
     pub fn retrying(&self, error: OperatorError) {
-        self.progress.error(State::Retrying, &error.into(), self.clock.now());
+        self.progress
+            .error(State::Retrying, &error.into(), self.clock.now());
         self.retries.inc();
     }
 

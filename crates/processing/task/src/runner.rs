@@ -1,5 +1,6 @@
-//! Runs one deployment: plans it, creates its topics, and starts and supervises its tasks until it is stopped.
-//! A task that fails stops alone, unless it breaks the transaction that it shares with the others.
+//! Runs one deployment: plans it, creates its topics, and starts and supervises its tasks until it
+//! is stopped. A task that fails stops alone, unless it breaks the transaction that it shares with
+//! the others.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::handle::{Job, TaskHandle};
@@ -56,13 +57,20 @@ struct OperatorRun<'a> {
 
 impl OperatorRun<'_> {
     fn input(&self, topic: &TopicView, partition: TopicPartition) -> Input {
-        Input { topic: topic.name.clone(), partition, bytes_max: self.plan.batch_bytes_max }
+        Input {
+            topic: topic.name.clone(),
+            partition,
+            bytes_max: self.plan.batch_bytes_max,
+        }
     }
 }
 
 impl TaskGroup {
     fn new() -> Self {
-        Self { tasks: Tasks::new(), ended: Arc::new(Notify::new()) }
+        Self {
+            tasks: Tasks::new(),
+            ended: Arc::new(Notify::new()),
+        }
     }
 }
 
@@ -74,7 +82,8 @@ impl Runner {
             Err(Halt::Stopped) => {}
             Err(Halt::Failed(error) | Halt::Aborted(error)) => {
                 tracing::error!(kind = self.deployment.key.kind.as_str(), name = %self.deployment.key.name, %error, "a deployment failed");
-                self.board.error(State::Failed, &error, self.context.runtime.clock.now());
+                self.board
+                    .error(State::Failed, &error, self.context.runtime.clock.now());
             }
         }
     }
@@ -98,7 +107,11 @@ impl Runner {
     }
 
     async fn stop_tasks(&self, running_tasks: &TaskGroup) {
-        if !running_tasks.tasks.stop_and_wait(self.context.config.stop_grace + STOP_SLACK).await {
+        if !running_tasks
+            .tasks
+            .stop_and_wait(self.context.config.stop_grace + STOP_SLACK)
+            .await
+        {
             tracing::error!(deployment = %self.deployment.key.name, "tasks of a deployment did not stop in time");
         }
     }
@@ -118,7 +131,8 @@ impl Runner {
             match done {
                 Ok(done) => return Ok(done),
                 Err(error) if error.kind.is_retriable() => {
-                    self.board.error(State::Retrying, &error, self.context.runtime.clock.now());
+                    self.board
+                        .error(State::Retrying, &error, self.context.runtime.clock.now());
                     backoff.wait(&self.context, &self.shutdown).await?;
                 }
                 Err(error) => return Err(error.into()),
@@ -127,22 +141,42 @@ impl Runner {
     }
 
     async fn run_operator(&self, plan: Plan) -> Result<(), Halt> {
-        start::check_topics(&plan.inputs, plan.outputs.iter().chain(&plan.dead_letter_topic))?;
+        start::check_topics(
+            &plan.inputs,
+            plan.outputs.iter().chain(&plan.dead_letter_topic),
+        )?;
         // The state of an earlier generation would be outdated after a rollback.
-        self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key)).await?;
+        self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
+            .await?;
         self.board.update(|head| {
             head.inputs.clone_from(&plan.inputs);
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
         if plan.start_at == StartAt::Latest {
-            let (ports, clock) = ((self.context.topics.as_ref(), self.positions.as_ref()), &self.context.runtime.clock);
-            self.retry(|| latest::skip_old_records(ports, &self.deployment.key, &plan.inputs, clock.now())).await?;
+            let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+            let clock = &self.context.runtime.clock;
+            self.retry(|| {
+                latest::skip_old_records(ports, &self.deployment.key, &plan.inputs, clock.now())
+            })
+            .await?;
         }
-        let inputs = self.retry(|| async { start::inputs(self.context.topics.as_ref(), &plan.inputs) }).await?;
-        let partitions = inputs.iter().map(|topic| topic.partitions).max().unwrap_or(1);
-        let written: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
-        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions)).await?;
+        let inputs = self
+            .retry(|| async { start::inputs(self.context.topics.as_ref(), &plan.inputs) })
+            .await?;
+        let partitions = inputs
+            .iter()
+            .map(|topic| topic.partitions)
+            .max()
+            .unwrap_or(1);
+        let written: Vec<String> = plan
+            .outputs
+            .iter()
+            .chain(&plan.dead_letter_topic)
+            .cloned()
+            .collect();
+        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions))
+            .await?;
         let job = Arc::new(Job {
             context: self.context.clone(),
             key: self.deployment.key.clone(),
@@ -152,13 +186,20 @@ impl Runner {
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions,
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
-            commit_interval: plan.commit_interval.unwrap_or(self.context.config.commit_interval),
+            commit_interval: plan
+                .commit_interval
+                .unwrap_or(self.context.config.commit_interval),
         });
         self.run_operator_attempts(&plan, &job, &inputs).await
     }
 
     /// Runs the tasks, and starts them again from the last commit after each aborted transaction.
-    async fn run_operator_attempts(&self, plan: &Plan, job: &Arc<Job>, inputs: &[TopicView]) -> Result<(), Halt> {
+    async fn run_operator_attempts(
+        &self,
+        plan: &Plan,
+        job: &Arc<Job>,
+        inputs: &[TopicView],
+    ) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         let mut is_first = true;
         loop {
@@ -182,18 +223,22 @@ impl Runner {
             }
             // If several tasks ended together, the error of a failed one takes precedence.
             let error = match (ended, self.failed()) {
-                (Halt::Aborted(error), None) if error_scope(error.kind) == ErrorScope::Attempt => error,
+                (Halt::Aborted(error), None) if error_scope(error.kind) == ErrorScope::Attempt => {
+                    error
+                }
                 (Halt::Aborted(error), failed) => return Err(failed.unwrap_or(error).into()),
                 (ended, _) => return Err(ended),
             };
-            self.board.error(State::Retrying, &error, self.context.runtime.clock.now());
+            self.board
+                .error(State::Retrying, &error, self.context.runtime.clock.now());
             job.instruments.restarts.inc();
             backoff.wait(&self.context, &self.shutdown).await?;
         }
     }
 
-    /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case it aborts an open
-    /// transaction of an earlier run: otherwise that run's offsets could be committed after the offsets are read.
+    /// Starts the transaction of the next attempt if the plan has exactly-once outputs. In any case
+    /// it aborts an open transaction of an earlier run: otherwise that run's offsets could be
+    /// committed after the offsets are read.
     async fn transaction(
         &self,
         plan: &Plan,
@@ -201,47 +246,69 @@ impl Runner {
         running_tasks: &TaskGroup,
     ) -> Result<Option<Arc<Transaction>>, Halt> {
         if !plan.is_transactional() {
-            self.retry(|| async { self.context.topics.abort(&job.key.group()).await }).await?;
+            self.retry(|| async { self.context.topics.abort(&job.key.group()).await })
+                .await?;
             return Ok(None);
         }
         let begin = || Transaction::begin(job, running_tasks.ended.clone(), Duration::ZERO);
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 
-    /// Runs tasks from the last commit until they are stopped, all of them have failed, or the transaction breaks. The
-    /// board shows the error of the previous attempt until this attempt has run for a while.
-    async fn attempt(&self, operation: &OperatorRun<'_>, is_first: bool) -> Result<Infallible, Halt> {
-        let OperatorRun { job, inputs, running_tasks, transaction, .. } = operation;
+    /// Runs tasks from the last commit until they are stopped, all of them have failed, or the
+    /// transaction breaks. The board shows the error of the previous attempt until this attempt has
+    /// run for a while.
+    async fn attempt(
+        &self,
+        operation: &OperatorRun<'_>,
+        is_first: bool,
+    ) -> Result<Infallible, Halt> {
+        let OperatorRun {
+            job,
+            inputs,
+            running_tasks,
+            transaction,
+            ..
+        } = operation;
         let mut started = BTreeSet::new();
         // Tasks that failed and left the transaction intact.
         let mut contained: BTreeSet<String> = BTreeSet::new();
         self.start_tasks(operation, inputs, &mut started).await?;
         if let Some(transaction) = transaction.clone() {
-            let (interval, shutdown) = (job.commit_interval, running_tasks.tasks.shutdown());
-            running_tasks
-                .tasks
-                .spawn("commits", async move { transaction.commit_periodically(interval, &shutdown).await });
+            let interval = job.commit_interval;
+            let shutdown = running_tasks.tasks.shutdown();
+            running_tasks.tasks.spawn("commits", async move {
+                transaction.commit_periodically(interval, &shutdown).await
+            });
         }
         if is_first {
             self.board.state(State::Running);
         }
         loop {
             let is_restart = self.watch(running_tasks).await?;
-            // A task that fails during a write breaks the transaction first, so its state is read before that check.
+            // A task that fails during a write breaks the transaction first, so its state is read
+            // before that check.
             let failed = self.failed_tasks();
             if let (true, Some(transaction)) = (is_restart, transaction) {
-                // A failed task continues from its committed offset, which must cover all that it has written.
+                // A failed task continues from its committed offset, which must cover all that it
+                // has written.
                 transaction.commit().await;
             }
-            if let Some(error) = transaction.as_ref().and_then(|transaction| transaction.failure_cause()) {
-                // These tasks did not break the transaction, and the next attempt starts them with the others.
-                contained.iter().for_each(|task| self.board.task(task).state(State::Starting));
+            if let Some(error) = transaction
+                .as_ref()
+                .and_then(|transaction| transaction.failure_cause())
+            {
+                // These tasks did not break the transaction, and the next attempt starts them with
+                // the others.
+                contained
+                    .iter()
+                    .for_each(|task| self.board.task(task).state(State::Starting));
                 return Err(Halt::Aborted(error));
             }
             contained = failed;
             let now = start::refresh_topics(self.context.topics.as_ref(), inputs);
             if is_restart {
-                self.restart_tasks(operation, &now, &std::mem::take(&mut contained)).await?;
+                self.restart_tasks(operation, &now, &std::mem::take(&mut contained))
+                    .await?;
             }
             self.require_working_task()?;
             self.board.state(State::Running);
@@ -277,26 +344,46 @@ impl Runner {
         inputs: &[TopicView],
         started: &mut BTreeSet<TopicPartition>,
     ) -> Result<(), Halt> {
-        let all = inputs.iter().flat_map(|topic| topic.topic_partitions().map(move |partition| (topic, partition)));
-        let new: Vec<(&TopicView, TopicPartition)> =
-            all.filter(|(_, partition)| !started.contains(partition)).collect();
+        let all = inputs.iter().flat_map(|topic| {
+            topic
+                .topic_partitions()
+                .map(move |partition| (topic, partition))
+        });
+        let new: Vec<(&TopicView, TopicPartition)> = all
+            .filter(|(_, partition)| !started.contains(partition))
+            .collect();
         if new.is_empty() {
             return Ok(());
         }
         let partitions: Vec<TopicPartition> = new.iter().map(|(_, partition)| *partition).collect();
         let group = self.deployment.key.group();
         let topics = self.context.topics.as_ref();
-        // With `StartAt::Latest`, only partitions that are newer than the deployment have no offset by now.
-        let positions = self.retry(|| start::positions(topics, &group, &partitions, StartAt::Earliest)).await?;
+        // With `StartAt::Latest`, only partitions that are newer than the deployment have no offset
+        // by now.
+        let positions = self
+            .retry(|| start::positions(topics, &group, &partitions, StartAt::Earliest))
+            .await?;
         for ((topic, partition), position) in new.into_iter().zip(positions) {
-            self.start_task(operation, operation.input(topic, partition), position).await?;
+            self.start_task(operation, operation.input(topic, partition), position)
+                .await?;
             started.insert(partition);
         }
         Ok(())
     }
 
-    async fn start_task(&self, operation: &OperatorRun<'_>, input: Input, position: Offset) -> Result<(), Halt> {
-        let OperatorRun { job, plan, running_tasks, transaction, .. } = operation;
+    async fn start_task(
+        &self,
+        operation: &OperatorRun<'_>,
+        input: Input,
+        position: Offset,
+    ) -> Result<(), Halt> {
+        let OperatorRun {
+            job,
+            plan,
+            running_tasks,
+            transaction,
+            ..
+        } = operation;
         let partition = input.partition;
         let operator = self.retry(|| async { (plan.operator)(partition) }).await?;
         let progress = self.board.task(&input.name());
@@ -305,10 +392,24 @@ impl Runner {
         if let Some(transaction) = transaction {
             transaction.watch(partition, progress.clone());
         }
-        let (input, transaction) = (Arc::new(input), transaction.clone());
-        let handle = TaskHandle { job: job.clone(), input, progress: progress.clone(), shutdown, transaction };
+        let input = Arc::new(input);
+        let transaction = transaction.clone();
+        let handle = TaskHandle {
+            job: job.clone(),
+            input,
+            progress: progress.clone(),
+            shutdown,
+            transaction,
+        };
         let epoch = LeaderEpoch::NONE;
-        let task = Task { handle, operator, position, epoch, committed: position, is_commit_failing: false };
+        let task = Task {
+            handle,
+            operator,
+            position,
+            epoch,
+            committed: position,
+            is_commit_failing: false,
+        };
         self.spawn(running_tasks, progress, task.run());
         Ok(())
     }
@@ -318,9 +419,15 @@ impl Runner {
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
-        let written: Vec<String> = plan.outputs.iter().chain(&plan.dead_letter_topic).cloned().collect();
+        let written: Vec<String> = plan
+            .outputs
+            .iter()
+            .chain(&plan.dead_letter_topic)
+            .cloned()
+            .collect();
         let partitions = plan.partitions;
-        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions)).await?;
+        self.retry(|| start::create_topics(self.context.topics.as_ref(), &written, partitions))
+            .await?;
         let job = Arc::new(SourceJob {
             context: self.context.clone(),
             key: self.deployment.key.clone(),
@@ -331,7 +438,12 @@ impl Runner {
         });
         let start = |name: String| {
             let progress = self.board.task(&name);
-            let task = SourceTask::new(job.clone(), name, progress.clone(), running_tasks.tasks.shutdown());
+            let task = SourceTask::new(
+                job.clone(),
+                name,
+                progress.clone(),
+                running_tasks.tasks.shutdown(),
+            );
             self.spawn(running_tasks, progress, task.run());
         };
         job.plan.tasks.iter().cloned().for_each(start);
@@ -341,22 +453,31 @@ impl Runner {
                 self.failed_tasks().into_iter().for_each(start);
             }
             self.require_working_task()?;
-            if self.board.status().tasks.iter().all(|task| task.state == State::Finished) {
+            if self
+                .board
+                .status()
+                .tasks
+                .iter()
+                .all(|task| task.state == State::Finished)
+            {
                 return Ok(());
             }
         }
     }
 
-    /// Spawns a task that reports its result. A task that does not stop in time is dropped, so it commits nothing more.
+    /// Spawns a task that reports its result. A task that does not stop in time is dropped, so it
+    /// commits nothing more.
     fn spawn(
         &self,
         running_tasks: &TaskGroup,
         progress: Arc<Progress>,
         run: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
-        let (clock, ended, shutdown) =
-            (self.context.runtime.clock.clone(), running_tasks.ended.clone(), running_tasks.tasks.shutdown());
-        let (grace, key) = (self.context.config.stop_grace, self.deployment.key.clone());
+        let clock = self.context.runtime.clock.clone();
+        let ended = running_tasks.ended.clone();
+        let shutdown = running_tasks.tasks.shutdown();
+        let grace = self.context.config.stop_grace;
+        let key = self.deployment.key.clone();
         if progress.status().state == State::Failed {
             progress.state(State::Starting);
         }
@@ -385,8 +506,8 @@ impl Runner {
         });
     }
 
-    /// Waits until a task has ended, it is time to check for new partitions, or a user restarts the failed tasks.
-    /// Returns whether it was the restart.
+    /// Waits until a task has ended, it is time to check for new partitions, or a user restarts the
+    /// failed tasks. Returns whether it was the restart.
     async fn watch(&self, running_tasks: &TaskGroup) -> Result<bool, Halt> {
         tokio::select! {
             biased;
@@ -411,7 +532,14 @@ impl Runner {
 
     /// Returns the error of a failed task.
     fn failed(&self) -> Option<Error> {
-        let failed = self.board.status().tasks.into_iter().find(|task| task.state == State::Failed);
-        failed.and_then(|task| task.error).map(|error| Error::new(error.kind, error.message))
+        let failed = self
+            .board
+            .status()
+            .tasks
+            .into_iter()
+            .find(|task| task.state == State::Failed);
+        failed
+            .and_then(|task| task.error)
+            .map(|error| Error::new(error.kind, error.message))
     }
 }

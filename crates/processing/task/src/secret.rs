@@ -1,10 +1,13 @@
-//! Secrets in deployments: references to environment variables, and masking of secrets in specs and messages.
+//! Secrets in deployments: references to environment variables, and masking of secrets in specs and
+//! messages.
 //!
-//! `${env:MILLSTREAM_SECRET_NAME}` in settings or in a rule's target refers to an environment variable of the node, so
-//! that the secret is never stored. A secret written directly into a spec is stored with it and shown as `***`.
+//! `${env:MILLSTREAM_SECRET_NAME}` in settings or in a rule's target refers to an environment
+//! variable of the node, so that the secret is never stored. A secret written directly into a spec
+//! is stored with it and shown as `***`.
 //!
-//! Secret are the settings that a kind declares ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared`
-//! here), fields with names such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
+//! Secret are the settings that a kind declares
+//! ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared` here), fields with names
+//! such as `password` or `token`, HTTP headers, and the credentials, query and path of URLs.
 
 mod masking;
 mod url;
@@ -16,8 +19,8 @@ use std::sync::Arc;
 
 pub use masking::{mask_field, mask_spec, restore};
 
-/// Prefix of the environment variables that deployments may read. Without it, anyone who can create a deployment could
-/// send any variable to an external system.
+/// Prefix of the environment variables that deployments may read. Without it, anyone who can create
+/// a deployment could send any variable to an external system.
 pub const SECRET_PREFIX: &str = "MILLSTREAM_SECRET_";
 
 /// Looks up an environment variable. The composition root provides it.
@@ -38,7 +41,11 @@ impl Secrets {
     /// Replaces every secret in a message.
     #[must_use]
     pub fn mask_in(&self, message: &str) -> String {
-        self.texts.iter().fold(message.to_owned(), |message, (text, shown)| message.replace(text, shown))
+        self.texts
+            .iter()
+            .fold(message.to_owned(), |message, (text, shown)| {
+                message.replace(text, shown)
+            })
     }
 
     fn add(&mut self, text: &str, shown: &str) {
@@ -52,28 +59,38 @@ impl Secrets {
 ///
 /// # Errors
 /// `Invalid` for a variable without [`SECRET_PREFIX`], `NotFound` for an unset one.
-pub fn resolve(settings: &Value, declared: &[&str], environment: &Environment) -> Result<(Value, Secrets), Error> {
+pub fn resolve(
+    settings: &Value,
+    declared: &[&str],
+    environment: &Environment,
+) -> Result<(Value, Secrets), Error> {
     let mut secrets = Secrets::default();
     let resolved = resolve_value(settings, environment, &mut secrets)?;
     masking::collect(&resolved, declared, &mut secrets);
-    secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
+    secrets
+        .texts
+        .sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     Ok((resolved, secrets))
 }
 
-/// Returns the secrets that are written directly into settings, for masking them in errors of their validation.
+/// Returns the secrets that are written directly into settings, for masking them in errors of their
+/// validation.
 #[must_use]
 pub fn inline_secrets(settings: &Value, declared: &[&str]) -> Secrets {
     let mut secrets = Secrets::default();
     masking::collect(settings, declared, &mut secrets);
-    secrets.texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
+    secrets
+        .texts
+        .sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     secrets
 }
 
-/// Returns the text of a truncated response without its last word. That word may be a part of a secret, which
-/// [`Secrets::mask_in`] would not recognize.
+/// Returns the text of a truncated response without its last word. That word may be a part of a
+/// secret, which [`Secrets::mask_in`] would not recognize.
 #[must_use]
 pub fn drop_partial_word(truncated: &str) -> &str {
-    truncated.trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
+    truncated
+        .trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
 }
 
 /// Returns whether a text contains a reference to a variable.
@@ -82,27 +99,40 @@ pub fn has_reference(text: &str) -> bool {
     text.contains(REFERENCE_PREFIX)
 }
 
-fn resolve_value(settings: &Value, environment: &Environment, secrets: &mut Secrets) -> Result<Value, Error> {
+fn resolve_value(
+    settings: &Value,
+    environment: &Environment,
+    secrets: &mut Secrets,
+) -> Result<Value, Error> {
     Ok(match settings {
         Value::String(text) => Value::String(resolve_text(text, environment, secrets)?),
         Value::Array(values) => {
-            let resolved = values.iter().map(|value| resolve_value(value, environment, secrets));
+            let resolved = values
+                .iter()
+                .map(|value| resolve_value(value, environment, secrets));
             Value::Array(resolved.collect::<Result<_, _>>()?)
         }
         Value::Object(fields) => {
-            let resolved =
-                fields.iter().map(|(name, value)| Ok((name.clone(), resolve_value(value, environment, secrets)?)));
+            let resolved = fields.iter().map(|(name, value)| {
+                Ok((name.clone(), resolve_value(value, environment, secrets)?))
+            });
             Value::Object(resolved.collect::<Result<_, Error>>()?)
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => settings.clone(),
     })
 }
 
-fn resolve_text(text: &str, environment: &Environment, secrets: &mut Secrets) -> Result<String, Error> {
+fn resolve_text(
+    text: &str,
+    environment: &Environment,
+    secrets: &mut Secrets,
+) -> Result<String, Error> {
     let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once(REFERENCE_PREFIX) {
-        let Some((variable, after)) = after.split_once('}') else { break };
+        let Some((variable, after)) = after.split_once('}') else {
+            break;
+        };
         let value = look_up(variable, environment)?;
         secrets.add(&value, url::MASK);
         resolved.push_str(before);
@@ -139,33 +169,51 @@ mod tests {
 
     #[test]
     fn references_are_resolved_at_any_depth() {
-        let settings =
-            json!({"headers": {"x": "Bearer ${env:MILLSTREAM_SECRET_A}!"}, "list": ["${env:MILLSTREAM_SECRET_A}", 1]});
-        let expected = json!({"headers": {"x": "Bearer from-outside!"}, "list": ["from-outside", 1]});
+        let settings = json!({"headers": {"x": "Bearer ${env:MILLSTREAM_SECRET_A}!"}, "list": ["${env:MILLSTREAM_SECRET_A}", 1]});
+        let expected =
+            json!({"headers": {"x": "Bearer from-outside!"}, "list": ["from-outside", 1]});
         assert_eq!(resolve(&settings, &[], &environment()).unwrap().0, expected);
     }
 
     #[test]
     fn only_variables_meant_for_deployments_can_be_read() {
-        let error = |settings: Value| resolve(&settings, &[], &environment()).map(|_| ()).unwrap_err();
+        let error = |settings: Value| {
+            resolve(&settings, &[], &environment())
+                .map(|_| ())
+                .unwrap_err()
+        };
         let forbidden = error(json!("${env:AWS_SECRET_ACCESS_KEY}"));
         assert_eq!(forbidden.kind, ErrorKind::Invalid);
-        assert!(forbidden.message.contains("\"AWS_SECRET_ACCESS_KEY\""), "{forbidden}");
+        assert!(
+            forbidden.message.contains("\"AWS_SECRET_ACCESS_KEY\""),
+            "{forbidden}"
+        );
         let missing = error(json!("${env:MILLSTREAM_SECRET_B}"));
         assert_eq!(missing.kind, ErrorKind::NotFound);
-        assert!(missing.message.contains("MILLSTREAM_SECRET_B, which is not set"), "{missing}");
+        assert!(
+            missing
+                .message
+                .contains("MILLSTREAM_SECRET_B, which is not set"),
+            "{missing}"
+        );
     }
 
     #[test]
     fn other_text_is_unchanged() {
         for text in ["plain", "${other}", "${env:unclosed", ""] {
-            assert_eq!(resolve(&json!(text), &[], &environment()).unwrap().0, json!(text));
+            assert_eq!(
+                resolve(&json!(text), &[], &environment()).unwrap().0,
+                json!(text)
+            );
         }
     }
 
     #[test]
     fn secrets_of_a_url_are_masked_as_the_receiver_gets_them() {
-        let urls = json!(["http://me:p%40ss@example.com/?key=a%2Fb%2Fc", "http://token@example.com/?b=c d"]);
+        let urls = json!([
+            "http://me:p%40ss@example.com/?key=a%2Fb%2Fc",
+            "http://token@example.com/?b=c d"
+        ]);
         let (_, secrets) = resolve(&urls, &[], &environment()).unwrap();
         assert_eq!(
             secrets.mask_in("Basic bWU6cEBzcw== Basic dG9rZW46 p@ss a/b/c c%20d"),

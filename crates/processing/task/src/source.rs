@@ -40,16 +40,17 @@ pub struct SourceOutput {
 pub struct SourceBatch {
     /// Records to write.
     pub outputs: Vec<SourceOutput>,
-    /// Inputs that could not be converted to records. Under [`ErrorPolicy::Fail`] the batch ends at the first one.
+    /// Inputs that could not be converted to records. Under [`ErrorPolicy::Fail`] the batch ends at
+    /// the first one.
     pub failures: Vec<SourceFailure>,
-    /// Position after this batch, from which a new worker continues. Under [`ErrorPolicy::Fail`] it is before the
-    /// failure, so that the failure occurs again. `None` for sources without a position, which receive records instead
-    /// of reading them.
+    /// Position after this batch, from which a new worker continues. Under [`ErrorPolicy::Fail`] it
+    /// is before the failure, so that the failure occurs again. `None` for sources without a
+    /// position, which receive records instead of reading them.
     pub position: Option<serde_json::Value>,
     /// Remaining work, if known.
     pub lag: Option<Lag>,
-    /// Message for the user that does not concern a single record, such as "app.log was truncated before it was read".
-    /// The task's status contains it.
+    /// Message for the user that does not concern a single record, such as "app.log was truncated
+    /// before it was read". The task's status contains it.
     pub notice: Option<String>,
     /// Set if there will be no more records.
     pub finished: bool,
@@ -66,22 +67,22 @@ pub struct RejectedRecord {
     pub message: String,
 }
 
-/// Worker of one source task. After an error it is dropped, and a new worker starts at the last position whose records
-/// are in the log.
+/// Worker of one source task. After an error it is dropped, and a new worker starts at the last
+/// position whose records are in the log.
 #[async_trait]
 pub trait SourceWorker: Send {
-    /// Waits for more records and returns them. The future may be dropped together with the worker; then none of its
-    /// records were written.
+    /// Waits for more records and returns them. The future may be dropped together with the worker;
+    /// then none of its records were written.
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError>;
 
-    /// Called when all records of the last poll are in the log, except for `refused`, so that the worker can
-    /// acknowledge them to their sender.
+    /// Called when all records of the last poll are in the log, except for `refused`, so that the
+    /// worker can acknowledge them to their sender.
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         let _ = refused;
     }
 
-    /// Called once before the worker is dropped at a graceful stop. It releases resources that the next worker needs,
-    /// such as a listener's port.
+    /// Called once before the worker is dropped at a graceful stop. It releases resources that the
+    /// next worker needs, such as a listener's port.
     async fn close(&mut self) {}
 }
 
@@ -98,6 +99,13 @@ pub struct SourcePlan {
     /// Names of the tasks, each with its own position: "0", or the name of the task's input.
     pub tasks: Vec<String>,
     /// Creates the worker of one task, starting at its stored position if there is one.
-    #[expect(clippy::type_complexity, reason = "a factory is a function, and this is its type")]
-    pub worker: Box<dyn Fn(&str, Option<serde_json::Value>) -> Result<Box<dyn SourceWorker>, Error> + Send + Sync>,
+    #[expect(
+        clippy::type_complexity,
+        reason = "a factory is a function, and this is its type"
+    )]
+    pub worker: Box<
+        dyn Fn(&str, Option<serde_json::Value>) -> Result<Box<dyn SourceWorker>, Error>
+            + Send
+            + Sync,
+    >,
 }

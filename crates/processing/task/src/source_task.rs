@@ -1,5 +1,5 @@
-//! One task of a source: polls its worker, writes the records, and then stores the position. Records are written at
-//! least once, and none is skipped.
+//! One task of a source: polls its worker, writes the records, and then stores the position.
+//! Records are written at least once, and none is skipped.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::dead_letters::{self, DeadLetterTopic};
@@ -8,7 +8,8 @@ use crate::positions::Positions;
 use crate::status::Progress;
 use crate::writer::{Write, Writer};
 use crate::{
-    DeploymentKey, Error, ErrorPolicy, RejectedRecord, SourceBatch, SourceFailure, SourcePlan, SourceWorker, State,
+    DeploymentKey, Error, ErrorPolicy, RejectedRecord, SourceBatch, SourceFailure, SourcePlan,
+    SourceWorker, State,
 };
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
@@ -17,8 +18,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time after which a worker that was created after an error is considered healthy, even if it has returned no records
-/// yet.
+/// Time after which a worker that was created after an error is considered healthy, even if it has
+/// returned no records yet.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// State shared by the tasks of one source.
@@ -47,8 +48,22 @@ pub(crate) struct SourceTask {
 }
 
 impl SourceTask {
-    pub fn new(job: Arc<SourceJob>, task: String, progress: Arc<Progress>, shutdown: Shutdown) -> Self {
-        Self { job, task, progress, shutdown, position: None, is_position_dirty: false, is_retrying: false, batches: 0 }
+    pub fn new(
+        job: Arc<SourceJob>,
+        task: String,
+        progress: Arc<Progress>,
+        shutdown: Shutdown,
+    ) -> Self {
+        Self {
+            job,
+            task,
+            progress,
+            shutdown,
+            position: None,
+            is_position_dirty: false,
+            is_retrying: false,
+            batches: 0,
+        }
     }
 
     /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`).
@@ -70,8 +85,8 @@ impl SourceTask {
         }
     }
 
-    /// Creates workers until one finishes. After a retriable error, a new worker continues from the last written
-    /// position.
+    /// Creates workers until one finishes. After a retriable error, a new worker continues from the
+    /// last written position.
     async fn work(&mut self) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         self.load_position(&mut backoff).await?;
@@ -103,7 +118,8 @@ impl SourceTask {
         loop {
             match self.job.positions.load(&self.job.key, &self.task).await {
                 Ok(position) => {
-                    self.progress.update(|task| task.position.clone_from(&position));
+                    self.progress
+                        .update(|task| task.position.clone_from(&position));
                     self.position = position;
                     return Ok(());
                 }
@@ -116,7 +132,11 @@ impl SourceTask {
         if !error.kind.is_retriable() {
             return Err(Halt::Failed(error));
         }
-        self.progress.error(State::Retrying, &error, self.job.context.runtime.clock.now());
+        self.progress.error(
+            State::Retrying,
+            &error,
+            self.job.context.runtime.clock.now(),
+        );
         self.job.instruments.restarts.inc();
         backoff.wait(&self.job.context, &self.shutdown).await
     }
@@ -145,7 +165,8 @@ impl SourceTask {
     async fn poll(&mut self, worker: &mut dyn SourceWorker) -> Result<SourceBatch, Halt> {
         let context = self.job.context.clone();
         let clock = &context.runtime.clock;
-        let (began, mut is_quiet) = (clock.elapsed(), false);
+        let began = clock.elapsed();
+        let mut is_quiet = false;
         let mut poll = worker.poll();
         loop {
             tokio::select! {
@@ -175,14 +196,19 @@ impl SourceTask {
     }
 
     /// Writes one batch, and then advances the position.
-    async fn write_batch(&mut self, batch: SourceBatch, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
+    async fn write_batch(
+        &mut self,
+        batch: SourceBatch,
+        worker: &mut dyn SourceWorker,
+    ) -> Result<(), Halt> {
         let reads = batch.position.is_some();
         let stops_at_failure = self.job.plan.policy == ErrorPolicy::Fail;
         if reads
             && stops_at_failure
             && let Some(refused) = self.first_refusal(&batch).await
         {
-            // A batch has one position. If a part of it were written, each resume would write that part again.
+            // A batch has one position. If a part of it were written, each resume would write that
+            // part again.
             return self.apply_policy(&[self.explain(&batch, &refused)]).await;
         }
         let refused = self.write(&batch).await?;
@@ -201,11 +227,17 @@ impl SourceTask {
         });
         if let Some(message) = batch.notice {
             tracing::warn!(connector = %self.job.key.name, task = %self.task, "{message}");
-            self.progress.notice(message, self.job.context.runtime.clock.now());
+            self.progress
+                .notice(message, self.job.context.runtime.clock.now());
         }
         let applied = self.apply_policy(&failures).await;
-        // The position must not pass a record that is in neither its topic nor the dead-letter topic.
-        let is_complete = if stops_at_failure { refused.is_empty() } else { applied.is_ok() };
+        // The position must not pass a record that is in neither its topic nor the dead-letter
+        // topic.
+        let is_complete = if stops_at_failure {
+            refused.is_empty()
+        } else {
+            applied.is_ok()
+        };
         if let Some(position) = batch.position.filter(|_| is_complete) {
             self.is_position_dirty |= self.position.as_ref() != Some(&position);
             self.position = Some(position);
@@ -217,9 +249,18 @@ impl SourceTask {
     async fn first_refusal(&self, batch: &SourceBatch) -> Option<RejectedRecord> {
         for (output, written) in batch.outputs.iter().enumerate() {
             let topic = self.job.plan.outputs.get(written.topic)?;
-            let refusals = self.job.context.topics.refusals(topic, &written.records).await;
+            let refusals = self
+                .job
+                .context
+                .topics
+                .refusals(topic, &written.records)
+                .await;
             if let Some((record, message)) = refusals.into_iter().next() {
-                return Some(RejectedRecord { output, record, message });
+                return Some(RejectedRecord {
+                    output,
+                    record,
+                    message,
+                });
             }
         }
         None
@@ -231,14 +272,22 @@ impl SourceTask {
         let mut all = Vec::new();
         for (output, written) in batch.outputs.iter().enumerate() {
             let topic = self.job.plan.outputs.get(written.topic).ok_or_else(|| {
-                let message =
-                    format!("the connector wrote to output {}; it has {}", written.topic, self.job.plan.outputs.len());
+                let message = format!(
+                    "the connector wrote to output {}; it has {}",
+                    written.topic,
+                    self.job.plan.outputs.len()
+                );
                 Error::new(ErrorKind::Internal, message)
             })?;
-            let write =
-                Write { topic, records: &written.records, keyless_partition: self.batches, timestamp: &|_| now };
+            let write = Write {
+                topic,
+                records: &written.records,
+                keyless_partition: self.batches,
+                timestamp: &|_| now,
+            };
             let refused = self.writer().write(&write).await?;
-            let (read, kept) = (written.records.len() as u64, (written.records.len() - refused.len()) as u64);
+            let read = written.records.len() as u64;
+            let kept = (written.records.len() - refused.len()) as u64;
             self.job.instruments.records_in.add(read);
             self.job.instruments.records_out.add(kept);
             self.progress.update(|task| {
@@ -255,25 +304,45 @@ impl SourceTask {
     }
 
     fn writer(&self) -> Writer<'_> {
-        Writer { context: &self.job.context, progress: &self.progress, shutdown: &self.shutdown, transaction: None }
+        Writer {
+            context: &self.job.context,
+            progress: &self.progress,
+            shutdown: &self.shutdown,
+            transaction: None,
+        }
     }
 
     fn explain(&self, batch: &SourceBatch, refused: &RejectedRecord) -> SourceFailure {
         let output = &batch.outputs[refused.output];
         let topic = &self.job.plan.outputs[output.topic];
-        let position = batch.position.as_ref().map(Value::to_string).unwrap_or_default();
+        let position = batch
+            .position
+            .as_ref()
+            .map(Value::to_string)
+            .unwrap_or_default();
         SourceFailure {
-            place: format!("record {} of the batch that ends at {position}", refused.record + 1),
+            place: format!(
+                "record {} of the batch that ends at {position}",
+                refused.record + 1
+            ),
             message: format!("topic {topic:?} rejected it: {}", refused.message),
-            raw: output.records.values.get(refused.record).map(bytes::Bytes::copy_from_slice).unwrap_or_default(),
+            raw: output
+                .records
+                .values
+                .get(refused.record)
+                .map(bytes::Bytes::copy_from_slice)
+                .unwrap_or_default(),
         }
     }
 
     async fn apply_policy(&self, failures: &[SourceFailure]) -> Result<(), Halt> {
-        let Some(first) = failures.first() else { return Ok(()) };
+        let Some(first) = failures.first() else {
+            return Ok(());
+        };
         let failed = failures.len() as u64;
         self.job.instruments.records_failed.add(failed);
-        self.progress.update(|task| task.counts.records_failed += failed);
+        self.progress
+            .update(|task| task.counts.records_failed += failed);
         match self.job.plan.policy {
             ErrorPolicy::Fail => {
                 let name = &self.job.key.name;
@@ -296,9 +365,16 @@ impl SourceTask {
 
     /// Logs the first of the failures after which the source continues.
     fn log(&self, first: &SourceFailure, failed: u64, became: &str) {
-        let more = if failed == 1 { String::new() } else { format!(", with {} more", failed - 1) };
+        let more = if failed == 1 {
+            String::new()
+        } else {
+            format!(", with {} more", failed - 1)
+        };
         let message = format!("{} {became}{more}: {}", first.place, first.message);
-        self.progress.log(&Error::new(ErrorKind::Invalid, message), self.job.context.runtime.clock.now());
+        self.progress.log(
+            &Error::new(ErrorKind::Invalid, message),
+            self.job.context.runtime.clock.now(),
+        );
     }
 
     async fn write_dead_letters(&self, failures: &[SourceFailure]) -> Result<(), Halt> {
@@ -320,7 +396,11 @@ impl SourceTask {
                 causes.map(|(name, value)| (name, Some(value.as_bytes()))),
             );
         }
-        let SourcePlan { dead_letter_topic, partitions, .. } = &self.job.plan;
+        let SourcePlan {
+            dead_letter_topic,
+            partitions,
+            ..
+        } = &self.job.plan;
         let topic = DeadLetterTopic {
             name: dead_letter_topic.as_deref(),
             partitions: *partitions,
@@ -331,7 +411,10 @@ impl SourceTask {
 
     async fn store_position(&mut self) -> Result<(), Error> {
         let now = self.job.context.runtime.clock.now();
-        self.job.positions.store(&self.job.key, &self.task, self.position.as_ref(), now).await?;
+        self.job
+            .positions
+            .store(&self.job.key, &self.task, self.position.as_ref(), now)
+            .await?;
         self.is_position_dirty = false;
         let stored = self.position.clone();
         self.progress.update(|task| task.position = stored);
@@ -346,7 +429,11 @@ impl SourceTask {
                 Ok(())
             }
             Err(error) if error.kind.is_retriable() => {
-                self.progress.error(State::Retrying, &error, self.job.context.runtime.clock.now());
+                self.progress.error(
+                    State::Retrying,
+                    &error,
+                    self.job.context.runtime.clock.now(),
+                );
                 Ok(())
             }
             Err(error) => Err(Halt::Failed(error)),

@@ -1,5 +1,5 @@
-//! Preparation of a deployment before its tasks start: creates its topics, and commits an initial offset for each
-//! partition.
+//! Preparation of a deployment before its tasks start: creates its topics, and commits an initial
+//! offset for each partition.
 
 use crate::{CommittedOffset, Error, StartAt, TopicView, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -19,9 +19,15 @@ pub enum ResetTo {
 }
 
 /// Refuses a plan that reads its own output.
-pub(crate) fn check_topics<'a>(inputs: &[String], mut written: impl Iterator<Item = &'a String>) -> Result<(), Error> {
+pub(crate) fn check_topics<'a>(
+    inputs: &[String],
+    mut written: impl Iterator<Item = &'a String>,
+) -> Result<(), Error> {
     if inputs.is_empty() {
-        return Err(Error::new(ErrorKind::Invalid, "it has no input topic: name at least one"));
+        return Err(Error::new(
+            ErrorKind::Invalid,
+            "it has no input topic: name at least one",
+        ));
     }
     match written.find(|output| inputs.contains(output)) {
         Some(both) => {
@@ -40,7 +46,9 @@ pub(crate) fn inputs(topics: &dyn Topics, names: &[String]) -> Result<Vec<TopicV
         let missing = || {
             Error::new(
                 ErrorKind::Unavailable,
-                format!("the input topic {name:?} does not exist: create it, and this starts automatically"),
+                format!(
+                    "the input topic {name:?} does not exist: create it, and this starts automatically"
+                ),
             )
         };
         topics.topic(name).ok_or_else(missing)
@@ -48,31 +56,45 @@ pub(crate) fn inputs(topics: &dyn Topics, names: &[String]) -> Result<Vec<TopicV
     names.iter().map(find).collect()
 }
 
-/// Returns the current state of these topics. A topic that was deleted or recreated is returned unchanged; its tasks
-/// detect the change.
+/// Returns the current state of these topics. A topic that was deleted or recreated is returned
+/// unchanged; its tasks detect the change.
 pub(crate) fn refresh_topics(topics: &dyn Topics, inputs: &[TopicView]) -> Vec<TopicView> {
-    let now =
-        |topic: &TopicView| topics.topic(&topic.name).filter(|now| now.id == topic.id).unwrap_or_else(|| topic.clone());
+    let now = |topic: &TopicView| {
+        topics
+            .topic(&topic.name)
+            .filter(|now| now.id == topic.id)
+            .unwrap_or_else(|| topic.clone())
+    };
     inputs.iter().map(now).collect()
 }
 
-/// Creates any missing topics that a deployment writes to. Refuses internal topics and those of materialized views.
-pub(crate) async fn create_topics(topics: &dyn Topics, names: &[String], partitions: i32) -> Result<(), Error> {
-    names.iter().try_for_each(|name| topics.check_writable(name))?;
+/// Creates any missing topics that a deployment writes to. Refuses internal topics and those of
+/// materialized views.
+pub(crate) async fn create_topics(
+    topics: &dyn Topics,
+    names: &[String],
+    partitions: i32,
+) -> Result<(), Error> {
+    names
+        .iter()
+        .try_for_each(|name| topics.check_writable(name))?;
     for name in names.iter().filter(|name| topics.topic(name).is_none()) {
         match topics.create(name, partitions, &BTreeMap::new()).await {
             Ok(_) => {}
             Err(error) if error.kind == ErrorKind::Conflict => {}
             Err(error) => {
-                return Err(Error::new(error.kind, format!("could not create the output topic {name:?}: {error}")));
+                return Err(Error::new(
+                    error.kind,
+                    format!("could not create the output topic {name:?}: {error}"),
+                ));
             }
         }
     }
     Ok(())
 }
 
-/// Returns the initial offset of each partition. Partitions without a committed offset get one now, so that no later
-/// record is missed.
+/// Returns the initial offset of each partition. Partitions without a committed offset get one now,
+/// so that no later record is missed.
 pub(crate) async fn positions(
     topics: &dyn Topics,
     group: &str,
@@ -80,8 +102,8 @@ pub(crate) async fn positions(
     start_at: StartAt,
 ) -> Result<Vec<Offset>, Error> {
     let committed = topics.committed(group, partitions).await?;
-    // If the group has any committed offset, it has seen every partition that existed. A partition without one was
-    // added later and is read from its start.
+    // If the group has any committed offset, it has seen every partition that existed. A partition
+    // without one was added later and is read from its start.
     let begun = committed.iter().any(Option::is_some);
     let mut positions = Vec::with_capacity(partitions.len());
     let mut new = Vec::new();
@@ -90,8 +112,11 @@ pub(crate) async fn positions(
             Some(offset) => offset,
             None => {
                 let bounds = topics.bounds(*partition).await?;
-                let offset =
-                    if start_at == StartAt::Earliest || begun { bounds.log_start } else { bounds.high_watermark };
+                let offset = if start_at == StartAt::Earliest || begun {
+                    bounds.log_start
+                } else {
+                    bounds.high_watermark
+                };
                 new.push(progress(*partition, offset));
                 offset
             }
@@ -104,8 +129,8 @@ pub(crate) async fn positions(
     Ok(positions)
 }
 
-/// Returns the offsets for a reset of all partitions. If one of them is out of range, the error contains the valid
-/// range.
+/// Returns the offsets for a reset of all partitions. If one of them is out of range, the error
+/// contains the valid range.
 pub(crate) async fn reset(
     topics: &dyn Topics,
     inputs: &[TopicView],
@@ -118,7 +143,9 @@ pub(crate) async fn reset(
             let offset = match to {
                 ResetTo::Earliest => bounds.log_start,
                 ResetTo::Latest => bounds.high_watermark,
-                ResetTo::Offset(offset) if offset < bounds.log_start || offset > bounds.high_watermark => {
+                ResetTo::Offset(offset)
+                    if offset < bounds.log_start || offset > bounds.high_watermark =>
+                {
                     let message = format!(
                         "offset {offset} is not in {}-{}: it has {} to {}",
                         topic.name, partition.partition, bounds.log_start, bounds.high_watermark
@@ -126,7 +153,10 @@ pub(crate) async fn reset(
                     return Err(Error::new(ErrorKind::Invalid, message));
                 }
                 ResetTo::Offset(offset) => offset,
-                ResetTo::Time(time) => topics.offset_for_time(partition, time).await?.unwrap_or(bounds.high_watermark),
+                ResetTo::Time(time) => topics
+                    .offset_for_time(partition, time)
+                    .await?
+                    .unwrap_or(bounds.high_watermark),
             };
             offsets.push(progress(partition, offset));
         }
@@ -135,5 +165,10 @@ pub(crate) async fn reset(
 }
 
 fn progress(partition: TopicPartition, offset: Offset) -> CommittedOffset {
-    CommittedOffset { partition, offset, leader_epoch: LeaderEpoch::NONE, metadata: String::new() }
+    CommittedOffset {
+        partition,
+        offset,
+        leader_epoch: LeaderEpoch::NONE,
+        metadata: String::new(),
+    }
 }

@@ -1,7 +1,8 @@
 //! Stateful tasks: one operator reads all partitions of several topics and keeps state in memory.
 //!
-//! Changed state entries go to a compacted changelog topic, in one transaction with the outputs and the input offsets.
-//! After an aborted transaction the operator returns to its last commit. Only a new run reads the whole changelog.
+//! Changed state entries go to a compacted changelog topic, in one transaction with the outputs and
+//! the input offsets. After an aborted transaction the operator returns to its last commit. Only a
+//! new run reads the whole changelog.
 
 mod bisect;
 pub(crate) mod changelog;
@@ -32,7 +33,8 @@ pub struct InputPartition {
 /// Reason why an operator processed none of the records of a call.
 #[derive(Debug, Clone)]
 pub enum Rejection {
-    /// The error policy applies to these records. The task passes the remaining records to the operator again.
+    /// The error policy applies to these records. The task passes the remaining records to the
+    /// operator again.
     Records(Vec<Failure>),
     /// An unknown record causes this error. The task finds it by bisection.
     Batch(String),
@@ -45,23 +47,30 @@ pub type StateSink<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Operator with state. Methods that change it are called on compute threads.
 pub trait StatefulOperator: Send {
-    /// Applies an entry of the changelog. All entries are restored before the first record is processed.
+    /// Applies an entry of the changelog. All entries are restored before the first record is
+    /// processed.
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error>;
 
     /// Declares a partition before its first records, and reports when it becomes idle or active.
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool);
 
-    /// Returns the event time that a partition has reached. The task prefers the partition that is furthest behind, so
-    /// that windows close early and the state stays small.
+    /// Returns the event time that a partition has reached. The task prefers the partition that is
+    /// furthest behind, so that windows close early and the state stays small.
     fn event_time(&self, _partition: InputPartition) -> Option<i64> {
         None
     }
 
     /// Processes records atomically: after an error the state is unchanged.
-    fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection>;
+    fn process(
+        &mut self,
+        from: InputPartition,
+        records: &Columns,
+        now: TimestampMs,
+    ) -> Result<Vec<Output>, Rejection>;
 
-    /// Returns pending records for the first output, and passes the entries that changed since the last call to
-    /// `state`. The task calls it before each commit, and once per second without input.
+    /// Returns pending records for the first output, and passes the entries that changed since the
+    /// last call to `state`. The task calls it before each commit, and once per second without
+    /// input.
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error>;
 
     /// Commits the flushed state. [`Self::abort`] rolls back to this point.
@@ -79,7 +88,8 @@ pub trait StatefulOperator: Send {
 pub struct StatefulInput {
     /// Topic name.
     pub topic: String,
-    /// Set if the records are changes of a table. A task without state reads a table from its start.
+    /// Set if the records are changes of a table. A task without state reads a table from its
+    /// start.
     pub is_table: bool,
 }
 
@@ -97,10 +107,12 @@ pub struct StatefulOutput {
 /// Relation between the state of a task and its outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StatefulMode {
-    /// The outputs are derived from all input. A task without state clears them and reads its inputs from the start.
+    /// The outputs are derived from all input. A task without state clears them and reads its
+    /// inputs from the start.
     View,
-    /// The outputs are only appended to. A task without state continues at the committed offsets, or at this position.
-    /// Each record is processed after the changes of tables up to its timestamp, and before later ones.
+    /// The outputs are only appended to. A task without state continues at the committed offsets,
+    /// or at this position. Each record is processed after the changes of tables up to its
+    /// timestamp, and before later ones.
     Stream(StartAt),
 }
 
@@ -120,10 +132,12 @@ pub struct StatefulPlan {
     pub commit_interval: Option<Duration>,
     /// Time without records after which a partition is idle.
     pub idle_timeout: Duration,
-    /// Identifies the format and meaning of the state. State with another fingerprint is never restored.
+    /// Identifies the format and meaning of the state. State with another fingerprint is never
+    /// restored.
     pub fingerprint: String,
-    /// The user's definition of the operator. State with another fingerprint is discarded if the definition has changed
-    /// too. Otherwise the task fails, because the inputs may no longer have the records to compute the state again.
+    /// The user's definition of the operator. State with another fingerprint is discarded if the
+    /// definition has changed too. Otherwise the task fails, because the inputs may no longer have
+    /// the records to compute the state again.
     pub definition: String,
     /// Creates an operator without state.
     pub operator: Box<dyn Fn() -> Result<Box<dyn StatefulOperator>, Error> + Send + Sync>,
@@ -132,7 +146,11 @@ pub struct StatefulPlan {
 impl StatefulPlan {
     /// Returns the names of the input topics, each once.
     pub(crate) fn input_topics(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.inputs.iter().map(|input| input.topic.clone()).collect();
+        let mut names: Vec<String> = self
+            .inputs
+            .iter()
+            .map(|input| input.topic.clone())
+            .collect();
         names.sort();
         names.dedup();
         names
@@ -141,5 +159,9 @@ impl StatefulPlan {
 
 /// Converts an error of the log. A temporary one ends only the current attempt.
 fn halt(error: Error) -> Halt {
-    if error_scope(error.kind) == ErrorScope::Attempt { Halt::Aborted(error) } else { Halt::Failed(error) }
+    if error_scope(error.kind) == ErrorScope::Attempt {
+        Halt::Aborted(error)
+    } else {
+        Halt::Failed(error)
+    }
 }

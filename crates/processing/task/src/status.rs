@@ -29,8 +29,14 @@ pub enum State {
 
 impl State {
     /// All states, for a metric with one series per state.
-    pub const ALL: [Self; 6] =
-        [Self::Starting, Self::Running, Self::Paused, Self::Retrying, Self::Failed, Self::Finished];
+    pub const ALL: [Self; 6] = [
+        Self::Starting,
+        Self::Running,
+        Self::Paused,
+        Self::Retrying,
+        Self::Failed,
+        Self::Finished,
+    ];
 
     /// Returns the state's name.
     #[must_use]
@@ -57,7 +63,8 @@ pub struct LastError {
     pub message: String,
 }
 
-/// External event that no error policy covers, such as a log file that was truncated before it was read.
+/// External event that no error policy covers, such as a log file that was truncated before it was
+/// read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Notice {
     /// Time of the notice.
@@ -142,10 +149,15 @@ impl TaskStatus {
     }
 
     fn update_lag(&mut self) {
-        self.caught_up |= self.backlog_end.is_some_and(|end| self.committed >= Some(end));
+        self.caught_up |= self
+            .backlog_end
+            .is_some_and(|end| self.committed >= Some(end));
         if let (Some(committed), Some(end)) = (self.committed, self.end) {
             let amount = u64::try_from(end.0.saturating_sub(committed.0)).unwrap_or_default();
-            self.lag = Some(Lag { amount, unit: "records".to_owned() });
+            self.lag = Some(Lag {
+                amount,
+                unit: "records".to_owned(),
+            });
         }
     }
 }
@@ -188,11 +200,20 @@ impl DeploymentStatus {
     /// Returns the names of the tasks that have failed.
     #[must_use]
     pub fn failed_tasks(&self) -> Vec<String> {
-        self.tasks.iter().filter(|task| task.state == State::Failed).map(|task| task.task.clone()).collect()
+        self.tasks
+            .iter()
+            .filter(|task| task.state == State::Failed)
+            .map(|task| task.task.clone())
+            .collect()
     }
 
     pub(crate) fn has_working_task(&self) -> bool {
-        self.tasks.iter().any(|task| matches!(task.state, State::Starting | State::Running | State::Retrying))
+        self.tasks.iter().any(|task| {
+            matches!(
+                task.state,
+                State::Starting | State::Running | State::Retrying
+            )
+        })
     }
 }
 
@@ -217,7 +238,10 @@ impl Progress {
             caught_up: false,
             backlog_end: None,
         };
-        Self { status: Mutex::new(status), errors }
+        Self {
+            status: Mutex::new(status),
+            errors,
+        }
     }
 
     pub fn update(&self, change: impl FnOnce(&mut TaskStatus)) {
@@ -306,7 +330,12 @@ impl StatusBoard {
             state_bytes: None,
             tasks: Vec::new(),
         };
-        Self { head: Mutex::new(head), tasks: Mutex::default(), errors, restart_failed: Notify::new() }
+        Self {
+            head: Mutex::new(head),
+            tasks: Mutex::default(),
+            errors,
+            restart_failed: Notify::new(),
+        }
     }
 
     pub fn update(&self, change: impl FnOnce(&mut DeploymentStatus)) {
@@ -330,7 +359,8 @@ impl StatusBoard {
         });
     }
 
-    /// Returns whether the run has ended with an error, unlike a run in which only some tasks have failed.
+    /// Returns whether the run has ended with an error, unlike a run in which only some tasks have
+    /// failed.
     pub fn has_failed(&self) -> bool {
         self.head.lock().state == State::Failed
     }
@@ -339,28 +369,44 @@ impl StatusBoard {
     pub fn pause(&self, generation: u32) {
         self.state(State::Paused);
         self.update(|head| head.generation = generation);
-        self.tasks.lock().values().for_each(|task| task.state(State::Paused));
+        self.tasks
+            .lock()
+            .values()
+            .for_each(|task| task.state(State::Paused));
     }
 
     /// Returns the status of a task, which is created if necessary.
     pub fn task(&self, name: &str) -> Arc<Progress> {
         let new = || Arc::new(Progress::new(name.to_owned(), self.errors.clone()));
-        self.tasks.lock().entry(name.to_owned()).or_insert_with(new).clone()
+        self.tasks
+            .lock()
+            .entry(name.to_owned())
+            .or_insert_with(new)
+            .clone()
     }
 
     pub fn status(&self) -> DeploymentStatus {
         let mut status = self.head.lock().clone();
-        status.tasks = self.tasks.lock().values().map(|task| task.status()).collect();
+        status.tasks = self
+            .tasks
+            .lock()
+            .values()
+            .map(|task| task.status())
+            .collect();
         for task in &status.tasks {
             status.counts.add(&task.counts);
-            status.error = [status.error.take(), task.error.clone()].into_iter().flatten().max_by_key(|error| error.at);
+            status.error = [status.error.take(), task.error.clone()]
+                .into_iter()
+                .flatten()
+                .max_by_key(|error| error.at);
         }
         status.last_error = self.errors.last();
         status.caught_up = matches!(status.state, State::Running | State::Finished)
             && !status.tasks.is_empty()
             && status.tasks.iter().all(|task| task.caught_up);
         if status.state == State::Running {
-            status.state = most_severe(status.tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
+            status.state =
+                most_severe(status.tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
         }
         status.lag = total_lag(status.tasks.iter().filter_map(|task| task.lag.as_ref()));
         status
@@ -382,8 +428,12 @@ fn most_severe(states: impl Iterator<Item = State>) -> Option<State> {
 /// Returns the sum of lags with the same unit, or `None` if the units differ or no lag is known.
 fn total_lag<'a>(lags: impl Iterator<Item = &'a Lag>) -> Option<Lag> {
     lags.cloned().map(Some).reduce(|left, right| {
-        let (left, right) = (left?, right?);
-        (left.unit == right.unit).then(|| Lag { amount: left.amount.saturating_add(right.amount), unit: left.unit })
+        let left = left?;
+        let right = right?;
+        (left.unit == right.unit).then(|| Lag {
+            amount: left.amount.saturating_add(right.amount),
+            unit: left.unit,
+        })
     })?
 }
 
@@ -393,8 +443,14 @@ mod tests {
 
     #[test]
     fn the_state_of_a_deployment_is_that_of_its_worst_task() {
-        assert_eq!(most_severe([State::Running, State::Retrying, State::Finished].into_iter()), Some(State::Retrying));
-        assert_eq!(most_severe([State::Finished, State::Finished].into_iter()), Some(State::Finished));
+        assert_eq!(
+            most_severe([State::Running, State::Retrying, State::Finished].into_iter()),
+            Some(State::Retrying)
+        );
+        assert_eq!(
+            most_severe([State::Finished, State::Finished].into_iter()),
+            Some(State::Finished)
+        );
         assert_eq!(most_severe(std::iter::empty()), None);
     }
 
@@ -414,29 +470,57 @@ mod tests {
     fn a_task_has_caught_up_when_its_initial_backlog_is_committed() {
         let progress = Progress::new("orders-0".into(), Arc::default());
         progress.update(|task| task.commit(Offset(0)));
-        assert!(!progress.status().caught_up, "the end of the input is not known yet");
+        assert!(
+            !progress.status().caught_up,
+            "the end of the input is not known yet"
+        );
         progress.update(|task| task.observe_end(Offset(3)));
         progress.update(|task| task.observe_end(Offset(9)));
         assert!(!progress.status().caught_up);
         progress.update(|task| task.commit(Offset(3)));
-        assert!(progress.status().caught_up, "what came later does not count");
+        assert!(
+            progress.status().caught_up,
+            "what came later does not count"
+        );
     }
 
     #[test]
     fn a_resolved_error_remains_as_the_last_error() {
         let progress = Progress::new("orders-0".into(), Arc::default());
-        progress.error(State::Retrying, &Error::new(ErrorKind::Unavailable, "away"), TimestampMs(5));
-        assert_eq!(progress.status().error.map(|error| error.message), Some("away".to_owned()));
+        progress.error(
+            State::Retrying,
+            &Error::new(ErrorKind::Unavailable, "away"),
+            TimestampMs(5),
+        );
+        assert_eq!(
+            progress.status().error.map(|error| error.message),
+            Some("away".to_owned())
+        );
         progress.recovered();
-        assert_eq!((progress.status().state, progress.status().error), (State::Running, None));
-        assert_eq!(progress.errors.last().map(|error| error.at), Some(TimestampMs(5)));
+        assert_eq!(
+            (progress.status().state, progress.status().error),
+            (State::Running, None)
+        );
+        assert_eq!(
+            progress.errors.last().map(|error| error.at),
+            Some(TimestampMs(5))
+        );
     }
 
     #[test]
     fn lags_add_up_in_one_unit_only() {
-        let lag = |amount, unit: &str| Lag { amount, unit: unit.into() };
-        assert_eq!(total_lag([&lag(1, "records"), &lag(2, "records")].into_iter()), Some(lag(3, "records")));
-        assert_eq!(total_lag([&lag(1, "records"), &lag(2, "bytes")].into_iter()), None);
+        let lag = |amount, unit: &str| Lag {
+            amount,
+            unit: unit.into(),
+        };
+        assert_eq!(
+            total_lag([&lag(1, "records"), &lag(2, "records")].into_iter()),
+            Some(lag(3, "records"))
+        );
+        assert_eq!(
+            total_lag([&lag(1, "records"), &lag(2, "bytes")].into_iter()),
+            None
+        );
         assert_eq!(total_lag(std::iter::empty()), None);
     }
 }

@@ -1,5 +1,5 @@
-//! One task: reads its partition, applies its operator, writes the results, and commits its progress, either through
-//! the deployment's transaction or on its own. No record is skipped.
+//! One task: reads its partition, applies its operator, writes the results, and commits its
+//! progress, either through the deployment's transaction or on its own. No record is skipped.
 //!
 //! ```text
 //! committed <= settled (by the operator) <= position (everything before it is written) <= end of the batch read ahead
@@ -43,7 +43,8 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// Runs until the task is stopped (`Ok`) or fails (`Err`). In both cases its progress is committed.
+    /// Runs until the task is stopped (`Ok`) or fails (`Err`). In both cases its progress is
+    /// committed.
     pub async fn run(mut self) -> Result<(), Error> {
         self.handle.progress.state(State::Running);
         self.operator.report_to(self.handle.report());
@@ -57,7 +58,11 @@ impl Task {
         match halt {
             Halt::Stopped => Ok(()),
             Halt::Aborted(error) => {
-                self.handle.progress.error(State::Retrying, &error, self.handle.job.context.runtime.clock.now());
+                self.handle.progress.error(
+                    State::Retrying,
+                    &error,
+                    self.handle.job.context.runtime.clock.now(),
+                );
                 Ok(())
             }
             Halt::Failed(error) => Err(error),
@@ -77,17 +82,22 @@ impl Task {
                 Some(batch) => batch,
                 None => self.read().await?,
             };
-            self.handle.progress.update(|task| task.observe_end(batch.bounds.high_watermark));
+            self.handle
+                .progress
+                .update(|task| task.observe_end(batch.bounds.high_watermark));
             if batch.next == self.position {
                 self.idle(&batch).await?;
             } else {
                 let next = batch.next;
-                let (done, more) = tokio::join!(self.process_in_parts(&batch), input.read(&context, next));
+                let (done, more) =
+                    tokio::join!(self.process_in_parts(&batch), input.read(&context, next));
                 done?;
                 // An error is ignored here, because the next read encounters and handles it.
                 ahead = more.ok();
             }
-            if context.runtime.clock.elapsed().saturating_sub(last_commit) >= self.handle.job.commit_interval {
+            if context.runtime.clock.elapsed().saturating_sub(last_commit)
+                >= self.handle.job.commit_interval
+            {
                 self.tick().await?;
                 self.commit().await?;
                 last_commit = context.runtime.clock.elapsed();
@@ -97,7 +107,8 @@ impl Task {
 
     /// Processes a batch in parts of the size that the operator asks for.
     async fn process_in_parts(&mut self, batch: &Batch) -> Result<(), Halt> {
-        let (len, part_len) = (batch.records.len(), self.operator.begin_batch(&batch.records).max(1));
+        let len = batch.records.len();
+        let part_len = self.operator.begin_batch(&batch.records).max(1);
         if len <= part_len {
             return self.process_batch(batch).await;
         }
@@ -107,7 +118,8 @@ impl Task {
             if self.handle.shutdown.is_requested() {
                 return Err(Halt::Stopped);
             }
-            self.process_batch(&part(batch, &(start..len.min(start + part_len)))).await?;
+            self.process_batch(&part(batch, &(start..len.min(start + part_len))))
+                .await?;
             if clock.elapsed().saturating_sub(last_commit) >= self.handle.job.commit_interval {
                 self.commit().await?;
                 last_commit = clock.elapsed();
@@ -120,7 +132,12 @@ impl Task {
     async fn read(&mut self) -> Result<Batch, Halt> {
         let mut backoff = Backoff::default();
         loop {
-            match self.handle.input.read(&self.handle.job.context, self.position).await {
+            match self
+                .handle
+                .input
+                .read(&self.handle.job.context, self.position)
+                .await
+            {
                 Ok(batch) => {
                     if backoff.has_waited() {
                         self.recovered();
@@ -134,15 +151,25 @@ impl Task {
 
     /// Waits for input, the next tick or the stop of the task.
     async fn idle(&mut self, seen: &Batch) -> Result<(), Halt> {
-        let unsettled =
-            self.handle.transaction.is_none() && self.operator.committable_offset(self.position) > self.committed;
-        let (handle, position) = (&self.handle, self.position);
-        let (context, interval) = (&handle.job.context, handle.job.commit_interval);
-        let wait = if unsettled { interval } else { interval.max(TICK_MAX) };
+        let unsettled = self.handle.transaction.is_none()
+            && self.operator.committable_offset(self.position) > self.committed;
+        let handle = &self.handle;
+        let position = self.position;
+        let context = &handle.job.context;
+        let interval = handle.job.commit_interval;
+        let wait = if unsettled {
+            interval
+        } else {
+            interval.max(TICK_MAX)
+        };
         let readable = async {
-            let readable = context.topics.readable(handle.input.partition, position).await;
+            let readable = context
+                .topics
+                .readable(handle.input.partition, position)
+                .await;
             if seen.bounds.high_watermark > position {
-                // Records above the current position are not readable yet, so the wait avoids a busy loop.
+                // Records above the current position are not readable yet, so the wait avoids a
+                // busy loop.
                 context.runtime.clock.sleep(interval).await;
             }
             readable
@@ -175,7 +202,11 @@ impl Task {
         loop {
             let started = clock.elapsed();
             let (done, outcome) = self.process(&batch.records, &mut waiting).await?;
-            self.handle.job.instruments.batch_time.observe(clock.elapsed().saturating_sub(started));
+            self.handle
+                .job
+                .instruments
+                .batch_time
+                .observe(clock.elapsed().saturating_sub(started));
             if done.len() == len {
                 return self.finish(batch, outcome).await;
             }
@@ -195,19 +226,31 @@ impl Task {
     /// Writes and counts the results of processed records.
     async fn finish(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
         let len = batch.records.len();
-        let dropped = if self.handle.job.outputs.is_empty() { 0 } else { policy::dropped(len, &outcome) };
+        let dropped = if self.handle.job.outputs.is_empty() {
+            0
+        } else {
+            policy::dropped(len, &outcome)
+        };
         let settled = self.write_results(batch, outcome).await;
         // A task that stops at a record has processed the records before it.
-        let processed = batch.records.offsets.partition_point(|offset| *offset < self.position.0) as u64;
+        let processed = batch
+            .records
+            .offsets
+            .partition_point(|offset| *offset < self.position.0) as u64;
         self.handle.job.instruments.records_in.add(processed);
-        self.handle.progress.update(|task| task.counts.records_in += processed);
+        self.handle
+            .progress
+            .update(|task| task.counts.records_in += processed);
         settled?;
         self.operator.outputs_written();
-        self.handle.progress.update(|task| task.counts.records_dropped += dropped);
+        self.handle
+            .progress
+            .update(|task| task.counts.records_dropped += dropped);
         Ok(())
     }
 
-    /// Writes the results of a batch, and advances the position to its end or to the record at which the task stops.
+    /// Writes the results of a batch, and advances the position to its end or to the record at
+    /// which the task stops.
     async fn write_results(&mut self, batch: &Batch, outcome: Outcome) -> Result<(), Halt> {
         let transaction = self.handle.transaction.clone();
         let writing = match &transaction {
@@ -221,14 +264,20 @@ impl Task {
         self.position = stop.as_ref().map_or(batch.next, |(at, _)| *at);
         self.epoch = batch.epoch;
         if let Some(writing) = writing {
-            writing.done(self.handle.input.partition, InputPosition { offset: self.position, epoch: self.epoch });
+            writing.done(
+                self.handle.input.partition,
+                InputPosition {
+                    offset: self.position,
+                    epoch: self.epoch,
+                },
+            );
         }
         stop.map_or(Ok(()), |(_, error)| Err(Halt::Failed(error)))
     }
 
-    /// Passes ranges of `input` to the operator; the next one is the last of `waiting`. If the operator fails without
-    /// naming a record, bisection finds it. That can take hours and yield gigabytes, so this returns from time to time,
-    /// with the range that is done and its outcome.
+    /// Passes ranges of `input` to the operator; the next one is the last of `waiting`. If the
+    /// operator fails without naming a record, bisection finds it. That can take hours and yield
+    /// gigabytes, so this returns from time to time, with the range that is done and its outcome.
     async fn process(
         &mut self,
         input: &Columns,
@@ -237,7 +286,9 @@ impl Task {
         let clock = self.handle.job.context.runtime.clock.clone();
         let until = clock.elapsed().saturating_add(BISECTION_TIME_MAX);
         let first = waiting.last().map_or(input.len(), |range| range.start);
-        let (mut merged, mut end, mut bytes) = (Outcome::default(), first, 0);
+        let mut merged = Outcome::default();
+        let mut end = first;
+        let mut bytes = 0;
         while let Some(range) = waiting.pop() {
             let attempt = if range.len() == input.len() {
                 self.attempt(input).await?
@@ -246,14 +297,19 @@ impl Task {
             };
             match attempt {
                 Ok(outcome) => {
-                    bytes += outcome.outputs.iter().map(|output| held_bytes(&output.records)).sum::<usize>();
+                    bytes += outcome
+                        .outputs
+                        .iter()
+                        .map(|output| held_bytes(&output.records))
+                        .sum::<usize>();
                     merge(&mut merged, outcome, range.start - first);
                     end = range.end;
                 }
                 Err(error) if range.len() == 1 => {
-                    merged
-                        .failures
-                        .push(Failure { input: input_position(range.start - first), message: error.message });
+                    merged.failures.push(Failure {
+                        input: input_position(range.start - first),
+                        message: error.message,
+                    });
                     end = range.end;
                 }
                 Err(_) => {
@@ -262,9 +318,10 @@ impl Task {
                     waiting.push(range.start..middle);
                 }
             }
-            // Records after a failure are not processed before the failure is resolved: otherwise a sink would send
-            // them twice.
-            let must_stop = self.handle.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty();
+            // Records after a failure are not processed before the failure is resolved: otherwise a
+            // sink would send them twice.
+            let must_stop =
+                self.handle.job.policy == ErrorPolicy::Fail && !merged.failures.is_empty();
             if must_stop || bytes >= BISECTION_BYTES_MAX || clock.elapsed() >= until {
                 break;
             }
@@ -293,7 +350,8 @@ impl Task {
                     if self.operator.has_advanced() {
                         backoff.reset();
                     }
-                    // Given-up records and earlier progress must not wait for the end of this batch, which may take hours.
+                    // Given-up records and earlier progress must not wait for the end of this
+                    // batch, which may take hours.
                     self.handle_abandoned().await?;
                     self.commit().await?;
                     self.handle.retry(error.into(), &mut backoff).await?;
@@ -326,7 +384,16 @@ impl Task {
         if records.is_empty() {
             return Ok(());
         }
-        let stop = self.handle.write_results(&records, Outcome { outputs: Vec::new(), failures }).await?;
+        let stop = self
+            .handle
+            .write_results(
+                &records,
+                Outcome {
+                    outputs: Vec::new(),
+                    failures,
+                },
+            )
+            .await?;
         if let Some((_, error)) = stop {
             return Err(Halt::Failed(error));
         }
@@ -334,19 +401,31 @@ impl Task {
         Ok(())
     }
 
-    /// Commits the task's progress unless a transaction does. After a retriable error, the next commit tries again.
+    /// Commits the task's progress unless a transaction does. After a retriable error, the next
+    /// commit tries again.
     async fn commit(&mut self) -> Result<(), Halt> {
         if self.handle.transaction.is_some() {
             return Ok(());
         }
         self.handle_abandoned().await?;
-        let settled = self.operator.committable_offset(self.position).min(self.position);
+        let settled = self
+            .operator
+            .committable_offset(self.position)
+            .min(self.position);
         if settled <= self.committed {
             return Ok(());
         }
-        let offset = InputPosition { offset: settled, epoch: self.epoch }.of(self.handle.input.partition);
+        let offset = InputPosition {
+            offset: settled,
+            epoch: self.epoch,
+        }
+        .of(self.handle.input.partition);
         let context = &self.handle.job.context;
-        match context.topics.commit(&self.handle.job.key.group(), &[offset]).await {
+        match context
+            .topics
+            .commit(&self.handle.job.key.group(), &[offset])
+            .await
+        {
             Ok(()) => {
                 self.committed = settled;
                 self.is_commit_failing = false;
@@ -355,16 +434,23 @@ impl Task {
                 Ok(())
             }
             // NotFound means that the input topic does not exist.
-            Err(error) if error.kind == ErrorKind::NotFound => Err(Halt::Failed(self.handle.input.explain(error))),
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                Err(Halt::Failed(self.handle.input.explain(error)))
+            }
             Err(error) => {
                 let error = Error::new(
                     error.kind,
-                    format!("could not commit offset {settled} of {}: {error}", self.handle.input.name()),
+                    format!(
+                        "could not commit offset {settled} of {}: {error}",
+                        self.handle.input.name()
+                    ),
                 );
                 if !error.kind.is_retriable() {
                     return Err(Halt::Failed(error));
                 }
-                self.handle.progress.error(State::Retrying, &error, context.runtime.clock.now());
+                self.handle
+                    .progress
+                    .error(State::Retrying, &error, context.runtime.clock.now());
                 self.is_commit_failing = true;
                 Ok(())
             }
@@ -376,11 +462,20 @@ impl Task {
             return;
         }
         for attempt in 1..=FINAL_COMMIT_ATTEMPTS_MAX {
-            let settled = self.operator.committable_offset(self.position).min(self.position);
+            let settled = self
+                .operator
+                .committable_offset(self.position)
+                .min(self.position);
             match self.commit().await {
                 Ok(()) if settled <= self.committed => return,
                 Ok(()) if attempt < FINAL_COMMIT_ATTEMPTS_MAX => {
-                    self.handle.job.context.runtime.clock.sleep(self.handle.job.context.config.retry_min).await;
+                    self.handle
+                        .job
+                        .context
+                        .runtime
+                        .clock
+                        .sleep(self.handle.job.context.config.retry_min)
+                        .await;
                 }
                 Ok(()) | Err(_) => {
                     tracing::warn!(task = %self.handle.input.name(), "a task could not commit before it stopped; it will repeat some records");
@@ -396,13 +491,23 @@ fn input_position(at: usize) -> u32 {
 }
 
 fn held_bytes(records: &Columns) -> usize {
-    records.payload_bytes() + (records.len() + records.headers.header_count()) * RECORD_OVERHEAD_BYTES
+    records.payload_bytes()
+        + (records.len() + records.headers.header_count()) * RECORD_OVERHEAD_BYTES
 }
 
 /// Returns a range of a batch's records as a batch.
 fn part(batch: &Batch, range: &Range<usize>) -> Batch {
-    let next = batch.records.offsets.get(range.end).map_or(batch.next, |next| Offset(*next));
-    Batch { records: slice(&batch.records, range), next, damage: None, ..*batch }
+    let next = batch
+        .records
+        .offsets
+        .get(range.end)
+        .map_or(batch.next, |next| Offset(*next));
+    Batch {
+        records: slice(&batch.records, range),
+        next,
+        damage: None,
+        ..*batch
+    }
 }
 
 fn slice(records: &Columns, range: &Range<usize>) -> Columns {
@@ -417,7 +522,10 @@ fn merge(merged: &mut Outcome, mut outcome: Outcome, start: usize) {
     for output in &mut outcome.outputs {
         output.inputs.iter_mut().for_each(|input| *input += start);
     }
-    outcome.failures.iter_mut().for_each(|failure| failure.input += start);
+    outcome
+        .failures
+        .iter_mut()
+        .for_each(|failure| failure.input += start);
     merged.outputs.append(&mut outcome.outputs);
     merged.failures.append(&mut outcome.failures);
 }

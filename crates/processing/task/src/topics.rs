@@ -1,19 +1,26 @@
-//! Port to the log for tasks, connectors and queries: topics by name, batches, and committed offsets.
+//! Port to the log for tasks, connectors and queries: topics by name, batches, and committed
+//! offsets.
 
 use crate::{Error, Producer};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::{Columns, split};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Topics in which Kafka's coordinators keep their state.
-const COORDINATOR_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const COORDINATOR_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
 
-/// Refuses a topic that holds the node's own state. If users or deployments wrote to it or deleted it, committed offsets,
-/// transactions or the components of functions would be lost.
+/// Refuses a topic that holds the node's own state. If users or deployments wrote to it or deleted
+/// it, committed offsets, transactions or the components of functions would be lost.
 ///
 /// # Errors
 /// `Invalid` if the topic is internal.
@@ -62,22 +69,33 @@ pub struct Bounds {
 /// Batches read from one partition.
 #[derive(Debug, Clone)]
 pub struct Fetched {
-    /// Whole record batches in Kafka's format v2, in order and as stored; empty at the end of the partition. The first
-    /// batch may start before the requested offset; `millstream_record` skips to that offset.
+    /// Whole record batches in Kafka's format v2, in order and as stored; empty at the end of the
+    /// partition. The first batch may start before the requested offset; `millstream_record` skips
+    /// to that offset.
     pub batches: Vec<Bytes>,
     /// Readable range of the partition.
     pub bounds: Bounds,
 }
 
 impl Fetched {
-    /// Returns the end of the last range of offsets from `from` on whose records compaction has removed.
+    /// Returns the end of the last range of offsets from `from` on whose records compaction has
+    /// removed.
     #[must_use]
     pub fn gaps_end(&self, from: Offset) -> Option<Offset> {
-        let (mut next, mut end) = (from, None);
+        let mut next = from;
+        let mut end = None;
         // The reader reports batches that are malformed.
-        for batch in self.batches.iter().filter_map(|bytes| split(bytes.clone()).ok()).flatten() {
+        for batch in self
+            .batches
+            .iter()
+            .filter_map(|bytes| split(bytes.clone()).ok())
+            .flatten()
+        {
             let is_aborted = batch.is_transactional() && batch.record_count() == 0;
-            if batch.record_count() <= batch.last_offset_delta() && !is_aborted && batch.next_offset() > from {
+            if batch.record_count() <= batch.last_offset_delta()
+                && !is_aborted
+                && batch.next_offset() > from
+            {
                 end = Some(batch.next_offset());
             } else if batch.base_offset() > next {
                 end = Some(batch.base_offset());
@@ -110,8 +128,8 @@ pub struct CommittedOffset {
     pub metadata: String,
 }
 
-/// Port to the log. Errors are `NotFound` for missing topics and partitions, `Invalid` for an offset out of range, and
-/// the retriable kinds `NotLeader`, `Unavailable` and `Timeout`.
+/// Port to the log. Errors are `NotFound` for missing topics and partitions, `Invalid` for an
+/// offset out of range, and the retriable kinds `NotLeader`, `Unavailable` and `Timeout`.
 #[async_trait]
 pub trait Topics: Send + Sync + 'static {
     /// Returns a topic by name.
@@ -121,12 +139,19 @@ pub trait Topics: Send + Sync + 'static {
     fn topics(&self) -> Vec<TopicView>;
 
     /// Creates a topic. Returns `Conflict` if the name exists.
-    async fn create(&self, name: &str, partitions: i32, configs: &BTreeMap<String, String>)
-    -> Result<TopicView, Error>;
+    async fn create(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error>;
 
     /// Deletes a topic. A port for readers keeps the default, which refuses.
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
-        Err(Error::new(ErrorKind::Unauthorized, format!("topic {:?} can't be deleted by a reader", topic.name)))
+        Err(Error::new(
+            ErrorKind::Unauthorized,
+            format!("topic {:?} can't be deleted by a reader", topic.name),
+        ))
     }
 
     /// Checks that clients and deployments may write to the topic of this name, or delete it.
@@ -146,46 +171,68 @@ pub trait Topics: Send + Sync + 'static {
     /// Returns the current readable range of a partition.
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error>;
 
-    /// Reads committed batches from offset `from`: at most `max_bytes`, but at least one batch. Aborted batches are
-    /// returned without their records. Every batch is verified, and a read that starts at a damaged batch fails with
-    /// [`Error::damaged`]. A read from below the log start continues at the log start; readers that must not miss
-    /// records compare `bounds`.
-    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, Error>;
+    /// Reads committed batches from offset `from`: at most `max_bytes`, but at least one batch.
+    /// Aborted batches are returned without their records. Every batch is verified, and a read that
+    /// starts at a damaged batch fails with [`Error::damaged`]. A read from below the log start
+    /// continues at the log start; readers that must not miss records compare `bounds`.
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Fetched, Error>;
 
-    /// Returns when a record at or after `from` is readable, or when the partition is deleted. It is cancel safe.
+    /// Returns when a record at or after `from` is readable, or when the partition is deleted. It
+    /// is cancel safe.
     async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), Error>;
 
     /// Appends records to one partition (acks=all) and returns the offset of the first one.
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error>;
 
-    /// Returns the index of each record that the topic would refuse, with the reason, without writing anything. An
-    /// append can still refuse others, because the topic's options can change.
+    /// Returns the index of each record that the topic would refuse, with the reason, without
+    /// writing anything. An append can still refuse others, because the topic's options can change.
     async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
         let _ = (topic, records);
         Vec::new()
     }
 
-    /// Returns the age in milliseconds, by their own timestamps, at which a topic deletes its records, if it does.
+    /// Returns the age in milliseconds, by their own timestamps, at which a topic deletes its
+    /// records, if it does.
     fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
-        topic.configs.get("retention.ms")?.parse().ok().filter(|age| *age >= 0)
+        topic
+            .configs
+            .get("retention.ms")?
+            .parse()
+            .ok()
+            .filter(|age| *age >= 0)
     }
 
     /// Returns the offset of the first record with a timestamp of at least `time`, if there is one.
-    async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error>;
+    async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<Offset>, Error>;
 
-    /// Commits a group's offsets like a consumer without group membership, so that Kafka's tools show them.
+    /// Commits a group's offsets like a consumer without group membership, so that Kafka's tools
+    /// show them.
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error>;
 
-    /// Takes over a transactional id: fences its previous producer and aborts that producer's open transaction. A
-    /// transaction of the new producer that stays open for longer than `timeout` is aborted too.
+    /// Takes over a transactional id: fences its previous producer and aborts that producer's open
+    /// transaction. A transaction of the new producer that stays open for longer than `timeout` is
+    /// aborted too.
     async fn producer(&self, id: &str, timeout: Duration) -> Result<Arc<dyn Producer>, Error>;
 
-    /// Fences the producer of a transactional id and aborts its open transaction. Does nothing without an open
-    /// transaction.
+    /// Fences the producer of a transactional id and aborts its open transaction. Does nothing
+    /// without an open transaction.
     async fn abort(&self, id: &str) -> Result<(), Error>;
 
     /// Returns a group's committed offsets of these partitions, in the same order.
-    async fn committed(&self, group: &str, partitions: &[TopicPartition]) -> Result<Vec<Option<Offset>>, Error>;
+    async fn committed(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<Offset>>, Error>;
 
     /// Deletes a group and its offsets. Does nothing if the group does not exist.
     async fn delete_group(&self, group: &str) -> Result<(), Error>;

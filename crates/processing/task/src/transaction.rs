@@ -1,4 +1,5 @@
-//! Transaction of a deployment on this node. All its tasks write to it, and one committer commits it for all of them.
+//! Transaction of a deployment on this node. All its tasks write to it, and one committer commits
+//! it for all of them.
 //!
 //! ```text
 //!   task 0   [call ....][write][call ......]   [write]
@@ -6,7 +7,8 @@
 //!   commit                              |commit|        waits for writes in progress, not for operator calls
 //! ```
 //!
-//! If a task ends during a write, the transaction contains part of a batch and must not be committed.
+//! If a task ends during a write, the transaction contains part of a batch and must not be
+//! committed.
 
 use crate::context::Context;
 use crate::handle::Job;
@@ -45,7 +47,8 @@ pub(crate) struct Transaction {
     commits: AtomicU64,
 }
 
-/// Permit for writing the results of a batch. Dropping it before [`Writing::done`] fails the transaction.
+/// Permit for writing the results of a batch. Dropping it before [`Writing::done`] fails the
+/// transaction.
 pub(crate) struct WritePermit<'a> {
     transaction: &'a Transaction,
     is_done: bool,
@@ -53,11 +56,23 @@ pub(crate) struct WritePermit<'a> {
 }
 
 impl Transaction {
-    /// Takes over the deployment's transactional id, which fences an earlier run and aborts its open transaction.
-    pub async fn begin(job: &Job, ended: Arc<Notify>, timeout_min: Duration) -> Result<Self, Error> {
-        let (context, group) = (job.context.clone(), job.key.group());
-        let timeout = context.config.transaction_timeout.max(job.commit_interval.saturating_mul(TIMEOUT_INTERVALS));
-        let producer = context.topics.producer(&group, timeout.max(timeout_min)).await?;
+    /// Takes over the deployment's transactional id, which fences an earlier run and aborts its
+    /// open transaction.
+    pub async fn begin(
+        job: &Job,
+        ended: Arc<Notify>,
+        timeout_min: Duration,
+    ) -> Result<Self, Error> {
+        let context = job.context.clone();
+        let group = job.key.group();
+        let timeout = context
+            .config
+            .transaction_timeout
+            .max(job.commit_interval.saturating_mul(TIMEOUT_INTERVALS));
+        let producer = context
+            .topics
+            .producer(&group, timeout.max(timeout_min))
+            .await?;
         Ok(Self {
             context,
             producer,
@@ -76,15 +91,24 @@ impl Transaction {
         self.watched.lock().insert(partition, progress);
     }
 
-    /// Returns a permit for writing the results of one batch, after waiting for a commit in progress.
+    /// Returns a permit for writing the results of one batch, after waiting for a commit in
+    /// progress.
     pub async fn write(&self) -> WritePermit<'_> {
         let gate = self.gate.read().await;
-        WritePermit { transaction: self, is_done: false, _gate: gate }
+        WritePermit {
+            transaction: self,
+            is_done: false,
+            _gate: gate,
+        }
     }
 
-    /// Appends to one partition. After any error other than `Invalid`, the caller must end its write without
-    /// [`Writing::done`].
-    pub async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+    /// Appends to one partition. After any error other than `Invalid`, the caller must end its
+    /// write without [`Writing::done`].
+    pub async fn append(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+    ) -> Result<Offset, Error> {
         self.producer.append(partition, records).await
     }
 
@@ -105,8 +129,8 @@ impl Transaction {
         self.commits.load(Ordering::Acquire)
     }
 
-    /// Commits new progress every `interval` until it is stopped or a commit fails. It sleeps while there is no
-    /// progress.
+    /// Commits new progress every `interval` until it is stopped or a commit fails. It sleeps while
+    /// there is no progress.
     pub async fn commit_periodically(&self, interval: Duration, shutdown: &Shutdown) {
         let clock = &self.context.runtime.clock;
         loop {
@@ -140,8 +164,10 @@ impl Transaction {
         if positions.is_empty() {
             return;
         }
-        let offsets: Vec<CommittedOffset> =
-            positions.iter().map(|(partition, input_position)| input_position.of(*partition)).collect();
+        let offsets: Vec<CommittedOffset> = positions
+            .iter()
+            .map(|(partition, input_position)| input_position.of(*partition))
+            .collect();
         match self.commit_offsets(&offsets).await {
             Ok(()) => self.record_commit(&positions),
             Err(error) => self.mark_failed(error),
@@ -150,9 +176,18 @@ impl Transaction {
 
     /// Commits the appended records with these offsets. No write may be in progress.
     pub async fn commit_offsets(&self, offsets: &[CommittedOffset]) -> Result<(), Error> {
-        self.producer.commit(&self.group, offsets).await.map_err(|error| {
-            Error::new(error.kind, format!("could not commit the transaction of {:?}: {error}", self.group))
-        })?;
+        self.producer
+            .commit(&self.group, offsets)
+            .await
+            .map_err(|error| {
+                Error::new(
+                    error.kind,
+                    format!(
+                        "could not commit the transaction of {:?}: {error}",
+                        self.group
+                    ),
+                )
+            })?;
         self.commits.fetch_add(1, Ordering::AcqRel);
         Ok(())
     }
@@ -166,8 +201,8 @@ impl Transaction {
         }
     }
 
-    /// Commits for the last time, after all tasks have ended. If that fails, the transaction is aborted, so that none
-    /// stays open.
+    /// Commits for the last time, after all tasks have ended. If that fails, the transaction is
+    /// aborted, so that none stays open.
     pub async fn finish(&self) {
         let clock = &self.context.runtime.clock;
         tokio::select! {
@@ -177,9 +212,12 @@ impl Transaction {
                 self.mark_failed(Error::new(ErrorKind::Timeout, "the last commit did not end in time"));
             }
         }
-        // The producer that fenced this one has already aborted the open transaction. It may have started another one,
-        // which must not be aborted here.
-        if self.failure_cause().is_none_or(|error| error.kind == ErrorKind::Fenced) {
+        // The producer that fenced this one has already aborted the open transaction. It may have
+        // started another one, which must not be aborted here.
+        if self
+            .failure_cause()
+            .is_none_or(|error| error.kind == ErrorKind::Fenced)
+        {
             return;
         }
         let aborted = tokio::select! {
@@ -213,9 +251,9 @@ impl Drop for WritePermit<'_> {
     fn drop(&mut self) {
         // This happens before the gate is released, so that no commit can run in between.
         if !self.is_done {
-            let message =
-                "a task ended while it wrote the output of a batch; it repeats all records since the last commit";
-            self.transaction.mark_failed(Error::new(ErrorKind::Unavailable, message));
+            let message = "a task ended while it wrote the output of a batch; it repeats all records since the last commit";
+            self.transaction
+                .mark_failed(Error::new(ErrorKind::Unavailable, message));
         }
     }
 }
@@ -223,6 +261,11 @@ impl Drop for WritePermit<'_> {
 impl InputPosition {
     /// Returns the position as an offset to commit.
     pub fn of(&self, partition: TopicPartition) -> CommittedOffset {
-        CommittedOffset { partition, offset: self.offset, leader_epoch: self.epoch, metadata: String::new() }
+        CommittedOffset {
+            partition,
+            offset: self.offset,
+            leader_epoch: self.epoch,
+            metadata: String::new(),
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Appends the outputs of tasks: distributes records by key, splits them into bounded pieces, and retries until the log
-//! accepts or refuses them.
+//! Appends the outputs of tasks: distributes records by key, splits them into bounded pieces, and
+//! retries until the log accepts or refuses them.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::partitioner::{self, Chunk, Placement};
@@ -36,13 +36,17 @@ pub(crate) struct Write<'a> {
 pub(crate) type Refusal = (u32, String);
 
 impl Writer<'_> {
-    /// Writes records and returns those that the log refused, in order. Partitions are written concurrently, each in
-    /// order.
+    /// Writes records and returns those that the log refused, in order. Partitions are written
+    /// concurrently, each in order.
     pub async fn write(&self, write: &Write<'_>) -> Result<Vec<Refusal>, Halt> {
         if write.records.is_empty() {
             return Ok(Vec::new());
         }
-        let topic = self.context.topics.topic(write.topic).ok_or_else(|| deleted(write.topic))?;
+        let topic = self
+            .context
+            .topics
+            .topic(write.topic)
+            .ok_or_else(|| deleted(write.topic))?;
         let placement = Placement {
             partitions: topic.partitions,
             keyless_partition: write.keyless_partition,
@@ -55,19 +59,28 @@ impl Writer<'_> {
         for chunk in chunks {
             by_partition.entry(chunk.partition).or_default().push(chunk);
         }
-        let partitions = by_partition.into_values().map(|chunks| self.append_all(&topic, chunks));
+        let partitions = by_partition
+            .into_values()
+            .map(|chunks| self.append_all(&topic, chunks));
         let mut refused = try_join_all(partitions).await?.concat();
         refused.sort_unstable();
         Ok(refused)
     }
 
-    /// Outputs and dead letters have the timestamp of their input. If the input topic keeps its records for longer than
-    /// the output topic, they can be due for deletion when they are written.
+    /// Outputs and dead letters have the timestamp of their input. If the input topic keeps its
+    /// records for longer than the output topic, they can be due for deletion when they are
+    /// written.
     fn warn_of_retention(&self, topic: &TopicView, chunks: &[Chunk]) {
-        let Some(retention_ms) = self.context.topics.retention_ms(topic) else { return };
+        let Some(retention_ms) = self.context.topics.retention_ms(topic) else {
+            return;
+        };
         let now = self.context.runtime.clock.now();
         let expired = 0..now.0.saturating_sub(retention_ms);
-        if !chunks.iter().flat_map(|chunk| &chunk.records.timestamps).any(|time| expired.contains(time)) {
+        if !chunks
+            .iter()
+            .flat_map(|chunk| &chunk.records.timestamps)
+            .any(|time| expired.contains(time))
+        {
             return;
         }
         let name = &topic.name;
@@ -77,7 +90,11 @@ impl Writer<'_> {
         self.progress.notice_once(message, now);
     }
 
-    async fn append_all(&self, topic: &TopicView, chunks: Vec<Chunk>) -> Result<Vec<Refusal>, Halt> {
+    async fn append_all(
+        &self,
+        topic: &TopicView,
+        chunks: Vec<Chunk>,
+    ) -> Result<Vec<Refusal>, Halt> {
         let mut refused = Vec::new();
         // A stack with the next piece on top. A piece that is too large is replaced by its halves.
         let mut waiting: Vec<Chunk> = chunks.into_iter().rev().collect();
@@ -111,24 +128,43 @@ impl Writer<'_> {
                     return Ok(Ok(()));
                 }
                 Err(error) if error.kind.is_retriable() => {
-                    let error = Error::new(error.kind, format!("could not write to {}: {error}", topic.name));
-                    self.progress.error(State::Retrying, &error, self.context.runtime.clock.now());
+                    let error = Error::new(
+                        error.kind,
+                        format!("could not write to {}: {error}", topic.name),
+                    );
+                    self.progress
+                        .error(State::Retrying, &error, self.context.runtime.clock.now());
                     backoff.wait(self.context, self.shutdown).await?;
                 }
                 Err(error) if error.kind == ErrorKind::Invalid => return Ok(Err(error)),
-                Err(error) if error.kind == ErrorKind::NotFound => return Err(deleted(&topic.name).into()),
+                Err(error) if error.kind == ErrorKind::NotFound => {
+                    return Err(deleted(&topic.name).into());
+                }
                 Err(error) => {
-                    return Err(Error::new(error.kind, format!("could not write to {}: {error}", topic.name)).into());
+                    return Err(Error::new(
+                        error.kind,
+                        format!("could not write to {}: {error}", topic.name),
+                    )
+                    .into());
                 }
             }
         }
     }
 }
 
-/// Appends one piece to a transaction without retries, because an error aborts the transaction. The inner error means
-/// that the log refused these records.
-async fn append_in(transaction: &Transaction, topic: &TopicView, chunk: &Chunk) -> Result<Result<(), Error>, Halt> {
-    let Err(error) = transaction.append(partition_of(topic, chunk), &chunk.records).await else { return Ok(Ok(())) };
+/// Appends one piece to a transaction without retries, because an error aborts the transaction. The
+/// inner error means that the log refused these records.
+async fn append_in(
+    transaction: &Transaction,
+    topic: &TopicView,
+    chunk: &Chunk,
+) -> Result<Result<(), Error>, Halt> {
+    let Err(error) = transaction
+        .append(partition_of(topic, chunk), &chunk.records)
+        .await
+    else {
+        return Ok(Ok(()));
+    };
     let ended = error_scope(error.kind);
     if ended == ErrorScope::Records {
         return Ok(Err(error));
@@ -138,7 +174,11 @@ async fn append_in(transaction: &Transaction, topic: &TopicView, chunk: &Chunk) 
         kind => Error::new(kind, format!("could not write to {}: {error}", topic.name)),
     };
     transaction.mark_failed(error.clone());
-    Err(if ended == ErrorScope::Attempt { Halt::Aborted(error) } else { Halt::Failed(error) })
+    Err(if ended == ErrorScope::Attempt {
+        Halt::Aborted(error)
+    } else {
+        Halt::Failed(error)
+    })
 }
 
 fn partition_of(topic: &TopicView, chunk: &Chunk) -> TopicPartition {
@@ -146,5 +186,8 @@ fn partition_of(topic: &TopicView, chunk: &Chunk) -> TopicPartition {
 }
 
 fn deleted(topic: &str) -> Error {
-    Error::new(ErrorKind::NotFound, format!("the output topic {topic:?} does not exist any more: create it and resume"))
+    Error::new(
+        ErrorKind::NotFound,
+        format!("the output topic {topic:?} does not exist any more: create it and resume"),
+    )
 }

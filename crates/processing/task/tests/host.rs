@@ -1,5 +1,5 @@
-//! Tests of the task host with in-memory topics and virtual time: lifecycle, policies, retries, crashes, deleted input
-//! and sources.
+//! Tests of the task host with in-memory topics and virtual time: lifecycle, policies, retries,
+//! crashes, deleted input and sources.
 
 #![cfg(test)]
 

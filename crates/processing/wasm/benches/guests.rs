@@ -1,11 +1,11 @@
-//! Cost of a function call without a log or other threads: packing, the call, the guest, and the assembly of its
-//! output.
+//! Cost of a function call without a log or other threads: packing, the call, the guest, and the
+//! assembly of its output.
 //!
 //! ```text
 //! cargo bench -p millstream-wasm --bench guests -- [COMPONENT..]      default: functions/filter and functions/filter-js
 //! ```
-//! Prints one line per component with the best of several rounds: CPU nanoseconds per record, in total and for the
-//! guest.
+//! Prints one line per component with the best of several rounds: CPU nanoseconds per record, in
+//! total and for the guest.
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic, reason = "a bench")]
 
 use bytes::Bytes;
@@ -31,7 +31,8 @@ impl LogSink for InstanceLog {
     }
 }
 
-/// Creates an event of the comparison with Kafka Streams (`bench/functions.md`): 105 bytes of JSON on average.
+/// Creates an event of the comparison with Kafka Streams (`bench/functions.md`): 105 bytes of JSON
+/// on average.
 fn event(i: u64) -> (String, String) {
     let draw = |k: u64| {
         let mut z = 1u64.wrapping_add((8 * i + k + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
@@ -39,10 +40,16 @@ fn event(i: u64) -> (String, String) {
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     };
-    let kind = ["view", "click", "search", "cart", "purchase", "refund", "login", "logout"][(draw(1) % 8) as usize];
+    let kind = [
+        "view", "click", "search", "cart", "purchase", "refund", "login", "logout",
+    ][(draw(1) % 8) as usize];
     let region = ["eu-w", "eu-c", "us-e", "us-w", "ap-s", "ap-n"][(draw(4) % 6) as usize];
-    let (user, cents) = (format!("u{}", 100_000 + draw(0) % 10_000), draw(2) % 100_000);
-    let (whole, part, time, ok) = (cents / 100, cents % 100, 1_760_000_000_000 + i, draw(3) & 1 == 1);
+    let user = format!("u{}", 100_000 + draw(0) % 10_000);
+    let cents = draw(2) % 100_000;
+    let whole = cents / 100;
+    let part = cents % 100;
+    let time = 1_760_000_000_000 + i;
+    let ok = draw(3) & 1 == 1;
     let value = format!(
         r#"{{"id":{i},"user":"{user}","kind":"{kind}","region":"{region}","amount":{whole}.{part:02},"ts":{time},"ok":{ok}}}"#
     );
@@ -53,7 +60,12 @@ fn events(from: u64) -> Columns {
     let mut columns = Columns::default();
     for i in from..from + BATCH {
         let (user, value) = event(i);
-        columns.push(1_760_000_000_000 + i as i64, Some(user.as_bytes()), Some(value.as_bytes()), []);
+        columns.push(
+            1_760_000_000_000 + i as i64,
+            Some(user.as_bytes()),
+            Some(value.as_bytes()),
+            [],
+        );
     }
     columns
 }
@@ -65,11 +77,21 @@ fn process_cpu() -> Duration {
 
 /// Returns the CPU nanoseconds per record (total, guest) and the number of output records.
 async fn round(instance: &mut Instance, batches: &[Columns]) -> (f64, f64, usize) {
-    let (all, guest, mut out) = (process_cpu(), instance.cpu(), 0);
+    let all = process_cpu();
+    let guest = instance.cpu();
+    let mut out = 0;
     for batch in batches {
         let outcome = instance.process(batch).await.unwrap();
-        assert!(outcome.failures.is_empty(), "{:?}", outcome.failures.first());
-        out += outcome.outputs.iter().map(|output| output.records.len()).sum::<usize>();
+        assert!(
+            outcome.failures.is_empty(),
+            "{:?}",
+            outcome.failures.first()
+        );
+        out += outcome
+            .outputs
+            .iter()
+            .map(|output| output.records.len())
+            .sum::<usize>();
     }
     let records = batches.iter().map(Columns::len).sum::<usize>() as f64;
     let each = |spent: Duration| spent.as_nanos() as f64 / records;
@@ -79,19 +101,40 @@ async fn round(instance: &mut Instance, batches: &[Columns]) -> (f64, f64, usize
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let functions = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../functions");
-    let mut components: Vec<PathBuf> =
-        std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).map(PathBuf::from).collect();
+    let mut components: Vec<PathBuf> = std::env::args()
+        .skip(1)
+        .filter(|argument| !argument.starts_with("--"))
+        .map(PathBuf::from)
+        .collect();
     if components.is_empty() {
-        components = vec![functions.join("filter/filter.wasm"), functions.join("filter-js/filter-js.wasm")];
+        components = vec![
+            functions.join("filter/filter.wasm"),
+            functions.join("filter-js/filter-js.wasm"),
+        ];
     }
-    let engine =
-        Engine::new(&Runtime::real(), EngineLimits { instances_max: 8, ..EngineLimits::default() }, None).unwrap();
+    let engine = Engine::new(
+        &Runtime::real(),
+        EngineLimits {
+            instances_max: 8,
+            ..EngineLimits::default()
+        },
+        None,
+    )
+    .unwrap();
     let batches: Vec<Columns> = (0..CALLS).map(|call| events(call * BATCH)).collect();
-    println!("{:>9} {:>9} {:>9} {:>8}  component", "ns/record", "guest", "out", "MiB");
+    println!(
+        "{:>9} {:>9} {:>9} {:>8}  component",
+        "ns/record", "guest", "out", "MiB"
+    );
     for path in components {
-        let bytes = Bytes::from(std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())));
+        let bytes = Bytes::from(
+            std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())),
+        );
         let compiled = engine.compile(bytes).await.unwrap();
-        let limits = Limits { cpu: Duration::from_secs(60), ..Limits::default() };
+        let limits = Limits {
+            cpu: Duration::from_secs(60),
+            ..Limits::default()
+        };
         let config = InstanceConfig {
             function: "bench".into(),
             settings: "{}".into(),
@@ -106,6 +149,12 @@ async fn main() {
             best = (best.0.min(all), best.1.min(guest), out);
         }
         let memory = instance.memory_bytes() as f64 / f64::from(1 << 20);
-        println!("{:>9.0} {:>9.0} {:>9} {memory:>8.1}  {}", best.0, best.1, best.2, path.display());
+        println!(
+            "{:>9.0} {:>9.0} {:>9} {memory:>8.1}  {}",
+            best.0,
+            best.1,
+            best.2,
+            path.display()
+        );
     }
 }

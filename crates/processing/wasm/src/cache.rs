@@ -28,7 +28,12 @@ pub struct Cache {
 
 impl Cache {
     /// Creates a cache in `folder` for code of `engine`.
-    pub fn new(runtime: &Runtime, folder: PathBuf, engine: &wasmtime::Engine, files_max: usize) -> Self {
+    pub fn new(
+        runtime: &Runtime,
+        folder: PathBuf,
+        engine: &wasmtime::Engine,
+        files_max: usize,
+    ) -> Self {
         let mut hasher = DefaultHasher::new();
         engine.precompile_compatibility_hash().hash(&mut hasher);
         Self {
@@ -44,7 +49,8 @@ impl Cache {
         format!("{hash}-{}.code", self.engine_hash)
     }
 
-    /// Returns the code of a component. Damaged files are treated as missing and are replaced later.
+    /// Returns the code of a component. Damaged files are treated as missing and are replaced
+    /// later.
     pub async fn load(&self, hash: &ComponentHash) -> Option<Bytes> {
         let name = self.name(hash);
         let mut stored = self.disk.read(&self.folder.join(&name)).await.ok()?;
@@ -53,14 +59,18 @@ impl Cache {
         }
         let code = stored.split_off(CHECKSUM_BYTES);
         if Sha256::digest(&code)[..] != stored[..] {
-            tracing::warn!(file = name, "compiled code in the cache is damaged; the component is compiled again");
+            tracing::warn!(
+                file = name,
+                "compiled code in the cache is damaged; the component is compiled again"
+            );
             return None;
         }
         self.used.lock().insert(name);
         Some(code)
     }
 
-    /// Stores compiled code. A failure only slows down the next start, so it is logged and not returned.
+    /// Stores compiled code. A failure only slows down the next start, so it is logged and not
+    /// returned.
     pub async fn store(&self, hash: &ComponentHash, code: &[u8]) {
         let name = self.name(hash);
         self.used.lock().insert(name.clone());
@@ -78,14 +88,22 @@ impl Cache {
         }
     }
 
-    /// Makes room for a new file. Deletes the code of other engines first, and then code that this process has not
-    /// used.
+    /// Makes room for a new file. Deletes the code of other engines first, and then code that this
+    /// process has not used.
     async fn evict_old_files(&self) -> std::io::Result<()> {
         let entries = self.disk.read_dir(&self.folder).await?;
-        let mut names: Vec<String> =
-            entries.into_iter().filter(|(_, kind)| *kind == EntryKind::File).map(|(name, _)| name).collect();
+        let mut names: Vec<String> = entries
+            .into_iter()
+            .filter(|(_, kind)| *kind == EntryKind::File)
+            .map(|(name, _)| name)
+            .collect();
         let of_this_engine = format!("-{}.code", self.engine_hash);
-        names.sort_by_key(|name| (name.ends_with(&of_this_engine), self.used.lock().contains(name)));
+        names.sort_by_key(|name| {
+            (
+                name.ends_with(&of_this_engine),
+                self.used.lock().contains(name),
+            )
+        });
         let surplus = (names.len() + 1).saturating_sub(self.files_max);
         for (index, name) in names.iter().enumerate() {
             if index < surplus || !name.ends_with(&of_this_engine) {

@@ -40,8 +40,9 @@ impl FromStr for ComponentHash {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut hash = [0; 32];
-        hex::decode_to_slice(text, &mut hash)
-            .map_err(|_| format!("\"{text}\" is not a component's hash; expected 64 hexadecimal digits"))?;
+        hex::decode_to_slice(text, &mut hash).map_err(|_| {
+            format!("\"{text}\" is not a component's hash; expected 64 hexadecimal digits")
+        })?;
         Ok(Self(hash))
     }
 }
@@ -54,8 +55,9 @@ pub struct Compiled {
     pub(crate) wasi: bool,
     pub(crate) pre: InstancePre<Host>,
     pub(crate) engine: Arc<Shared>,
-    /// Limits the concurrent batches of the instances, which belong to one deployment. The compute threads take turns
-    /// between calls, so without it a function's share of the CPU would grow with its number of partitions.
+    /// Limits the concurrent batches of the instances, which belong to one deployment. The compute
+    /// threads take turns between calls, so without it a function's share of the CPU would grow
+    /// with its number of partitions.
     pub(crate) calls: Arc<Semaphore>,
 }
 
@@ -67,12 +69,21 @@ impl Compiled {
         from_cache: bool,
     ) -> Result<Self, Error> {
         let wasi = imports::check(component, &engine.wasmtime)?;
-        let pre = linker(&engine.wasmtime, wasi)?.instantiate_pre(component).map_err(|error| Error::Import {
-            import: format!("{error:#}"),
-            allowed: "the interfaces of wit/transform-1.0.0 with exactly their types",
-        })?;
+        let pre = linker(&engine.wasmtime, wasi)?
+            .instantiate_pre(component)
+            .map_err(|error| Error::Import {
+                import: format!("{error:#}"),
+                allowed: "the interfaces of wit/transform-1.0.0 with exactly their types",
+            })?;
         let calls = Arc::new(Semaphore::new(engine.limits.calls_max));
-        Ok(Self { hash, from_cache, wasi, pre, engine, calls })
+        Ok(Self {
+            hash,
+            from_cache,
+            wasi,
+            pre,
+            engine,
+            calls,
+        })
     }
 
     #[must_use]

@@ -1,4 +1,5 @@
-//! Measures the CPU time of a guest. Unlike wall time, it does not grow when other threads use the CPU.
+//! Measures the CPU time of a guest. Unlike wall time, it does not grow when other threads use the
+//! CPU.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::future::Future;
@@ -8,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// CPU time of one call. Reads the thread's clock at the start and end of each poll (most calls need only one) and at
-/// each tick.
+/// CPU time of one call. Reads the thread's clock at the start and end of each poll (most calls
+/// need only one) and at each tick.
 #[derive(Debug, Default)]
 pub struct Meter {
     used_ns: AtomicU64,
@@ -20,12 +21,16 @@ pub struct Meter {
 impl Meter {
     /// Resets the meter for a call with this limit.
     pub fn start(&self, limit: Duration) {
-        self.limit_ns.store(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.limit_ns.store(
+            u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX),
+            Ordering::Relaxed,
+        );
         self.used_ns.store(0, Ordering::Relaxed);
         self.since_ns.store(thread_ns(), Ordering::Relaxed);
     }
 
-    /// Updates the CPU time on the guest's thread and returns whether the call is still within its limit.
+    /// Updates the CPU time on the guest's thread and returns whether the call is still within its
+    /// limit.
     pub fn tick(&self) -> bool {
         self.end_poll();
         self.used_ns.load(Ordering::Relaxed) <= self.limit_ns.load(Ordering::Relaxed)
@@ -43,7 +48,10 @@ impl Meter {
 
     fn end_poll(&self) {
         let now = thread_ns();
-        self.used_ns.fetch_add(now.saturating_sub(self.since_ns.swap(now, Ordering::Relaxed)), Ordering::Relaxed);
+        self.used_ns.fetch_add(
+            now.saturating_sub(self.since_ns.swap(now, Ordering::Relaxed)),
+            Ordering::Relaxed,
+        );
     }
 }
 
@@ -67,7 +75,8 @@ impl<F: Future> Future for Metered<F> {
 /// Returns the CPU time of the current thread.
 fn thread_ns() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
+    u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000
+        + u64::try_from(time.tv_nsec).unwrap_or(0)
 }
 
 #[cfg(test)]

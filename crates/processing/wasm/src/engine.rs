@@ -24,23 +24,28 @@ pub(crate) struct Shared {
     pub(crate) ticker: Arc<Ticker>,
     pub(crate) pool: Arc<Pool>,
     cache: Option<Cache>,
-    /// Allows one compilation at a time. Each uses all cores, and a second one for the same component finds the result
-    /// in the cache.
+    /// Allows one compilation at a time. Each uses all cores, and a second one for the same
+    /// component finds the result in the cache.
     compiling: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Engine {
-    /// Creates an engine that caches compiled code in `cache_folder`, if set. Must be called within a tokio runtime,
-    /// because it starts the ticker that enforces CPU limits.
+    /// Creates an engine that caches compiled code in `cache_folder`, if set. Must be called within
+    /// a tokio runtime, because it starts the ticker that enforces CPU limits.
     ///
     /// # Errors
     /// [`Error::Engine`] if the machine cannot run compiled WebAssembly.
-    pub fn new(runtime: &Runtime, limits: EngineLimits, cache_folder: Option<PathBuf>) -> Result<Self, Error> {
+    pub fn new(
+        runtime: &Runtime,
+        limits: EngineLimits,
+        cache_folder: Option<PathBuf>,
+    ) -> Result<Self, Error> {
         let wasmtime = wasmtime::Engine::new(&config(Some(&limits))).or_else(|error| {
             tracing::warn!(%error, "no address space for a pool of guest memories; each guest gets its own, which is slower to start");
             wasmtime::Engine::new(&config(None)).map_err(|error| Error::Engine { reason: error.to_string() })
         })?;
-        let cache = cache_folder.map(|folder| Cache::new(runtime, folder, &wasmtime, limits.cached_components_max));
+        let cache = cache_folder
+            .map(|folder| Cache::new(runtime, folder, &wasmtime, limits.cached_components_max));
         let ticker = Ticker::start(runtime, wasmtime.clone());
         Ok(Self(Arc::new(Shared {
             wasmtime,
@@ -64,7 +69,8 @@ impl Engine {
     /// # Errors
     /// Fails if the component is invalid or too large, or has unsupported imports or exports.
     pub async fn compile(&self, component: Bytes) -> Result<Compiled, Error> {
-        let (bytes, max) = (component.len(), self.0.limits.component_bytes_max);
+        let bytes = component.len();
+        let max = self.0.limits.component_bytes_max;
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
@@ -77,8 +83,10 @@ impl Engine {
         if let Some(compiled) = self.cached(hash).await {
             return Ok(compiled);
         }
-        // A compilation neither yields nor ends when its caller leaves. So it gets its own thread, and holds the lock too.
-        let (shared, held) = (self.0.clone(), alone.clone());
+        // A compilation neither yields nor ends when its caller leaves. So it gets its own thread,
+        // and holds the lock too.
+        let shared = self.0.clone();
+        let held = alone.clone();
         let job = async move {
             let _alone = held;
             compile(shared, hash, &component)
@@ -100,18 +108,29 @@ impl Engine {
                 unsafe_code,
                 reason = "the code is this engine's own output: its checksum was just verified, and whoever can write our data folder can run code as us anyway"
             )]
-            // SAFETY: see the reason above; `Cache` names files by wasmtime's own compatibility hash.
+            // SAFETY: see the reason above; `Cache` names files by wasmtime's own compatibility
+            // hash.
             let component = unsafe { Component::deserialize(&shared.wasmtime, &code) };
-            component.ok().and_then(|component| Compiled::new(shared, hash, &component, true).ok())
+            component
+                .ok()
+                .and_then(|component| Compiled::new(shared, hash, &component, true).ok())
         };
         self.0.runtime.compute.run(load).await.ok()?
     }
 }
 
-fn compile(shared: Arc<Shared>, hash: ComponentHash, bytes: &[u8]) -> Result<(Compiled, Vec<u8>), Error> {
-    let not_component = |error: wasmtime::Error| Error::NotComponent { reason: first_line(&format!("{error:#}")) };
+fn compile(
+    shared: Arc<Shared>,
+    hash: ComponentHash,
+    bytes: &[u8],
+) -> Result<(Compiled, Vec<u8>), Error> {
+    let not_component = |error: wasmtime::Error| Error::NotComponent {
+        reason: first_line(&format!("{error:#}")),
+    };
     let component = Component::from_binary(&shared.wasmtime, bytes).map_err(not_component)?;
-    let code = component.serialize().map_err(|error| Error::Engine { reason: format!("{error:#}") })?;
+    let code = component.serialize().map_err(|error| Error::Engine {
+        reason: format!("{error:#}"),
+    })?;
     Ok((Compiled::new(shared, hash, &component, false)?, code))
 }
 
@@ -121,7 +140,11 @@ fn first_line(text: &str) -> String {
 
 fn interrupted(error: impl std::fmt::Display) -> Error {
     let reason = error.to_string();
-    Error::Interrupted { function: "(compiling)".into(), internal: reason.contains("panicked"), reason }
+    Error::Interrupted {
+        function: "(compiling)".into(),
+        internal: reason.contains("panicked"),
+        reason,
+    }
 }
 
 /// Maximum number of memories per component.
@@ -140,7 +163,8 @@ fn config(pool: Option<&EngineLimits>) -> Config {
         let count = limits.instances_max;
         let mut pool = PoolingAllocationConfig::default();
         pool.total_component_instances(count)
-            // A component can consist of several modules. QuickJS has three memories, and the wasip2 adapter adds one.
+            // A component can consist of several modules. QuickJS has three memories, and the
+            // wasip2 adapter adds one.
             .total_core_instances(count.saturating_mul(8))
             .total_memories(count.saturating_mul(MEMORIES_PER_COMPONENT))
             .total_tables(count.saturating_mul(8))
@@ -165,12 +189,20 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn cached_code_does_not_wait_for_a_compilation() {
         let folder = tempfile::tempdir().unwrap();
-        let limits = EngineLimits { instances_max: 1, ..EngineLimits::default() };
+        let limits = EngineLimits {
+            instances_max: 1,
+            ..EngineLimits::default()
+        };
         let engine = Engine::new(&Runtime::real(), limits, Some(folder.path().into())).unwrap();
-        let component = Bytes::from_static(include_bytes!("../../../../functions/hostile/hostile.wasm"));
+        let component =
+            Bytes::from_static(include_bytes!("../../../../functions/hostile/hostile.wasm"));
         engine.compile(component.clone()).await.unwrap();
         let _other = engine.0.compiling.lock().await;
-        let again = tokio::time::timeout(std::time::Duration::from_secs(60), engine.compile(component)).await;
+        let again = tokio::time::timeout(
+            std::time::Duration::from_secs(60),
+            engine.compile(component),
+        )
+        .await;
         assert!(again.unwrap().unwrap().from_cache());
     }
 }

@@ -24,7 +24,9 @@ pub enum Error {
         max: usize,
     },
     /// The component has an import that is not allowed.
-    #[error("the component imports \"{import}\", which is not available to functions. They can import {allowed}")]
+    #[error(
+        "the component imports \"{import}\", which is not available to functions. They can import {allowed}"
+    )]
     Import {
         /// Name of the import.
         import: String,
@@ -32,14 +34,18 @@ pub enum Error {
         allowed: &'static str,
     },
     /// The component does not export the transform interface, or with different types.
-    #[error("the component does not export {expected}: {reason}. Build it against wit/transform-1.0.0")]
+    #[error(
+        "the component does not export {expected}: {reason}. Build it against wit/transform-1.0.0"
+    )]
     Export {
         /// Name of the expected export.
         expected: &'static str,
         reason: String,
     },
     /// The memory limit of a deployment exceeds the engine's limit.
-    #[error("function {function}: the memory limit of {requested} bytes is too high; the maximum is {max}")]
+    #[error(
+        "function {function}: the memory limit of {requested} bytes is too high; the maximum is {max}"
+    )]
     MemoryLimitTooHigh {
         /// Name of the function.
         function: String,
@@ -94,7 +100,9 @@ pub enum Error {
         limit: Duration,
     },
     /// The guest exceeded its memory limit.
-    #[error("function {function} needs {wanted} bytes of memory in {call}; its limit memory_bytes is {limit}")]
+    #[error(
+        "function {function} needs {wanted} bytes of memory in {call}; its limit memory_bytes is {limit}"
+    )]
     Memory {
         /// Name of the function.
         function: String,
@@ -120,7 +128,9 @@ pub enum Error {
         bytes: usize,
     },
     /// The engine has no room for another instance or for more memory.
-    #[error("function {function}: the node has no memory for it now: {reason}. Run fewer functions or partitions")]
+    #[error(
+        "function {function}: the node has no memory for it now: {reason}. Run fewer functions or partitions"
+    )]
     PoolExhausted {
         /// Name of the function.
         function: String,
@@ -153,7 +163,10 @@ impl Error {
             | Self::MemoryLimitTooHigh { .. }
             | Self::Settings { .. } => ErrorKind::Invalid,
             // No record is to blame, so the error policy must not skip any.
-            Self::Trap { call, .. } | Self::Cpu { call, .. } | Self::Wall { call, .. } | Self::Memory { call, .. }
+            Self::Trap { call, .. }
+            | Self::Cpu { call, .. }
+            | Self::Wall { call, .. }
+            | Self::Memory { call, .. }
                 if matches!(call.as_bytes(), b"configure") =>
             {
                 ErrorKind::Invalid

@@ -45,13 +45,17 @@ pub enum LimitExceeded {
 
 /// Maximum number of `emit` calls per batch.
 const EMITS_MAX: usize = 1024;
-/// Maximum number of open WASI streams and pollables. They use the host's memory, which the guest's limit does not count.
+/// Maximum number of open WASI streams and pollables. They use the host's memory, which the guest's
+/// limit does not count.
 const RESOURCES_MAX: usize = 1024;
 
 impl Host {
     /// Creates the state of a new instance.
     pub fn new(limits: &Limits, lines: Arc<InstanceLog>, meter: Arc<Meter>, lease: Lease) -> Self {
-        let standard = |level| StdioLog { lines: lines.clone(), level };
+        let standard = |level| StdioLog {
+            lines: lines.clone(),
+            level,
+        };
         let wasi = WasiCtx::builder()
             .stdout(standard(LogLevel::Info))
             .stderr(standard(LogLevel::Error))
@@ -59,11 +63,26 @@ impl Host {
             .allow_udp(false)
             .build();
         // An output batch has a section table, bitmaps and end positions besides its records.
-        let output_bytes = limits.output_bytes.saturating_add(limits.output_records.saturating_mul(32));
+        let output_bytes = limits
+            .output_bytes
+            .saturating_add(limits.output_records.saturating_mul(32));
         let mut resources = ResourceTable::new();
         resources.set_max_capacity(RESOURCES_MAX);
-        let memory = Memory { limit: limits.memory_bytes, used: 0, lease };
-        Self { emitted: Vec::new(), emitted_bytes: 0, output_bytes, memory, meter, lines, wasi, resources }
+        let memory = Memory {
+            limit: limits.memory_bytes,
+            used: 0,
+            lease,
+        };
+        Self {
+            emitted: Vec::new(),
+            emitted_bytes: 0,
+            output_bytes,
+            memory,
+            meter,
+            lines,
+            wasi,
+            resources,
+        }
     }
 
     /// Resets the state before a call.
@@ -78,13 +97,20 @@ impl Host {
         if self.emitted_bytes > self.output_bytes {
             return Err(LimitExceeded::OutputBytes(self.output_bytes));
         }
-        if self.emitted.len() >= EMITS_MAX { Err(LimitExceeded::TooManyEmits) } else { Ok(()) }
+        if self.emitted.len() >= EMITS_MAX {
+            Err(LimitExceeded::TooManyEmits)
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl WasiView for Host {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        WasiCtxView { ctx: &mut self.wasi, table: &mut self.resources }
+        WasiCtxView {
+            ctx: &mut self.wasi,
+            table: &mut self.resources,
+        }
     }
 }
 
@@ -96,9 +122,14 @@ pub struct Memory {
 }
 
 impl ResourceLimiter for Memory {
-    fn memory_growing(&mut self, current: usize, desired: usize, _maximum: Option<usize>) -> wasmtime::Result<bool> {
-        // A shortage ends the call. If the guest saw a failed allocation instead, it would fail or drop the current record, even if
-        // only the size of the batch is to blame.
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        _maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        // A shortage ends the call. If the guest saw a failed allocation instead, it would fail or
+        // drop the current record, even if only the size of the batch is to blame.
         let wanted = self.used.saturating_add(desired.saturating_sub(current));
         if wanted > self.limit {
             return Err(LimitExceeded::Memory(wanted).into());
@@ -108,7 +139,12 @@ impl ResourceLimiter for Memory {
         Ok(true)
     }
 
-    fn table_growing(&mut self, _current: usize, desired: usize, _maximum: Option<usize>) -> wasmtime::Result<bool> {
+    fn table_growing(
+        &mut self,
+        _current: usize,
+        desired: usize,
+        _maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
         Ok(desired <= crate::limits::TABLE_ELEMENTS)
     }
 }
@@ -166,5 +202,7 @@ pub fn linker(engine: &wasmtime::Engine, wasi: bool) -> Result<Linker<Host>, Err
         }
         Ok(linker)
     };
-    linked().map_err(|error| Error::Engine { reason: error.to_string() })
+    linked().map_err(|error| Error::Engine {
+        reason: error.to_string(),
+    })
 }

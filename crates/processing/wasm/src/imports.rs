@@ -15,7 +15,13 @@ pub const LOGGER: &str = "millstream:transform/logger@1.0.0";
 /// Description of the allowed imports for error messages.
 const ALLOWED: &str = "millstream:transform/sink and logger, and what a standard library asks for (wasi:io, clocks, random, cli, and filesystem, which is empty), but no sockets, HTTP or anything else";
 
-const WASI: [&str; 5] = ["wasi:io/", "wasi:clocks/", "wasi:random/", "wasi:cli/", "wasi:filesystem/"];
+const WASI: [&str; 5] = [
+    "wasi:io/",
+    "wasi:clocks/",
+    "wasi:random/",
+    "wasi:cli/",
+    "wasi:filesystem/",
+];
 
 /// Checks imports and exports. Returns whether the component uses WASI.
 pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
@@ -23,9 +29,14 @@ pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
     let mut wasi = false;
     for (name, _) in component_type.imports(engine) {
         let of_wasi = WASI.iter().any(|prefix| name.starts_with(prefix));
-        let ours = [SINK, LOGGER].iter().any(|interface| same_major(name, interface));
+        let ours = [SINK, LOGGER]
+            .iter()
+            .any(|interface| same_major(name, interface));
         if !of_wasi && !ours {
-            return Err(Error::Import { import: name.to_owned(), allowed: ALLOWED });
+            return Err(Error::Import {
+                import: name.to_owned(),
+                allowed: ALLOWED,
+            });
         }
         wasi |= of_wasi;
     }
@@ -49,14 +60,26 @@ pub fn check(component: &Component, engine: &Engine) -> Result<bool, Error> {
         }
         return Ok(wasi);
     }
-    let names: Vec<String> = component_type.exports(engine).map(|(name, _)| name.to_owned()).collect();
-    let reason =
-        if names.is_empty() { "it exports nothing".to_owned() } else { format!("it exports {}", names.join(", ")) };
-    Err(Error::Export { expected: TRANSFORM, reason })
+    let names: Vec<String> = component_type
+        .exports(engine)
+        .map(|(name, _)| name.to_owned())
+        .collect();
+    let reason = if names.is_empty() {
+        "it exports nothing".to_owned()
+    } else {
+        format!("it exports {}", names.join(", "))
+    };
+    Err(Error::Export {
+        expected: TRANSFORM,
+        reason,
+    })
 }
 
 /// Returns whether `name` is the interface in any version 1.x.
 fn same_major(name: &str, interface: &str) -> bool {
-    let wanted = interface.split_once('@').map_or(interface, |(name, _)| name);
-    name.split_once('@').is_some_and(|(name, version)| name == wanted && version.starts_with("1."))
+    let wanted = interface
+        .split_once('@')
+        .map_or(interface, |(name, _)| name);
+    name.split_once('@')
+        .is_some_and(|(name, version)| name == wanted && version.starts_with("1."))
 }

@@ -29,8 +29,8 @@ pub struct InstanceConfig {
     pub log: Arc<dyn LogSink>,
 }
 
-/// Worker of a function. It instantiates the component on first use, after a trap, and after its memory exceeded
-/// `Limits::recycle_threshold_bytes`.
+/// Worker of a function. It instantiates the component on first use, after a trap, and after its
+/// memory exceeded `Limits::recycle_threshold_bytes`.
 pub struct Instance {
     compiled: Compiled,
     config: Arc<InstanceConfig>,
@@ -56,12 +56,23 @@ impl Compiled {
     /// # Errors
     /// [`Error::MemoryLimitTooHigh`] if the memory limit exceeds the engine's.
     pub fn instance(&self, config: InstanceConfig) -> Result<Instance, Error> {
-        let (requested, max) = (config.limits.memory_bytes, self.engine.limits.memory_bytes_max);
+        let requested = config.limits.memory_bytes;
+        let max = self.engine.limits.memory_bytes_max;
         if requested > max {
-            return Err(Error::MemoryLimitTooHigh { function: config.function, requested, max });
+            return Err(Error::MemoryLimitTooHigh {
+                function: config.function,
+                requested,
+                max,
+            });
         }
-        debug_assert!(config.outputs <= OUTPUTS_MAX, "the deployment checks how many outputs there are");
-        let lines = Arc::new(InstanceLog::new(config.log.clone(), self.engine.runtime.clock.clone()));
+        debug_assert!(
+            config.outputs <= OUTPUTS_MAX,
+            "the deployment checks how many outputs there are"
+        );
+        let lines = Arc::new(InstanceLog::new(
+            config.log.clone(),
+            self.engine.runtime.clock.clone(),
+        ));
         Ok(Instance {
             compiled: self.clone(),
             config: Arc::new(config),
@@ -75,15 +86,18 @@ impl Compiled {
 }
 
 impl Instance {
-    /// Instantiates and configures the component before the first batch, to check whether the function accepts its
-    /// settings.
+    /// Instantiates and configures the component before the first batch, to check whether the
+    /// function accepts its settings.
     ///
     /// # Errors
     /// Returns the error of `configure`, or the reason why the call failed.
     pub async fn prepare(&mut self) -> Result<(), Error> {
         if self.live.is_none() {
-            let start =
-                Start { compiled: self.compiled.clone(), config: self.config.clone(), lines: self.lines.clone() };
+            let start = Start {
+                compiled: self.compiled.clone(),
+                config: self.config.clone(),
+                lines: self.lines.clone(),
+            };
             self.started += 1;
             let live = self
                 .compiled
@@ -101,8 +115,8 @@ impl Instance {
     /// Processes one batch.
     ///
     /// # Errors
-    /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the instance was discarded
-    /// unless `process` returned the error normally.
+    /// Errors of kind `Guest` are caused by the guest. The whole batch failed then, and the
+    /// instance was discarded unless `process` returned the error normally.
     pub async fn process(&mut self, records: &Columns) -> Result<Outcome, Error> {
         self.release_permit();
         // The semaphore is never closed.
@@ -110,14 +124,22 @@ impl Instance {
         let function = || self.config.function.clone();
         let mut packed = Vec::new();
         if !pack(records, &mut packed) {
-            return Err(Error::BatchTooLarge { function: function(), bytes: records.payload_bytes() });
+            return Err(Error::BatchTooLarge {
+                function: function(),
+                bytes: records.payload_bytes(),
+            });
         }
         self.prepare().await?;
         let Some(live) = self.live.take() else {
             return Err(self.interrupted("its instance has stopped"));
         };
-        let call =
-            Call { live, packed, records: records.len(), config: self.config.clone(), compiled: self.compiled.clone() };
+        let call = Call {
+            live,
+            packed,
+            records: records.len(),
+            config: self.config.clone(),
+            compiled: self.compiled.clone(),
+        };
         let done = self
             .compiled
             .engine
@@ -129,7 +151,11 @@ impl Instance {
         self.live = done.live;
         self.cpu += done.cpu;
         let emitted = done.emitted?;
-        let Limits { output_bytes, output_records, .. } = self.config.limits;
+        let Limits {
+            output_bytes,
+            output_records,
+            ..
+        } = self.config.limits;
         let assembler = Assembler {
             input: records,
             outputs: self.config.outputs,
@@ -138,26 +164,39 @@ impl Instance {
         };
         let outcome = assembler.assemble(&emitted).map_err(|reason| {
             self.live = None;
-            Error::InvalidOutput { function: self.config.function.clone(), reason }
+            Error::InvalidOutput {
+                function: self.config.function.clone(),
+                reason,
+            }
         })?;
         self.permit = permit.filter(|_| is_large(&outcome));
         Ok(outcome)
     }
 
-    /// Lets another instance of the function run, after the last output is written. An instance keeps its turn while
-    /// it has a large output, so that the outputs in memory do not grow with the number of partitions.
+    /// Lets another instance of the function run, after the last output is written. An instance
+    /// keeps its turn while it has a large output, so that the outputs in memory do not grow with
+    /// the number of partitions.
     pub fn release_permit(&mut self) {
         self.permit = None;
     }
 
-    /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a new instance.
+    /// Frees the instance if the pool has evicted it to make room for others. The next batch gets a
+    /// new instance.
     pub fn release_if_evicted(&mut self) {
-        if self.live.take_if(|live| live.store.data().memory.lease.is_evicted()).is_some() {
-            warn_of_replacement(&self.lines, "the node needs its memory for other instances (function.memory.bytes)");
+        if self
+            .live
+            .take_if(|live| live.store.data().memory.lease.is_evicted())
+            .is_some()
+        {
+            warn_of_replacement(
+                &self.lines,
+                "the node needs its memory for other instances (function.memory.bytes)",
+            );
         }
     }
 
-    /// Returns the number of instantiations. Each one after the first follows a trap or excessive memory use.
+    /// Returns the number of instantiations. Each one after the first follows a trap or excessive
+    /// memory use.
     #[must_use]
     pub fn started(&self) -> u64 {
         self.started
@@ -172,7 +211,9 @@ impl Instance {
     /// Returns the current size of the linear memory.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.live.as_ref().map_or(0, |live| live.store.data().memory.used)
+        self.live
+            .as_ref()
+            .map_or(0, |live| live.store.data().memory.used)
     }
 
     fn interrupted(&self, reason: &str) -> Error {
@@ -193,29 +234,55 @@ struct Start {
 
 impl Start {
     async fn run(self) -> Result<LiveInstance, Error> {
-        let Self { compiled, config, lines } = self;
+        let Self {
+            compiled,
+            config,
+            lines,
+        } = self;
         let _running = compiled.engine.ticker.running();
         let meter = Arc::new(Meter::default());
         let lease = compiled.engine.pool.lease(&config.function);
-        let mut store = Store::new(&compiled.engine.wasmtime, Host::new(&config.limits, lines, meter.clone(), lease));
+        let mut store = Store::new(
+            &compiled.engine.wasmtime,
+            Host::new(&config.limits, lines, meter.clone(), lease),
+        );
         store.limiter(|host| &mut host.memory);
         store.set_hostcall_fuel(HOSTCALL_BYTES);
         store.epoch_deadline_callback(|store| {
-            if store.data().meter.tick() { Ok(UpdateDeadline::Yield(1)) } else { Err(LimitExceeded::Cpu.into()) }
+            if store.data().meter.tick() {
+                Ok(UpdateDeadline::Yield(1))
+            } else {
+                Err(LimitExceeded::Cpu.into())
+            }
         });
         store.set_epoch_deadline(1);
         meter.start(config.limits.cpu);
         let clock = compiled.engine.runtime.clock.clone();
-        let started =
-            with_wall_limit(&clock, &compiled, &config, metered(&meter, start(&mut store, &compiled, &config))).await;
+        let started = with_wall_limit(
+            &clock,
+            &compiled,
+            &config,
+            metered(&meter, start(&mut store, &compiled, &config)),
+        )
+        .await;
         match started {
             Ok(Ok((Ok(()), process))) => Ok(LiveInstance { store, process }),
-            Ok(Ok((Err(message), _))) => Err(Error::Settings { function: config.function.clone(), message }),
-            Ok(Err(StartError::Export(reason))) => Err(Error::Export { expected: TRANSFORM, reason }),
-            Ok(Err(StartError::Guest(error))) => Err(guest_error(&config, &store, "configure", &error)),
-            Err(WallTimeExceeded) => {
-                Err(Error::Wall { function: config.function.clone(), call: "configure", limit: config.limits.wall })
+            Ok(Ok((Err(message), _))) => Err(Error::Settings {
+                function: config.function.clone(),
+                message,
+            }),
+            Ok(Err(StartError::Export(reason))) => Err(Error::Export {
+                expected: TRANSFORM,
+                reason,
+            }),
+            Ok(Err(StartError::Guest(error))) => {
+                Err(guest_error(&config, &store, "configure", &error))
             }
+            Err(WallTimeExceeded) => Err(Error::Wall {
+                function: config.function.clone(),
+                call: "configure",
+                limit: config.limits.wall,
+            }),
         }
     }
 }
@@ -230,21 +297,35 @@ async fn start(
     compiled: &Compiled,
     config: &InstanceConfig,
 ) -> Result<(Result<(), String>, Process), StartError> {
-    let instance = compiled.pre.instantiate_async(&mut *store).await.map_err(StartError::Guest)?;
+    let instance = compiled
+        .pre
+        .instantiate_async(&mut *store)
+        .await
+        .map_err(StartError::Guest)?;
     let export = |reason: String| StartError::Export(reason);
-    let interface =
-        instance.get_export_index(&mut *store, None, TRANSFORM).ok_or_else(|| export("it is missing".into()))?;
+    let interface = instance
+        .get_export_index(&mut *store, None, TRANSFORM)
+        .ok_or_else(|| export("it is missing".into()))?;
     let mut index = |name: &str| {
         instance
             .get_export_index(&mut *store, Some(&interface), name)
             .ok_or_else(|| export(format!("the interface lacks the function {name}")))
     };
-    let (configure, process) = (index("configure")?, index("process")?);
-    let typed = |name: &str, error: wasmtime::Error| export(format!("the function {name} has other types: {error:#}"));
-    let configure: Configure =
-        instance.get_typed_func(&mut *store, configure).map_err(|error| typed("configure", error))?;
-    let process: Process = instance.get_typed_func(&mut *store, process).map_err(|error| typed("process", error))?;
-    let (answer,) = configure.call_async(&mut *store, (config.settings.clone(),)).await.map_err(StartError::Guest)?;
+    let configure = index("configure")?;
+    let process = index("process")?;
+    let typed = |name: &str, error: wasmtime::Error| {
+        export(format!("the function {name} has other types: {error:#}"))
+    };
+    let configure: Configure = instance
+        .get_typed_func(&mut *store, configure)
+        .map_err(|error| typed("configure", error))?;
+    let process: Process = instance
+        .get_typed_func(&mut *store, process)
+        .map_err(|error| typed("process", error))?;
+    let (answer,) = configure
+        .call_async(&mut *store, (config.settings.clone(),))
+        .await
+        .map_err(StartError::Guest)?;
     Ok((answer, process))
 }
 
@@ -266,7 +347,13 @@ struct CallResult {
 
 impl Call {
     async fn run(self) -> CallResult {
-        let Self { mut live, packed, records, config, compiled } = self;
+        let Self {
+            mut live,
+            packed,
+            records,
+            config,
+            compiled,
+        } = self;
         let _running = compiled.engine.ticker.running();
         let meter = live.store.data().meter.clone();
         live.store.data_mut().begin();
@@ -274,23 +361,46 @@ impl Call {
         meter.start(config.limits.cpu);
         let clock = compiled.engine.runtime.clock.clone();
         let LiveInstance { mut store, process } = live;
-        let answer =
-            with_wall_limit(&clock, &compiled, &config, metered(&meter, process.call_async(&mut store, (packed,))))
-                .await;
+        let answer = with_wall_limit(
+            &clock,
+            &compiled,
+            &config,
+            metered(&meter, process.call_async(&mut store, (packed,))),
+        )
+        .await;
         let function = || config.function.clone();
         let (keep, emitted) = match answer {
             Ok(Ok((Ok(()),))) => (true, Ok(std::mem::take(&mut store.data_mut().emitted))),
-            Ok(Ok((Err(message),))) => (true, Err(Error::Batch { function: function(), records, message })),
+            Ok(Ok((Err(message),))) => (
+                true,
+                Err(Error::Batch {
+                    function: function(),
+                    records,
+                    message,
+                }),
+            ),
             Ok(Err(error)) => (false, Err(guest_error(&config, &store, "process", &error))),
-            Err(WallTimeExceeded) => {
-                (false, Err(Error::Wall { function: function(), call: "process", limit: config.limits.wall }))
-            }
+            Err(WallTimeExceeded) => (
+                false,
+                Err(Error::Wall {
+                    function: function(),
+                    call: "process",
+                    limit: config.limits.wall,
+                }),
+            ),
         };
         let outgrown = store.data().memory.used > config.limits.recycle_threshold_bytes();
         if keep && outgrown {
-            warn_of_replacement(&store.data().lines, "it uses more than three quarters of its limit memory_bytes");
+            warn_of_replacement(
+                &store.data().lines,
+                "it uses more than three quarters of its limit memory_bytes",
+            );
         }
-        CallResult { live: (keep && !outgrown).then_some(LiveInstance { store, process }), cpu: meter.used(), emitted }
+        CallResult {
+            live: (keep && !outgrown).then_some(LiveInstance { store, process }),
+            cpu: meter.used(),
+            emitted,
+        }
     }
 }
 
@@ -300,13 +410,20 @@ fn is_large(outcome: &Outcome) -> bool {
         || outputs.map(Columns::len).sum::<usize>() > LARGE_OUTPUT_RECORDS
 }
 
-/// Tells the author of a function that counts or removes duplicates in its variables that they are gone.
+/// Tells the author of a function that counts or removes duplicates in its variables that they are
+/// gone.
 fn warn_of_replacement(lines: &InstanceLog, reason: &str) {
-    lines.write(LogLevel::Warn, &format!("the instance is replaced and loses its variables, because {reason}"));
+    lines.write(
+        LogLevel::Warn,
+        &format!("the instance is replaced and loses its variables, because {reason}"),
+    );
 }
 
 fn metered<F: Future>(meter: &Arc<Meter>, call: F) -> Metered<F> {
-    Metered { call: Box::pin(call), meter: meter.clone() }
+    Metered {
+        call: Box::pin(call),
+        meter: meter.clone(),
+    }
 }
 
 /// The call exceeded its wall time limit.
@@ -329,24 +446,50 @@ async fn with_wall_limit<F: Future>(
     }
 }
 
-/// Converts the reason for the end of a call into an error: an exceeded limit, or a trap with the last error that the
-/// guest logged.
-fn guest_error(config: &InstanceConfig, store: &Store<Host>, call: &'static str, error: &wasmtime::Error) -> Error {
+/// Converts the reason for the end of a call into an error: an exceeded limit, or a trap with the
+/// last error that the guest logged.
+fn guest_error(
+    config: &InstanceConfig,
+    store: &Store<Host>,
+    call: &'static str,
+    error: &wasmtime::Error,
+) -> Error {
     let function = config.function.clone();
     if let Some(shortage) = error.downcast_ref::<MemoryShortage>() {
-        return Error::PoolExhausted { function, reason: shortage.to_string() };
+        return Error::PoolExhausted {
+            function,
+            reason: shortage.to_string(),
+        };
     }
     if error.is::<PoolConcurrencyLimitError>() {
         store.data().memory.lease.evict_largest();
-        return Error::PoolExhausted { function, reason: error.to_string() };
+        return Error::PoolExhausted {
+            function,
+            reason: error.to_string(),
+        };
     }
-    if matches!(error.downcast_ref::<LimitExceeded>(), Some(LimitExceeded::Cpu)) {
-        return Error::Cpu { function, call, limit: config.limits.cpu };
+    if matches!(
+        error.downcast_ref::<LimitExceeded>(),
+        Some(LimitExceeded::Cpu)
+    ) {
+        return Error::Cpu {
+            function,
+            call,
+            limit: config.limits.cpu,
+        };
     }
     if let Some(&LimitExceeded::Memory(wanted)) = error.downcast_ref::<LimitExceeded>() {
-        return Error::Memory { function, call, wanted, limit: config.limits.memory_bytes };
+        return Error::Memory {
+            function,
+            call,
+            wanted,
+            limit: config.limits.memory_bytes,
+        };
     }
-    let cause = match (error.downcast_ref::<LimitExceeded>(), error.downcast_ref::<Trap>()) {
+    let cause = match (
+        error.downcast_ref::<LimitExceeded>(),
+        error.downcast_ref::<Trap>(),
+    ) {
         (Some(ended), _) => ended.to_string(),
         (None, Some(trap)) => trap.to_string(),
         (None, None) => error.root_cause().to_string(),
@@ -355,5 +498,9 @@ fn guest_error(config: &InstanceConfig, store: &Store<Host>, call: &'static str,
         Some(line) => format!("{cause}; its last error: {line}"),
         None => cause,
     };
-    Error::Trap { function, call, reason }
+    Error::Trap {
+        function,
+        call,
+        reason,
+    }
 }

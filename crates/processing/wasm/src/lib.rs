@@ -1,10 +1,11 @@
-//! WebAssembly engine for functions: compiles components, caches their code, and runs them with limits. It knows
-//! nothing about topics.
+//! WebAssembly engine for functions: compiles components, caches their code, and runs them with
+//! limits. It knows nothing about topics.
 //!
-//! [`Engine::compile`] creates a [`Compiled`] component, if possible from a disk cache. An [`Instance`] of it processes
-//! records ([`millstream_record::Columns`]) and returns an [`Outcome`]. Guests are untrusted: unknown imports are
-//! rejected, output is validated before use, memory and CPU time are limited, and an instance is discarded after a trap
-//! or excessive memory use.
+//! [`Engine::compile`] creates a [`Compiled`] component, if possible from a disk cache. An
+//! [`Instance`] of it processes records ([`millstream_record::Columns`]) and returns an
+//! [`Outcome`]. Guests are untrusted: unknown imports are rejected, output is validated before use,
+//! memory and CPU time are limited, and an instance is discarded after a trap or excessive memory
+//! use.
 
 mod cache;
 mod compiled;

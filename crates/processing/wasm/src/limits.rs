@@ -5,10 +5,11 @@ use std::time::Duration;
 /// Limits of the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineLimits {
-    /// Maximum size of a component. A higher value allows larger language runtimes (Python: 18 MB) but makes the
-    /// longest compilation longer.
+    /// Maximum size of a component. A higher value allows larger language runtimes (Python: 18 MB)
+    /// but makes the longest compilation longer.
     pub component_bytes_max: usize,
-    /// Maximum number of live instances of all functions. Each one reserves 16 GiB of address space, but not memory.
+    /// Maximum number of live instances of all functions. Each one reserves 16 GiB of address
+    /// space, but not memory.
     pub instances_max: u32,
     /// Maximum memory limit that a function can have.
     pub memory_bytes_max: usize,
@@ -40,7 +41,8 @@ pub struct Limits {
     pub memory_bytes: usize,
     /// Maximum CPU time of one call: a batch or `configure`.
     pub cpu: Duration,
-    /// Maximum wall time of one call. It applies only to guests that import WASI's clocks, because others cannot sleep.
+    /// Maximum wall time of one call. It applies only to guests that import WASI's clocks, because
+    /// others cannot sleep.
     pub wall: Duration,
     /// Maximum size of the output records of one batch.
     pub output_bytes: usize,
@@ -61,8 +63,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Returns the memory size above which an instance is discarded after a successful call. Some language runtimes
-    /// leak the memory of their results.
+    /// Returns the memory size above which an instance is discarded after a successful call. Some
+    /// language runtimes leak the memory of their results.
     #[must_use]
     pub const fn recycle_threshold_bytes(&self) -> usize {
         self.memory_bytes / 4 * 3
@@ -77,7 +79,8 @@ pub(crate) const GUEST_STACK_BYTES: usize = 1 << 20;
 pub(crate) const CALL_STACK_BYTES: usize = 2 << 20;
 /// Maximum size of strings and lists that one host call can transfer.
 pub(crate) const HOSTCALL_BYTES: usize = 256 << 20;
-/// Size and number of records above which the output of a batch delays the function's next call until it is written.
+/// Size and number of records above which the output of a batch delays the function's next call
+/// until it is written.
 pub(crate) const LARGE_OUTPUT_BYTES: usize = 4 << 20;
 pub(crate) const LARGE_OUTPUT_RECORDS: usize = 50_000;
 /// Maximum number of entries in a guest's tables.

@@ -20,7 +20,8 @@ pub enum LogLevel {
     Error,
 }
 
-/// Receiver of a function's log lines. It is called on the guest's thread, so it must be fast and must not block.
+/// Receiver of a function's log lines. It is called on the guest's thread, so it must be fast and
+/// must not block.
 pub trait LogSink: Send + Sync + 'static {
     fn line(&self, level: LogLevel, message: &str);
 }
@@ -46,8 +47,17 @@ struct State {
 impl InstanceLog {
     /// Creates a log that writes to `sink`.
     pub fn new(sink: Arc<dyn LogSink>, clock: Arc<dyn Clock>) -> Self {
-        let state = State { tokens: LINES_BURST, refilled_at: clock.elapsed(), dropped: 0, last_error: None };
-        Self { sink, clock, state: Mutex::new(state) }
+        let state = State {
+            tokens: LINES_BURST,
+            refilled_at: clock.elapsed(),
+            dropped: 0,
+            last_error: None,
+        };
+        Self {
+            sink,
+            clock,
+            state: Mutex::new(state),
+        }
     }
 
     /// Writes a line, or counts it as dropped.
@@ -78,10 +88,15 @@ impl InstanceLog {
     fn refill(&self, state: &mut State) {
         let now = self.clock.elapsed();
         let since = now.saturating_sub(state.refilled_at);
-        let new =
-            u64::try_from(since.as_millis()).unwrap_or(u64::MAX).saturating_mul(u64::from(LINES_PER_SECOND)) / 1000;
+        let new = u64::try_from(since.as_millis())
+            .unwrap_or(u64::MAX)
+            .saturating_mul(u64::from(LINES_PER_SECOND))
+            / 1000;
         if new > 0 {
-            state.tokens = state.tokens.saturating_add(u32::try_from(new).unwrap_or(u32::MAX)).min(LINES_BURST);
+            state.tokens = state
+                .tokens
+                .saturating_add(u32::try_from(new).unwrap_or(u32::MAX))
+                .min(LINES_BURST);
             state.refilled_at = now;
         }
     }
@@ -106,7 +121,11 @@ impl IsTerminal for StdioLog {
 
 impl StdoutStream for StdioLog {
     fn p2_stream(&self) -> Box<dyn OutputStream> {
-        Box::new(Stream { lines: self.lines.clone(), level: self.level, partial: Vec::new() })
+        Box::new(Stream {
+            lines: self.lines.clone(),
+            level: self.level,
+            partial: Vec::new(),
+        })
     }
 
     fn async_stream(&self) -> Box<dyn tokio::io::AsyncWrite + Send + Sync> {
@@ -129,9 +148,11 @@ impl OutputStream for Stream {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let whole = part.ends_with(b"\n");
-            self.partial.extend_from_slice(part.strip_suffix(b"\n").unwrap_or(part));
+            self.partial
+                .extend_from_slice(part.strip_suffix(b"\n").unwrap_or(part));
             if whole || self.partial.len() > LINE_BYTES {
-                self.lines.write(self.level, &String::from_utf8_lossy(&self.partial));
+                self.lines
+                    .write(self.level, &String::from_utf8_lossy(&self.partial));
                 self.partial.clear();
             }
         }
@@ -150,7 +171,8 @@ impl OutputStream for Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if !self.partial.is_empty() {
-            self.lines.write(self.level, &String::from_utf8_lossy(&self.partial));
+            self.lines
+                .write(self.level, &String::from_utf8_lossy(&self.partial));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Packed batches, the format for records sent to and from a guest. `wit/transform-1.0.0/transform.wit` shows the
-//! layout, and `docs/reference/packed-batch.md` explains it. Guests depend on these numbers, so never change them.
+//! Packed batches, the format for records sent to and from a guest.
+//! `wit/transform-1.0.0/transform.wit` shows the layout, and `docs/reference/packed-batch.md`
+//! explains it. Guests depend on these numbers, so never change them.
 
 mod assemble;
 mod pack;
@@ -21,7 +22,8 @@ const INPUT_HEADER: usize = 24;
 const KEYS_ASCII: u32 = 1;
 /// Flag: all values are ASCII.
 const VALUES_ASCII: u32 = 2;
-/// Flag: a value has `DIGITS_ROUNDED` digits in a row, so a guest whose numbers are doubles must parse it with care.
+/// Flag: a value has `DIGITS_ROUNDED` digits in a row, so a guest whose numbers are doubles must
+/// parse it with care.
 const LONG_DIGITS: u32 = 4;
 /// Digits of the smallest integer that a double cannot hold.
 const DIGITS_ROUNDED: usize = 16;

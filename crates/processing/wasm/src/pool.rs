@@ -1,5 +1,5 @@
-//! Memory and instances that all functions share. During a shortage, the function that holds the most gives up its
-//! instances between two batches, so that it cannot keep the others waiting.
+//! Memory and instances that all functions share. During a shortage, the function that holds the
+//! most gives up its instances between two batches, so that it cannot keep the others waiting.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,7 +40,10 @@ pub struct MemoryShortage {
 
 impl Pool {
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, functions: Mutex::default() })
+        Arc::new(Self {
+            bytes_max,
+            functions: Mutex::default(),
+        })
     }
 
     /// Registers an instance without memory.
@@ -48,20 +51,32 @@ impl Pool {
         let mut functions = self.functions.lock();
         let usage = functions.entry(function.to_owned()).or_default();
         usage.instances += 1;
-        Lease { pool: self.clone(), function: function.to_owned(), bytes: 0, epoch: usage.epoch }
+        Lease {
+            pool: self.clone(),
+            function: function.to_owned(),
+            bytes: 0,
+            epoch: usage.epoch,
+        }
     }
 }
 
 impl Lease {
-    /// Takes more memory from the pool. If none is left, the function with the most memory is evicted.
+    /// Takes more memory from the pool. If none is left, the function with the most memory is
+    /// evicted.
     pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryShortage> {
-        let (mut functions, limit) = (self.pool.functions.lock(), self.pool.bytes_max);
+        let mut functions = self.pool.functions.lock();
+        let limit = self.pool.bytes_max;
         let used: usize = functions.values().map(|usage| usage.bytes).sum();
         if used.saturating_add(bytes) > limit
-            && let Some((largest, usage)) = functions.iter_mut().max_by_key(|(_, usage)| usage.bytes)
+            && let Some((largest, usage)) =
+                functions.iter_mut().max_by_key(|(_, usage)| usage.bytes)
         {
             usage.epoch += 1;
-            return Err(MemoryShortage { limit, largest: largest.clone(), bytes: usage.bytes });
+            return Err(MemoryShortage {
+                limit,
+                largest: largest.clone(),
+                bytes: usage.bytes,
+            });
         }
         if let Some(usage) = functions.get_mut(&self.function) {
             usage.bytes += bytes;
@@ -70,23 +85,35 @@ impl Lease {
         Ok(())
     }
 
-    /// Evicts the function with the most instances, because the engine had no room for this instance.
+    /// Evicts the function with the most instances, because the engine had no room for this
+    /// instance.
     pub fn evict_largest(&self) {
-        if let Some(usage) = self.pool.functions.lock().values_mut().max_by_key(|usage| (usage.instances, usage.bytes))
+        if let Some(usage) = self
+            .pool
+            .functions
+            .lock()
+            .values_mut()
+            .max_by_key(|usage| (usage.instances, usage.bytes))
         {
             usage.epoch += 1;
         }
     }
 
     pub fn is_evicted(&self) -> bool {
-        self.pool.functions.lock().get(&self.function).is_some_and(|usage| usage.epoch != self.epoch)
+        self.pool
+            .functions
+            .lock()
+            .get(&self.function)
+            .is_some_and(|usage| usage.epoch != self.epoch)
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         let mut functions = self.pool.functions.lock();
-        let Some(usage) = functions.get_mut(&self.function) else { return };
+        let Some(usage) = functions.get_mut(&self.function) else {
+            return;
+        };
         usage.bytes -= self.bytes;
         usage.instances -= 1;
         if usage.instances == 0 {

@@ -1,5 +1,5 @@
-//! Increments wasmtime's epoch at each tick while guests run, which interrupts them for limit checks. The ticker sleeps
-//! if the engine was idle for a second.
+//! Increments wasmtime's epoch at each tick while guests run, which interrupts them for limit
+//! checks. The ticker sleeps if the engine was idle for a second.
 
 use crate::limits::TICK;
 use millstream_runtime::{Runtime, Shutdown};
@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
-/// Ticks between the end of the last guest and sleep, so that consecutive calls rarely have to wake the ticker.
+/// Ticks between the end of the last guest and sleep, so that consecutive calls rarely have to wake
+/// the ticker.
 const IDLE_TICKS: u32 = 100;
 
 /// Ticker with the number of running guests.
@@ -20,11 +21,13 @@ pub struct Ticker {
 }
 
 impl Ticker {
-    /// Starts the ticker. It ends when the runtime stops and no guest is running, because a guest without ticks might
-    /// never end.
+    /// Starts the ticker. It ends when the runtime stops and no guest is running, because a guest
+    /// without ticks might never end.
     pub fn start(runtime: &Runtime, engine: wasmtime::Engine) -> Arc<Self> {
         let ticker = Arc::new(Self::default());
-        let (shared, clock, shutdown) = (ticker.clone(), runtime.clock.clone(), runtime.tasks.shutdown());
+        let shared = ticker.clone();
+        let clock = runtime.clock.clone();
+        let shutdown = runtime.tasks.shutdown();
         runtime.tasks.spawn("wasm epoch", async move {
             let mut idle = IDLE_TICKS;
             loop {
@@ -44,8 +47,8 @@ impl Ticker {
         ticker
     }
 
-    /// Sleeps until a guest runs or the node stops. `parked` is set before the count is checked, so a guest that starts
-    /// concurrently either wakes the ticker or is counted.
+    /// Sleeps until a guest runs or the node stops. `parked` is set before the count is checked, so
+    /// a guest that starts concurrently either wakes the ticker or is counted.
     async fn park(&self, shutdown: &Shutdown) {
         self.parked.store(true, Ordering::SeqCst);
         if self.running.load(Ordering::SeqCst) == 0 {

@@ -2,17 +2,23 @@
 use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
-use millstream_wasm::{Compiled, Engine, EngineLimits, Instance, InstanceConfig, Limits, LogLevel, LogSink};
+use millstream_wasm::{
+    Compiled, Engine, EngineLimits, Instance, InstanceConfig, Limits, LogLevel, LogSink,
+};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// Reads a built component of `functions/`.
 pub fn component(path: &str) -> Bytes {
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../functions").join(path);
-    Bytes::from(
-        std::fs::read(&file)
-            .unwrap_or_else(|error| panic!("{}: {error}; build it with functions/build.sh", file.display())),
-    )
+    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("../../../functions")
+        .join(path);
+    Bytes::from(std::fs::read(&file).unwrap_or_else(|error| {
+        panic!(
+            "{}: {error}; build it with functions/build.sh",
+            file.display()
+        )
+    }))
 }
 
 #[derive(Default)]
@@ -30,21 +36,40 @@ impl RecordedLogs {
     }
 }
 
-/// Creates an engine that caches compiled code in the build directory, because a QuickJS component takes seconds to
-/// compile.
+/// Creates an engine that caches compiled code in the build directory, because a QuickJS component
+/// takes seconds to compile.
 pub fn engine() -> Engine {
     let cache = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("compiled-guests");
-    let limits = EngineLimits { instances_max: 16, ..EngineLimits::default() };
+    let limits = EngineLimits {
+        instances_max: 16,
+        ..EngineLimits::default()
+    };
     Engine::new(&Runtime::real(), limits, Some(cache)).unwrap()
 }
 
-pub fn instance_with(compiled: &Compiled, settings: &str, limits: Limits, log: Arc<dyn LogSink>) -> Instance {
-    let config = InstanceConfig { function: "under-test".into(), settings: settings.into(), outputs: 2, limits, log };
+pub fn instance_with(
+    compiled: &Compiled,
+    settings: &str,
+    limits: Limits,
+    log: Arc<dyn LogSink>,
+) -> Instance {
+    let config = InstanceConfig {
+        function: "under-test".into(),
+        settings: settings.into(),
+        outputs: 2,
+        limits,
+        log,
+    };
     compiled.instance(config).unwrap()
 }
 
 pub fn instance(compiled: &Compiled, settings: &str) -> Instance {
-    instance_with(compiled, settings, Limits::default(), Arc::new(RecordedLogs::default()))
+    instance_with(
+        compiled,
+        settings,
+        Limits::default(),
+        Arc::new(RecordedLogs::default()),
+    )
 }
 
 pub fn records(values: &[&str]) -> Columns {
@@ -61,5 +86,9 @@ pub fn records(values: &[&str]) -> Columns {
 }
 
 pub fn texts(columns: &Columns) -> Vec<String> {
-    columns.values.iter().map(|value| String::from_utf8_lossy(value.unwrap_or(b"(null)")).into_owned()).collect()
+    columns
+        .values
+        .iter()
+        .map(|value| String::from_utf8_lossy(value.unwrap_or(b"(null)")).into_owned())
+        .collect()
 }

@@ -1,5 +1,5 @@
-//! Tests packed batches: the SDK reads batches of the host, the host reads batches of the SDK, and all others are
-//! rejected.
+//! Tests packed batches: the SDK reads batches of the host, the host reads batches of the SDK, and
+//! all others are rejected.
 
 use millstream::{Batch, Output as Guest};
 use millstream_record::Columns;
@@ -14,7 +14,12 @@ type Plain = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Headers);
 
 fn plain() -> impl Strategy<Value = Plain> {
     let bytes = || vec(any::<u8>(), 0..20);
-    (0..i64::MAX, option::of(bytes()), option::of(bytes()), vec(("[a-zé]{0,6}", option::of(bytes())), 0..4))
+    (
+        0..i64::MAX,
+        option::of(bytes()),
+        option::of(bytes()),
+        vec(("[a-zé]{0,6}", option::of(bytes())), 0..4),
+    )
 }
 
 fn columns(records: &[Plain]) -> Columns {
@@ -24,14 +29,21 @@ fn columns(records: &[Plain]) -> Columns {
             *time,
             key.as_deref(),
             value.as_deref(),
-            headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())),
+            headers
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_deref())),
         );
     }
     columns
 }
 
 fn assembler(input: &Columns) -> Assembler<'_> {
-    Assembler { input, outputs: 3, bytes_max: 1 << 20, records_max: 10_000 }
+    Assembler {
+        input,
+        outputs: 3,
+        bytes_max: 1 << 20,
+        records_max: 10_000,
+    }
 }
 
 /// Action of a guest for one record.
@@ -55,14 +67,19 @@ struct Row {
 
 fn row() -> impl Strategy<Value = Row> {
     let bytes = || option::of(option::of(vec(any::<u8>(), 0..12)));
-    let headers = option::of(vec(("[a-z]{1,4}", option::of(vec(any::<u8>(), 0..5))), 0..3));
-    (0..3u16, bytes(), bytes(), option::of(any::<i64>()), headers).prop_map(|(topic, key, value, time, headers)| Row {
-        topic,
-        key,
-        value,
-        time,
-        headers,
-    })
+    let headers = option::of(vec(
+        ("[a-z]{1,4}", option::of(vec(any::<u8>(), 0..5))),
+        0..3,
+    ));
+    (0..3u16, bytes(), bytes(), option::of(any::<i64>()), headers).prop_map(
+        |(topic, key, value, time, headers)| Row {
+            topic,
+            key,
+            value,
+            time,
+            headers,
+        },
+    )
 }
 
 fn action() -> impl Strategy<Value = GuestAction> {
@@ -127,7 +144,10 @@ fn a_record_that_is_kept_for_two_topics_goes_to_both() {
         second(&mut out);
         out.pack().to_vec()
     };
-    assert_eq!(packed(|out| out.keep_to(1)), packed(|out| out.row().topic(1).send()));
+    assert_eq!(
+        packed(|out| out.keep_to(1)),
+        packed(|out| out.row().topic(1).send())
+    );
 }
 
 #[test]
@@ -146,18 +166,33 @@ fn each_call_writes_one_record_in_the_order_of_the_calls() {
     });
     out.value_with(|value| *value = b"longer".to_vec());
     let mut input = Columns::default();
-    [b"a", b"b"].into_iter().for_each(|value| input.push(0, None, Some(value), []));
+    [b"a", b"b"]
+        .into_iter()
+        .for_each(|value| input.push(0, None, Some(value), []));
     let outcome = assembler(&input).assemble(&[out.pack().to_vec()]).unwrap();
     let values: Vec<_> = outcome.outputs[0].records.values.iter().collect();
-    let expected = [None, Some("a"), Some("b"), Some("b"), Some("new"), Some("longer")];
+    let expected = [
+        None,
+        Some("a"),
+        Some("b"),
+        Some("b"),
+        Some("new"),
+        Some("longer"),
+    ];
     assert_eq!(values, expected.map(|value| value.map(str::as_bytes)));
 }
 
 #[test]
 fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
     for (at, digits) in (0..40).flat_map(|at| [(at, 15), (at, 16)]) {
-        let (mut input, mut packed) = (Columns::default(), Vec::new());
-        input.push(0, None, Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()), []);
+        let mut input = Columns::default();
+        let mut packed = Vec::new();
+        input.push(
+            0,
+            None,
+            Some(format!("{}{}", "x".repeat(at), "7".repeat(digits)).as_bytes()),
+            [],
+        );
         assert!(pack(&input, &mut packed));
         assert_eq!(packed[16] & 4 != 0, digits == 16, "{digits} digits at {at}");
     }
@@ -165,7 +200,12 @@ fn sixteen_digits_in_a_row_are_flagged_at_every_position() {
 
 /// Computes the expected result without the packed format.
 fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Failure>) {
-    let mut outputs: Vec<Output> = (0..3).map(|topic| Output { topic, ..Output::default() }).collect();
+    let mut outputs: Vec<Output> = (0..3)
+        .map(|topic| Output {
+            topic,
+            ..Output::default()
+        })
+        .collect();
     let mut failures = Vec::new();
     let mut put = |topic: usize, index: usize, (time, key, value, headers): Plain| {
         let output = &mut outputs[topic];
@@ -173,7 +213,9 @@ fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Fai
             time,
             key.as_deref(),
             value.as_deref(),
-            headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())),
+            headers
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_deref())),
         );
         output.inputs.push(index as u32);
     };
@@ -182,7 +224,10 @@ fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Fai
             GuestAction::Drop => (None, &[][..]),
             GuestAction::Keep(topic) => (Some(usize::from(*topic)), &[][..]),
             GuestAction::Fail(message) => {
-                failures.push(Failure { input: index as u32, message: message.clone() });
+                failures.push(Failure {
+                    input: index as u32,
+                    message: message.clone(),
+                });
                 (None, &[][..])
             }
             GuestAction::Rows(rows) => (None, &rows[..]),
@@ -209,7 +254,8 @@ fn expected(records: &[Plain], actions: &[GuestAction]) -> (Vec<Output>, Vec<Fai
 proptest! {
     #[test]
     fn the_sdk_reads_what_the_host_packs(records in vec(plain(), 0..30)) {
-        let (input, mut packed) = (columns(&records), Vec::new());
+        let input = columns(&records);
+        let mut packed = Vec::new();
         prop_assert!(pack(&input, &mut packed));
         let batch = Batch::unpack(&packed).unwrap();
         prop_assert_eq!(batch.len(), records.len());
@@ -272,22 +318,51 @@ proptest! {
 
 #[test]
 fn a_filter_emits_only_a_bitmap() {
-    let records: Vec<Plain> = (0..1000).map(|index| (index, None, Some(vec![b'x'; 100]), Vec::new())).collect();
-    let actions: Vec<GuestAction> =
-        (0..1000).map(|index| if index % 2 == 0 { GuestAction::Keep(0) } else { GuestAction::Drop }).collect();
+    let records: Vec<Plain> = (0..1000)
+        .map(|index| (index, None, Some(vec![b'x'; 100]), Vec::new()))
+        .collect();
+    let actions: Vec<GuestAction> = (0..1000)
+        .map(|index| {
+            if index % 2 == 0 {
+                GuestAction::Keep(0)
+            } else {
+                GuestAction::Drop
+            }
+        })
+        .collect();
     let packed = packed_by_guest(records.len(), &actions);
-    assert!(packed.len() < 32 + 21 * 8 + 1000 / 8 + 8, "{}", packed.len());
-    assert_eq!(assembler(&columns(&records)).assemble(&[packed]).unwrap().outputs[0].records.len(), 500);
+    assert!(
+        packed.len() < 32 + 21 * 8 + 1000 / 8 + 8,
+        "{}",
+        packed.len()
+    );
+    assert_eq!(
+        assembler(&columns(&records))
+            .assemble(&[packed])
+            .unwrap()
+            .outputs[0]
+            .records
+            .len(),
+        500
+    );
 }
 
 #[test]
 fn several_output_batches_are_merged_in_input_order() {
-    let records: Vec<Plain> = (0..4).map(|index| (index, None, Some(vec![b'0' + index as u8]), Vec::new())).collect();
+    let records: Vec<Plain> = (0..4)
+        .map(|index| (index, None, Some(vec![b'0' + index as u8]), Vec::new()))
+        .collect();
     let first = packed_by_guest(
         4,
         &[
             GuestAction::Keep(0),
-            GuestAction::Rows(vec![Row { topic: 0, key: None, value: None, time: None, headers: None }]),
+            GuestAction::Rows(vec![Row {
+                topic: 0,
+                key: None,
+                value: None,
+                time: None,
+                headers: None,
+            }]),
         ],
     );
     let mut second = Guest::new();
@@ -295,7 +370,9 @@ fn several_output_batches_are_merged_in_input_order() {
     second.begin(3);
     second.value("last");
     let input = columns(&records);
-    let outcome = assembler(&input).assemble(&[first, second.pack().to_vec()]).unwrap();
+    let outcome = assembler(&input)
+        .assemble(&[first, second.pack().to_vec()])
+        .unwrap();
     assert_eq!(outcome.outputs[0].inputs, [0, 1, 3]);
 }
 
@@ -308,14 +385,25 @@ fn the_golden_bytes_of_the_first_version_stay() {
     let table: Vec<(u32, u32)> = packed[24..144]
         .chunks(8)
         .map(|entry| {
-            (u32::from_le_bytes(entry[..4].try_into().unwrap()), u32::from_le_bytes(entry[4..].try_into().unwrap()))
+            (
+                u32::from_le_bytes(entry[..4].try_into().unwrap()),
+                u32::from_le_bytes(entry[4..].try_into().unwrap()),
+            )
         })
         .collect();
-    assert_eq!(&packed[..24], b"MSIB\x01\0\x0f\0\x01\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0");
-    assert_eq!(table.iter().map(|(_, len)| *len).collect::<Vec<_>>(), [8, 8, 4, 0, 1, 4, 1, 0, 4, 4, 1, 4, 0, 1, 0]);
+    assert_eq!(
+        &packed[..24],
+        b"MSIB\x01\0\x0f\0\x01\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0"
+    );
+    assert_eq!(
+        table.iter().map(|(_, len)| *len).collect::<Vec<_>>(),
+        [8, 8, 4, 0, 1, 4, 1, 0, 4, 4, 1, 4, 0, 1, 0]
+    );
     assert_eq!(
         table.iter().map(|(at, _)| *at).collect::<Vec<_>>(),
-        [144, 152, 160, 168, 168, 176, 184, 192, 192, 200, 208, 216, 224, 224, 232]
+        [
+            144, 152, 160, 168, 168, 176, 184, 192, 192, 200, 208, 216, 224, 224, 232
+        ]
     );
 }
 
@@ -329,6 +417,13 @@ fn latin_1_text_becomes_utf_8() {
     let mut packed = out.pack().to_vec();
     packed[24] = 2;
     let outcome = assembler(&input).assemble(&[packed]).unwrap();
-    assert_eq!(outcome.outputs[0].records.values.get(0), Some("caf\u{e9}".as_bytes()));
-    assert_eq!(outcome.outputs[0].records.keys.get(0), Some(&b"\xe9"[..]), "only what is said to be");
+    assert_eq!(
+        outcome.outputs[0].records.values.get(0),
+        Some("caf\u{e9}".as_bytes())
+    );
+    assert_eq!(
+        outcome.outputs[0].records.keys.get(0),
+        Some(&b"\xe9"[..]),
+        "only what is said to be"
+    );
 }

@@ -1,8 +1,9 @@
-//! Implements the component model's canonical ABI for the world `millstream:transform/function@1.0.0`, with two exports
-//! and two imports.
+//! Implements the component model's canonical ABI for the world
+//! `millstream:transform/function@1.0.0`, with two exports and two imports.
 //!
-//! `transform-1.0.0.world` is the component type as encoded by `wit-bindgen rust wit/transform-1.0.0 --world function`
-//! (0.63). The linker `wasm-component-ld` turns a core module with this custom section into a component.
+//! `transform-1.0.0.world` is the component type as encoded by
+//! `wit-bindgen rust wit/transform-1.0.0 --world function` (0.63). The linker `wasm-component-ld`
+//! turns a core module with this custom section into a component.
 
 use crate::{Batch, Output, Transform};
 use std::alloc::{alloc, dealloc, handle_alloc_error, realloc, Layout};
@@ -30,7 +31,8 @@ mod imports {
     }
 }
 
-/// Native builds (unit tests) have no host: emitted batches are discarded, and log lines go to standard error.
+/// Native builds (unit tests) have no host: emitted batches are discarded, and log lines go to
+/// standard error.
 #[cfg(not(target_arch = "wasm32"))]
 mod imports {
     pub unsafe fn emit(_at: *const u8, _len: usize) {
@@ -58,16 +60,29 @@ pub(crate) fn log(level: i32, message: &str) {
 /// # Safety
 /// The contract of [`std::alloc::realloc`] applies. The host upholds it.
 #[cfg_attr(target_arch = "wasm32", export_name = "cabi_realloc")]
-#[cfg_attr(not(target_arch = "wasm32"), allow(dead_code, reason = "only the host calls it"))]
-pub unsafe extern "C" fn cabi_realloc(old: *mut u8, old_len: usize, align: usize, new_len: usize) -> *mut u8 {
+#[cfg_attr(
+    not(target_arch = "wasm32"),
+    allow(dead_code, reason = "only the host calls it")
+)]
+pub unsafe extern "C" fn cabi_realloc(
+    old: *mut u8,
+    old_len: usize,
+    align: usize,
+    new_len: usize,
+) -> *mut u8 {
     if new_len == 0 {
         return ptr::null_mut::<u8>().wrapping_add(align);
     }
-    // SAFETY: the host passes a power of two as alignment, and as `old` a pointer that this function returned for
-    // `old_len`.
+    // SAFETY: the host passes a power of two as alignment, and as `old` a pointer that this
+    // function returned for `old_len`.
     unsafe {
-        let layout = Layout::from_size_align_unchecked(if old_len == 0 { new_len } else { old_len }, align);
-        let new = if old_len == 0 { alloc(layout) } else { realloc(old, layout, new_len) };
+        let layout =
+            Layout::from_size_align_unchecked(if old_len == 0 { new_len } else { old_len }, align);
+        let new = if old_len == 0 {
+            alloc(layout)
+        } else {
+            realloc(old, layout, new_len)
+        };
         if new.is_null() {
             handle_alloc_error(layout);
         }
@@ -86,10 +101,18 @@ struct Answer {
 impl Answer {
     fn leak(result: Result<(), String>) -> *mut u8 {
         let answer = match result {
-            Ok(()) => Self { failed: 0, at: ptr::null_mut(), len: 0 },
+            Ok(()) => Self {
+                failed: 0,
+                at: ptr::null_mut(),
+                len: 0,
+            },
             Err(message) => {
                 let text = Box::leak(message.into_bytes().into_boxed_slice());
-                Self { failed: 1, at: text.as_mut_ptr(), len: text.len() }
+                Self {
+                    failed: 1,
+                    at: text.as_mut_ptr(),
+                    len: text.len(),
+                }
             }
         };
         Box::into_raw(Box::new(answer)).cast()
@@ -105,7 +128,9 @@ pub unsafe fn free_answer(at: *mut u8) {
     unsafe {
         let answer = Box::from_raw(at.cast::<Answer>());
         if answer.failed == 1 {
-            drop(Box::from_raw(ptr::slice_from_raw_parts_mut(answer.at, answer.len)));
+            drop(Box::from_raw(ptr::slice_from_raw_parts_mut(
+                answer.at, answer.len,
+            )));
         }
     }
 }
@@ -115,7 +140,8 @@ unsafe fn take(at: *mut u8, len: usize) -> Vec<u8> {
     if len == 0 {
         return Vec::new();
     }
-    // SAFETY: the buffer was allocated by the global allocator with alignment 1 and exactly this length.
+    // SAFETY: the buffer was allocated by the global allocator with alignment 1 and exactly this
+    // length.
     unsafe { Vec::from_raw_parts(at, len, len) }
 }
 
@@ -136,7 +162,8 @@ impl<T: Transform> Slot<T> {
     /// Implements the export `configure`.
     ///
     /// # Safety
-    /// `at` and `len` must be a buffer from [`cabi_realloc`] that contains UTF-8, and no other export may run.
+    /// `at` and `len` must be a buffer from [`cabi_realloc`] that contains UTF-8, and no other
+    /// export may run.
     pub unsafe fn configure(&self, at: *mut u8, len: usize) -> *mut u8 {
         #[cfg(target_arch = "wasm32")]
         std::panic::set_hook(Box::new(|panic| log(3, &panic.to_string())));

@@ -16,7 +16,11 @@ impl<'a> Column<'a> {
         if bit_at(self.nulls, index) {
             return None;
         }
-        let start = if index == 0 { 0 } else { u32_at(self.ends, index - 1) as usize };
+        let start = if index == 0 {
+            0
+        } else {
+            u32_at(self.ends, index - 1) as usize
+        };
         Some(&self.data[start..u32_at(self.ends, index) as usize])
     }
 }
@@ -55,9 +59,16 @@ impl<'a> Batch<'a> {
             let start = u32_at(packed, at) as usize;
             &packed[start..start + u32_at(packed, at + 1) as usize]
         };
-        let column =
-            |first: usize| Column { ends: section(first), nulls: section(first + 1), data: section(first + 2) };
-        let names = Column { ends: section(input::HEADER_NAMES), nulls: &[], data: section(input::HEADER_NAMES + 1) };
+        let column = |first: usize| Column {
+            ends: section(first),
+            nulls: section(first + 1),
+            data: section(first + 2),
+        };
+        let names = Column {
+            ends: section(input::HEADER_NAMES),
+            nulls: &[],
+            data: section(input::HEADER_NAMES + 1),
+        };
         Ok(Self {
             len: u32_at(packed, 2) as usize,
             offsets: section(input::OFFSETS),
@@ -141,7 +152,8 @@ impl<'a> Record<'a> {
     /// Returns an error if there is no value or it is not UTF-8.
     pub fn text(&self) -> Result<&'a str, String> {
         let value = self.value().ok_or("the record has no value")?;
-        std::str::from_utf8(value).map_err(|error| format!("the value is not UTF-8 after byte {}", error.valid_up_to()))
+        std::str::from_utf8(value)
+            .map_err(|error| format!("the value is not UTF-8 after byte {}", error.valid_up_to()))
     }
 
     /// Returns the headers in order. Names may be repeated.
@@ -149,17 +161,32 @@ impl<'a> Record<'a> {
     pub fn headers(&self) -> Headers<'a> {
         let ends = self.batch.header_ends;
         if ends.is_empty() {
-            return Headers { batch: self.batch, next: 0, end: 0 };
+            return Headers {
+                batch: self.batch,
+                next: 0,
+                end: 0,
+            };
         }
-        let next = if self.index == 0 { 0 } else { u32_at(ends, self.index - 1) as usize };
-        Headers { batch: self.batch, next, end: u32_at(ends, self.index) as usize }
+        let next = if self.index == 0 {
+            0
+        } else {
+            u32_at(ends, self.index - 1) as usize
+        };
+        Headers {
+            batch: self.batch,
+            next,
+            end: u32_at(ends, self.index) as usize,
+        }
     }
 
-    /// Returns the value of the last header with this name, like Kafka's clients, or `None` if there is no such header
-    /// or its value is null.
+    /// Returns the value of the last header with this name, like Kafka's clients, or `None` if
+    /// there is no such header or its value is null.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
-        self.headers().filter(|(other, _)| *other == name).last().and_then(|(_, value)| value)
+        self.headers()
+            .filter(|(other, _)| *other == name)
+            .last()
+            .and_then(|(_, value)| value)
     }
 }
 
@@ -180,6 +207,9 @@ impl<'a> Iterator for Headers<'a> {
         let at = self.next;
         self.next += 1;
         let name = self.batch.header_names.get(at).unwrap_or_default();
-        Some((std::str::from_utf8(name).unwrap_or_default(), self.batch.header_values.get(at)))
+        Some((
+            std::str::from_utf8(name).unwrap_or_default(),
+            self.batch.header_values.get(at),
+        ))
     }
 }

@@ -1,5 +1,5 @@
-//! Constants of the packed batch format, which `wit/transform-1.0.0/transform.wit` describes. They are part of the
-//! protocol: never renumber.
+//! Constants of the packed batch format, which `wit/transform-1.0.0/transform.wit` describes. They
+//! are part of the protocol: never renumber.
 
 /// First bytes of an input batch.
 pub const INPUT_MAGIC: [u8; 4] = *b"MSIB";
@@ -57,5 +57,7 @@ pub fn i64_at(bytes: &[u8], index: usize) -> i64 {
 /// Returns whether bit `index` is set. An empty bitmap has no set bits.
 #[inline]
 pub fn bit_at(bitmap: &[u8], index: usize) -> bool {
-    bitmap.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
+    bitmap
+        .get(index / 8)
+        .is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }

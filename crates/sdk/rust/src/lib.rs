@@ -1,4 +1,5 @@
-//! SDK for Millstream functions in Rust: they transform records and are compiled to a WebAssembly component.
+//! SDK for Millstream functions in Rust: they transform records and are compiled to a WebAssembly
+//! component.
 //!
 //! ```
 //! use millstream::{Output, Record, Transform};
@@ -21,10 +22,10 @@
 //! # fn main() {}
 //! ```
 //!
-//! [`Output`] defines the result of a record: [`Output::keep`] forwards it unchanged, [`Output::value`] replaces its
-//! value, and [`Output::row`] writes any other record to any output topic of the function. A record without output is
-//! dropped. The function's error policy applies to a record for which an error is returned. This crate has no
-//! dependencies.
+//! [`Output`] defines the result of a record: [`Output::keep`] forwards it unchanged,
+//! [`Output::value`] replaces its value, and [`Output::row`] writes any other record to any output
+//! topic of the function. A record without output is dropped. The function's error policy applies
+//! to a record for which an error is returned. This crate has no dependencies.
 
 mod abi;
 mod batch;
@@ -36,8 +37,8 @@ pub use batch::{Batch, Headers, Record};
 pub use log::{log, Level};
 pub use output::{Output, Row};
 
-/// A function. One instance processes the batches of one partition in order. Its state is lost when it is restarted or
-/// moved.
+/// A function. One instance processes the batches of one partition in order. Its state is lost when
+/// it is restarted or moved.
 pub trait Transform: Sized {
     /// Creates the function from the settings of its deployment, a JSON object (`{}` by default).
     ///
@@ -66,24 +67,31 @@ pub trait Transform: Sized {
     }
 }
 
-/// Exports a type that implements [`Transform`] as the function of this component. Use it once per crate.
+/// Exports a type that implements [`Transform`] as the function of this component. Use it once per
+/// crate.
 #[macro_export]
 macro_rules! export {
     ($transform:ty) => {
         const _: () = {
             static SLOT: $crate::guest::Slot<$transform> = $crate::guest::Slot::new();
 
-            #[cfg_attr(target_arch = "wasm32", export_name = "millstream:transform/transform@1.0.0#configure")]
+            #[cfg_attr(
+                target_arch = "wasm32",
+                export_name = "millstream:transform/transform@1.0.0#configure"
+            )]
             unsafe extern "C" fn configure(at: *mut u8, len: usize) -> *mut u8 {
-                // SAFETY: the host passes a buffer that it allocated with this guest's allocator, and calls one export
-                // at a time.
+                // SAFETY: the host passes a buffer that it allocated with this guest's allocator,
+                // and calls one export at a time.
                 unsafe { SLOT.configure(at, len) }
             }
 
-            #[cfg_attr(target_arch = "wasm32", export_name = "millstream:transform/transform@1.0.0#process")]
+            #[cfg_attr(
+                target_arch = "wasm32",
+                export_name = "millstream:transform/transform@1.0.0#process"
+            )]
             unsafe extern "C" fn process(at: *mut u8, len: usize) -> *mut u8 {
-                // SAFETY: the host passes a buffer that it allocated with this guest's allocator, and calls one export
-                // at a time.
+                // SAFETY: the host passes a buffer that it allocated with this guest's allocator,
+                // and calls one export at a time.
                 unsafe { SLOT.process(at, len) }
             }
 
@@ -96,7 +104,10 @@ macro_rules! export {
                 unsafe { $crate::guest::free_answer(at) }
             }
 
-            #[cfg_attr(target_arch = "wasm32", export_name = "cabi_post_millstream:transform/transform@1.0.0#process")]
+            #[cfg_attr(
+                target_arch = "wasm32",
+                export_name = "cabi_post_millstream:transform/transform@1.0.0#process"
+            )]
             unsafe extern "C" fn after_process(at: *mut u8) {
                 // SAFETY: `at` is the return value of the export.
                 unsafe { $crate::guest::free_answer(at) }

@@ -13,7 +13,8 @@ pub enum Level {
     Error,
 }
 
-/// Writes a line to the function's log. Long lines are truncated. Above the rate limit, lines are dropped and counted.
+/// Writes a line to the function's log. Long lines are truncated. Above the rate limit, lines are
+/// dropped and counted.
 pub fn log(level: Level, message: impl AsRef<str>) {
     crate::abi::log(level as i32, message.as_ref());
 }

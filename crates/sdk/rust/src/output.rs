@@ -22,7 +22,8 @@ impl Column {
 
     fn truncate(&mut self, len: usize) {
         self.ends.truncate(len);
-        self.data.truncate(self.ends.last().map_or(0, |end| *end as usize));
+        self.data
+            .truncate(self.ends.last().map_or(0, |end| *end as usize));
         self.nulls.truncate(len);
     }
 
@@ -44,7 +45,14 @@ impl Column {
         if !self.any_null {
             return Vec::new();
         }
-        self.nulls.chunks(8).map(|bits| bits.iter().enumerate().fold(0, |byte, (at, bit)| byte | bit << at)).collect()
+        self.nulls
+            .chunks(8)
+            .map(|bits| {
+                bits.iter()
+                    .enumerate()
+                    .fold(0, |byte, (at, bit)| byte | bit << at)
+            })
+            .collect()
     }
 }
 
@@ -80,7 +88,8 @@ pub struct Output {
 }
 
 impl Output {
-    /// Creates an empty output for no records. The SDK calls this for the function. It is public for tests.
+    /// Creates an empty output for no records. The SDK calls this for the function. It is public
+    /// for tests.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -105,15 +114,20 @@ impl Output {
         self.row_inherits.clear();
         self.row_timestamps.clear();
         self.header_ends.clear();
-        for column in [&mut self.keys, &mut self.values, &mut self.header_names, &mut self.header_values] {
+        for column in [
+            &mut self.keys,
+            &mut self.values,
+            &mut self.header_names,
+            &mut self.header_values,
+        ] {
             column.clear();
         }
         self.begin(0);
         self.has_begun = false;
     }
 
-    /// Selects the record at `input` for the following calls. The index must not decrease. Only needed in
-    /// [`crate::Transform::process_batch`].
+    /// Selects the record at `input` for the following calls. The index must not decrease. Only
+    /// needed in [`crate::Transform::process_batch`].
     pub fn begin(&mut self, input: usize) {
         self.input = input;
         self.has_begun = true;
@@ -129,7 +143,9 @@ impl Output {
     /// Forwards the record unchanged to the output topic with this index, starting at 0.
     pub fn keep_to(&mut self, topic: u8) {
         let bit = 1 << (self.input % 8);
-        if self.keep[self.input / 8] & bit != 0 || self.row_inputs.last() == Some(&(self.input as u32)) {
+        if self.keep[self.input / 8] & bit != 0
+            || self.row_inputs.last() == Some(&(self.input as u32))
+        {
             // The packed batch keeps a record once, before its rows. Anything else needs a row.
             self.row().topic(u16::from(topic)).send();
             return;
@@ -156,13 +172,21 @@ impl Output {
         self.scratch = value;
     }
 
-    /// Starts a new record. Its key, value, headers and timestamp are those of the input until they are set.
+    /// Starts a new record. Its key, value, headers and timestamp are those of the input until they
+    /// are set.
     pub fn row(&mut self) -> Row<'_> {
         // A row that was not sent may have left headers.
         let headers = self.header_ends.last().map_or(0, |end| *end as usize);
         self.header_names.truncate(headers);
         self.header_values.truncate(headers);
-        Row { out: self, topic: 0, inherits: inherits::DEFAULT | inherits::VALUE, timestamp: 0, key: None, value: None }
+        Row {
+            out: self,
+            topic: 0,
+            inherits: inherits::DEFAULT | inherits::VALUE,
+            timestamp: 0,
+            key: None,
+            value: None,
+        }
     }
 
     /// Reports that the record cannot be processed, and why. Its previous output is discarded.
@@ -178,9 +202,12 @@ impl Output {
         self.message_ends.push(self.messages.len() as u32);
     }
 
-    /// Refuses output without any [`Self::begin`]. All of it would belong to the first record and get its key.
+    /// Refuses output without any [`Self::begin`]. All of it would belong to the first record and
+    /// get its key.
     pub(crate) fn check_begun(&self) -> Result<(), String> {
-        if self.has_begun || (!self.any_kept && self.row_inputs.is_empty() && self.message_ends.is_empty()) {
+        if self.has_begun
+            || (!self.any_kept && self.row_inputs.is_empty() && self.message_ends.is_empty())
+        {
             return Ok(());
         }
         Err("process_batch wrote output for no record: call out.begin(record.index()) before the output of each".into())
@@ -217,7 +244,12 @@ impl Output {
         packed.extend_from_slice(&layout::OUTPUT_MAGIC);
         packed.extend_from_slice(&layout::VERSION.to_le_bytes());
         packed.extend_from_slice(&(layout::OUTPUT_SECTIONS as u16).to_le_bytes());
-        for count in [self.records, self.row_inputs.len(), self.header_names.ends.len(), self.message_ends.len()] {
+        for count in [
+            self.records,
+            self.row_inputs.len(),
+            self.header_names.ends.len(),
+            self.message_ends.len(),
+        ] {
             packed.extend_from_slice(&(count as u32).to_le_bytes());
         }
         packed.resize(layout::OUTPUT_HEADER + layout::OUTPUT_SECTIONS * 8, 0);
@@ -238,18 +270,27 @@ impl Output {
     fn pack_rows(&self, packed: &mut Vec<u8>) {
         words(packed, 5, true, &self.row_inputs);
         section(packed, 6, self.any_topic, |packed| {
-            self.row_topics.iter().for_each(|topic| packed.extend_from_slice(&topic.to_le_bytes()))
+            self.row_topics
+                .iter()
+                .for_each(|topic| packed.extend_from_slice(&topic.to_le_bytes()))
         });
         bytes(packed, 7, self.any_inherits, &self.row_inherits);
         section(packed, 8, self.any_timestamp, |packed| {
-            self.row_timestamps.iter().for_each(|time| packed.extend_from_slice(&time.to_le_bytes()));
+            self.row_timestamps
+                .iter()
+                .for_each(|time| packed.extend_from_slice(&time.to_le_bytes()));
         });
         for (first, column) in [(9, &self.keys), (12, &self.values)] {
             words(packed, first, column.any, &column.ends);
             bytes(packed, first + 1, true, &column.null_bitmap());
             bytes(packed, first + 2, true, &column.data);
         }
-        words(packed, 15, !self.header_names.ends.is_empty(), &self.header_ends);
+        words(
+            packed,
+            15,
+            !self.header_names.ends.is_empty(),
+            &self.header_ends,
+        );
         words(packed, 16, true, &self.header_names.ends);
         bytes(packed, 17, true, &self.header_names.data);
         words(packed, 18, true, &self.header_values.ends);
@@ -258,7 +299,8 @@ impl Output {
     }
 }
 
-/// Writes an aligned section and its entry in the section table. Without `wanted`, the section is empty.
+/// Writes an aligned section and its entry in the section table. Without `wanted`, the section is
+/// empty.
 fn section(packed: &mut Vec<u8>, index: usize, wanted: bool, write: impl FnOnce(&mut Vec<u8>)) {
     let start = packed.len().next_multiple_of(8);
     packed.resize(start, 0);
@@ -272,14 +314,19 @@ fn section(packed: &mut Vec<u8>, index: usize, wanted: bool, write: impl FnOnce(
 }
 
 fn bytes(packed: &mut Vec<u8>, index: usize, wanted: bool, content: &[u8]) {
-    section(packed, index, wanted, |packed| packed.extend_from_slice(content));
+    section(packed, index, wanted, |packed| {
+        packed.extend_from_slice(content)
+    });
 }
 
 fn words(packed: &mut Vec<u8>, index: usize, wanted: bool, content: &[u32]) {
     section(packed, index, wanted, |packed| {
         let start = packed.len();
         packed.resize(start + content.len() * 4, 0);
-        packed[start..].chunks_exact_mut(4).zip(content).for_each(|(to, from)| to.copy_from_slice(&from.to_le_bytes()));
+        packed[start..]
+            .chunks_exact_mut(4)
+            .zip(content)
+            .for_each(|(to, from)| to.copy_from_slice(&from.to_le_bytes()));
     });
 }
 
@@ -338,8 +385,18 @@ impl<'a> Row<'a> {
 
     /// Writes the record.
     pub fn send(self) {
-        let Self { out, topic, inherits, timestamp, key, value } = self;
-        for (column, bit, own) in [(&mut out.keys, inherits::KEY, key), (&mut out.values, inherits::VALUE, value)] {
+        let Self {
+            out,
+            topic,
+            inherits,
+            timestamp,
+            key,
+            value,
+        } = self;
+        for (column, bit, own) in [
+            (&mut out.keys, inherits::KEY, key),
+            (&mut out.values, inherits::VALUE, value),
+        ] {
             if inherits & bit == 0 {
                 column.push(own);
             } else {

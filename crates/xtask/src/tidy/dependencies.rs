@@ -1,13 +1,13 @@
-//! Checks the dependencies between crates: against the arrows between the seven parts, and against each crate's row in
-//! ARCHITECTURE.md. Dependencies of tests are not restricted.
+//! Checks the dependencies between crates: against the arrows between the seven parts, and against
+//! each crate's row in ARCHITECTURE.md. Dependencies of tests are not restricted.
 
 use crate::command::{output, plain};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The folders of `crates/`, each with the other parts that it may use. `kafka` and `log` never use `processing`, nor
-/// the reverse: they meet only at the port `task::Topics`.
+/// The folders of `crates/`, each with the other parts that it may use. `kafka` and `log` never use
+/// `processing`, nor the reverse: they meet only at the port `task::Topics`.
 const PARTS: [(&str, &[&str]); 7] = [
     ("base", &[]),
     ("cluster", &["base"]),
@@ -15,7 +15,18 @@ const PARTS: [(&str, &[&str]); 7] = [
     ("kafka", &["base", "cluster", "log"]),
     ("processing", &["base"]),
     ("api", &["base", "cluster", "processing"]),
-    ("app", &["base", "cluster", "log", "kafka", "processing", "api", CONNECTORS]),
+    (
+        "app",
+        &[
+            "base",
+            "cluster",
+            "log",
+            "kafka",
+            "processing",
+            "api",
+            CONNECTORS,
+        ],
+    ),
 ];
 /// Folder of the connectors, and their name in ARCHITECTURE.md.
 const CONNECTORS: &str = "connectors";
@@ -54,22 +65,42 @@ type Rows<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
 /// Returns one line per violation.
 pub fn check(root: &Path) -> Result<Vec<String>, String> {
-    let architecture =
-        std::fs::read_to_string(root.join("ARCHITECTURE.md")).map_err(|error| format!("ARCHITECTURE.md: {error}"))?;
+    let architecture = std::fs::read_to_string(root.join("ARCHITECTURE.md"))
+        .map_err(|error| format!("ARCHITECTURE.md: {error}"))?;
     let rows = rows(&architecture);
-    let metadata = output(plain("cargo").args(["metadata", "--no-deps", "--format-version", "1"]).current_dir(root))?;
-    let metadata: Metadata = serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
-    let crates: BTreeMap<&str, Crate<'_>> =
-        metadata.packages.iter().filter_map(|package| Some((package.name.as_str(), package.place()?))).collect();
+    let metadata = output(
+        plain("cargo")
+            .args(["metadata", "--no-deps", "--format-version", "1"])
+            .current_dir(root),
+    )?;
+    let metadata: Metadata =
+        serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
+    let crates: BTreeMap<&str, Crate<'_>> = metadata
+        .packages
+        .iter()
+        .filter_map(|package| Some((package.name.as_str(), package.place()?)))
+        .collect();
 
     let mut violations = Vec::new();
     for package in &metadata.packages {
-        let Some(&from) = crates.get(package.name.as_str()) else { continue };
-        let prefix = if from.part == CONNECTORS { "millstream-connector" } else { "millstream" };
+        let Some(&from) = crates.get(package.name.as_str()) else {
+            continue;
+        };
+        let prefix = if from.part == CONNECTORS {
+            "millstream-connector"
+        } else {
+            "millstream"
+        };
         if package.name != format!("{prefix}-{}", from.name) {
-            violations.push(format!("the package {} should be named {prefix}-{}", package.name, from.name));
+            violations.push(format!(
+                "the package {} should be named {prefix}-{}",
+                package.name, from.name
+            ));
         }
-        let used = package.dependencies.iter().filter(|dependency| dependency.kind.is_none());
+        let used = package
+            .dependencies
+            .iter()
+            .filter(|dependency| dependency.kind.is_none());
         for &to in used.filter_map(|dependency| crates.get(dependency.name.as_str())) {
             if let Err(reason) = check_arrow(&rows, from, to) {
                 violations.push(format!("{} -> {}: {reason}", from.name, to.name));
@@ -82,7 +113,12 @@ pub fn check(root: &Path) -> Result<Vec<String>, String> {
 impl Package {
     /// Returns `None` for a patched library, which has the name of the original.
     fn place(&self) -> Option<Crate<'_>> {
-        let mut folders = self.manifest_path.iter().rev().skip(1).filter_map(|folder| folder.to_str());
+        let mut folders = self
+            .manifest_path
+            .iter()
+            .rev()
+            .skip(1)
+            .filter_map(|folder| folder.to_str());
         let name = folders.next()?;
         let part = folders.next()?;
         (part != "patches").then_some(Crate { part, name })
@@ -96,18 +132,29 @@ fn check_arrow(rows: &Rows<'_>, from: Crate<'_>, to: Crate<'_>) -> Result<(), St
     if TOOLS.contains(&to.name) {
         return Err("the product may not use a crate of its tests or tools".into());
     }
-    let (part, row) = if from.part == CONNECTORS { ("processing", CONNECTORS) } else { (from.part, from.name) };
+    let (part, row) = if from.part == CONNECTORS {
+        ("processing", CONNECTORS)
+    } else {
+        (from.part, from.name)
+    };
     let Some((_, below)) = PARTS.iter().find(|(name, _)| *name == part) else {
         return Err(format!("`{part}` is none of the seven folders of crates/"));
     };
     if to.part != part && !below.contains(&to.part) {
-        return Err(format!("`{part}` may not use `{}`; see the diagram in ARCHITECTURE.md", to.part));
+        return Err(format!(
+            "`{part}` may not use `{}`; see the diagram in ARCHITECTURE.md",
+            to.part
+        ));
     }
-    let may_use = rows.get(row).ok_or_else(|| format!("ARCHITECTURE.md has no row for `{row}`"))?;
+    let may_use = rows
+        .get(row)
+        .ok_or_else(|| format!("ARCHITECTURE.md has no row for `{row}`"))?;
     if may_use.contains(&to.name) || may_use.contains(&to.part) {
         Ok(())
     } else {
-        Err(format!("the row of `{row}` in ARCHITECTURE.md does not allow it"))
+        Err(format!(
+            "the row of `{row}` in ARCHITECTURE.md does not allow it"
+        ))
     }
 }
 
@@ -115,9 +162,17 @@ fn check_arrow(rows: &Rows<'_>, from: Crate<'_>, to: Crate<'_>) -> Result<(), St
 fn rows<'a>(architecture: &'a str) -> Rows<'a> {
     let row = |line: &'a str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let [_, _, name, _, may_use, _] = cells.as_slice() else { return None };
+        let [_, _, name, _, may_use, _] = cells.as_slice() else {
+            return None;
+        };
         let name = name.strip_prefix('`')?.strip_suffix('`')?;
-        Some((name, may_use.split(',').map(|word| word.trim_matches([' ', '*'])).collect()))
+        Some((
+            name,
+            may_use
+                .split(',')
+                .map(|word| word.trim_matches([' ', '*']))
+                .collect(),
+        ))
     };
     architecture.lines().filter_map(row).collect()
 }
@@ -126,19 +181,46 @@ fn rows<'a>(architecture: &'a str) -> Rows<'a> {
 mod tests {
     use super::*;
 
-    const TYPES: Crate<'_> = Crate { part: "base", name: "types" };
-    const STORAGE: Crate<'_> = Crate { part: "log", name: "storage" };
-    const NET: Crate<'_> = Crate { part: "kafka", name: "net" };
-    const BROKER: Crate<'_> = Crate { part: "kafka", name: "broker" };
-    const TASK: Crate<'_> = Crate { part: "processing", name: "task" };
+    const TYPES: Crate<'_> = Crate {
+        part: "base",
+        name: "types",
+    };
+    const STORAGE: Crate<'_> = Crate {
+        part: "log",
+        name: "storage",
+    };
+    const NET: Crate<'_> = Crate {
+        part: "kafka",
+        name: "net",
+    };
+    const BROKER: Crate<'_> = Crate {
+        part: "kafka",
+        name: "broker",
+    };
+    const TASK: Crate<'_> = Crate {
+        part: "processing",
+        name: "task",
+    };
 
     #[test]
     fn an_upward_dependency_is_found() {
-        let rows = rows("| kafka | `net` | sockets | **base** |\n| | `broker` | handlers | **base**, net |\n");
+        let rows = rows(
+            "| kafka | `net` | sockets | **base** |\n| | `broker` | handlers | **base**, net |\n",
+        );
         assert!(check_arrow(&rows, BROKER, NET).is_ok());
         assert!(check_arrow(&rows, NET, TYPES).is_ok());
         assert!(check_arrow(&rows, NET, BROKER).is_err());
-        assert!(check_arrow(&rows, TYPES, Crate { part: "crates", name: "e2e" }).is_err());
+        assert!(
+            check_arrow(
+                &rows,
+                TYPES,
+                Crate {
+                    part: "crates",
+                    name: "e2e"
+                }
+            )
+            .is_err()
+        );
     }
 
     #[test]
@@ -147,9 +229,22 @@ mod tests {
             "| | `broker` | | task |\n| | `storage` | | task |\n| | `task` | | broker, storage |\n\
              | | `connectors` | | storage |\n",
         );
-        let file = Crate { part: CONNECTORS, name: "file" };
-        for (from, to) in [(BROKER, TASK), (STORAGE, TASK), (TASK, BROKER), (TASK, STORAGE), (file, STORAGE)] {
-            assert!(check_arrow(&rows, from, to).unwrap_err().contains("may not use"));
+        let file = Crate {
+            part: CONNECTORS,
+            name: "file",
+        };
+        for (from, to) in [
+            (BROKER, TASK),
+            (STORAGE, TASK),
+            (TASK, BROKER),
+            (TASK, STORAGE),
+            (file, STORAGE),
+        ] {
+            assert!(
+                check_arrow(&rows, from, to)
+                    .unwrap_err()
+                    .contains("may not use")
+            );
         }
     }
 }

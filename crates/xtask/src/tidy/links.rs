@@ -1,9 +1,11 @@
-//! Checks that the links of all Markdown files lead to a file and a heading, and that the paths which they name exist.
+//! Checks that the links of all Markdown files lead to a file and a heading, and that the paths
+//! which they name exist.
 
 use super::File;
 use std::path::Path;
 
-/// Text in backticks that starts with one of these folders is a path from the root of the repository.
+/// Text in backticks that starts with one of these folders is a path from the root of the
+/// repository.
 const TOP_FOLDERS: [&str; 10] = [
     "bench/",
     "connectors/",
@@ -26,10 +28,19 @@ pub fn check(root: &Path, pages: &[File]) -> Vec<String> {
         let outside_code: String = prose.split('`').step_by(2).collect();
         for target in link_targets(&outside_code) {
             if let Err(reason) = check_link(&root.join(&page.path), target) {
-                violations.push(format!("{}: the link to {target} is broken: {reason}", page.path));
+                violations.push(format!(
+                    "{}: the link to {target} is broken: {reason}",
+                    page.path
+                ));
             }
         }
-        for path in prose.split('`').skip(1).step_by(2).filter(|code| is_path(code)).flat_map(expand_braces) {
+        for path in prose
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .filter(|code| is_path(code))
+            .flat_map(expand_braces)
+        {
             if !root.join(&path).exists() {
                 violations.push(format!("{}: the path {path} does not exist", page.path));
             }
@@ -50,13 +61,20 @@ fn prose_lines(markdown: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the targets of the links and images that point into the repository.
 fn link_targets(prose: &str) -> impl Iterator<Item = &str> {
-    let targets = prose.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
+    let targets = prose
+        .split("](")
+        .skip(1)
+        .filter_map(|rest| rest.split([')', ' ']).next());
     targets.filter(|target| !target.contains(':'))
 }
 
 fn check_link(page: &Path, target: &str) -> Result<(), String> {
     let (file, fragment) = target.split_once('#').unwrap_or((target, ""));
-    let path = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    let path = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.with_file_name(file)
+    };
     if !path.exists() {
         return Err("there is no such file".into());
     }
@@ -65,25 +83,44 @@ fn check_link(page: &Path, target: &str) -> Result<(), String> {
     }
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let mut headings = prose_lines(&text).filter(|line| line.starts_with('#'));
-    if headings.any(|heading| anchor(heading) == fragment) { Ok(()) } else { Err("there is no such heading".into()) }
+    if headings.any(|heading| anchor(heading) == fragment) {
+        Ok(())
+    } else {
+        Err("there is no such heading".into())
+    }
 }
 
 /// Returns the anchor that GitHub gives to a heading.
 fn anchor(heading: &str) -> String {
-    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-    title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+    let title = heading
+        .trim_start_matches('#')
+        .trim()
+        .to_lowercase()
+        .replace(' ', "-");
+    title
+        .chars()
+        .filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_'))
+        .collect()
 }
 
 /// Returns false for commands, and for patterns such as `connectors/<name>/`.
 fn is_path(code: &str) -> bool {
-    TOP_FOLDERS.iter().any(|folder| code.starts_with(folder)) && !code.contains([' ', '\n', '<', '*'])
+    TOP_FOLDERS.iter().any(|folder| code.starts_with(folder))
+        && !code.contains([' ', '\n', '<', '*'])
 }
 
 /// Expands `a/{b,c}.rs` as a shell does.
 fn expand_braces(path: &str) -> Vec<String> {
-    let parts = path.split_once('{').and_then(|(head, rest)| Some((head, rest.split_once('}')?)));
-    let Some((head, (choices, tail))) = parts else { return vec![path.to_owned()] };
-    choices.split(',').flat_map(|choice| expand_braces(&format!("{head}{choice}{tail}"))).collect()
+    let parts = path
+        .split_once('{')
+        .and_then(|(head, rest)| Some((head, rest.split_once('}')?)));
+    let Some((head, (choices, tail))) = parts else {
+        return vec![path.to_owned()];
+    };
+    choices
+        .split(',')
+        .flat_map(|choice| expand_braces(&format!("{head}{choice}{tail}")))
+        .collect()
 }
 
 #[cfg(test)]
@@ -109,7 +146,10 @@ mod tests {
 
     #[test]
     fn code_has_no_links() {
-        assert_eq!(violations("`a[0](b)`\n```sh\n[a](b) `crates/c`\n```\n"), [""; 0]);
+        assert_eq!(
+            violations("`a[0](b)`\n```sh\n[a](b) `crates/c`\n```\n"),
+            [""; 0]
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Finds the [`Caller`] of a request: by the `Authorization` header, the session cookie or the client certificate, in
-//! this order. A forwarded request carries the identity that the first node has verified.
+//! Finds the [`Caller`] of a request: by the `Authorization` header, the session cookie or the
+//! client certificate, in this order. A forwarded request carries the identity that the first node
+//! has verified.
 
 use crate::middleware::authorization::{Permission, Policies};
 use crate::ports::Node;
@@ -31,8 +32,8 @@ pub struct Peer {
     pub principal: Option<String>,
 }
 
-/// Authenticates the request of a client. Public routes ignore wrong credentials, such as an expired cookie.
-/// Handlers find the [`Caller`] in the extensions of the request.
+/// Authenticates the request of a client. Public routes ignore wrong credentials, such as an
+/// expired cookie. Handlers find the [`Caller`] in the extensions of the request.
 pub async fn authenticate_client(
     State((node, policies)): State<(Arc<Node>, Arc<Policies>)>,
     Extension(peer): Extension<Peer>,
@@ -42,7 +43,9 @@ pub async fn authenticate_client(
     let (mut parts, body) = request.into_parts();
     let caller = match identify(&node.access, &peer, &parts).await {
         Ok(caller) => caller,
-        Err(_) if matches!(policies.of(&parts).permission, Permission::Public) => node.access.anonymous(peer.address),
+        Err(_) if matches!(policies.of(&parts).permission, Permission::Public) => {
+            node.access.anonymous(peer.address)
+        }
         Err(error) => return challenge(parts.uri.path(), error),
     };
     parts.extensions.insert(caller);
@@ -50,8 +53,15 @@ pub async fn authenticate_client(
 }
 
 /// Adopts the identity in the request of another node. Nodes of earlier versions send none.
-pub async fn adopt_identity(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
-    let json = request.headers().get(IDENTITY_HEADER).and_then(|value| STANDARD.decode(value).ok());
+pub async fn adopt_identity(
+    State(node): State<Arc<Node>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let json = request
+        .headers()
+        .get(IDENTITY_HEADER)
+        .and_then(|value| STANDARD.decode(value).ok());
     let caller = match json.and_then(|json| serde_json::from_slice::<Identity>(&json).ok()) {
         Some(identity) => Caller::new(node.access.clone(), identity),
         None => node.access.anonymous(Ipv4Addr::UNSPECIFIED.into()),
@@ -60,41 +70,63 @@ pub async fn adopt_identity(State(node): State<Arc<Node>>, mut request: Request,
     next.run(request).await
 }
 
-/// Replaces the credentials of a request with the caller's identity before the request is forwarded.
+/// Replaces the credentials of a request with the caller's identity before the request is
+/// forwarded.
 pub fn forward(caller: &Caller, headers: &mut HeaderMap) {
     for name in [header::AUTHORIZATION, header::COOKIE, IDENTITY_HEADER] {
         headers.remove(name);
     }
     let json = serde_json::json!(caller.identity()).to_string();
-    headers.extend(HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY_HEADER, value)));
+    headers.extend(
+        HeaderValue::from_str(&STANDARD.encode(json)).map(|value| (IDENTITY_HEADER, value)),
+    );
 }
 
-/// Returns the response to a failed authentication. It does not offer Basic, for which browsers open their own dialog.
+/// Returns the response to a failed authentication. It does not offer Basic, for which browsers
+/// open their own dialog.
 pub fn challenge(path: &str, error: Error) -> Response {
     if error.kind != ErrorKind::Unauthorized {
         return error_response(path, error);
     }
     let is_registry = crate::openapi::is_registry(path);
-    let mut response =
-        if is_registry { crate::routes::registry::challenge(error) } else { error_response(path, error) };
+    let mut response = if is_registry {
+        crate::routes::registry::challenge(error)
+    } else {
+        error_response(path, error)
+    };
     *response.status_mut() = StatusCode::UNAUTHORIZED;
-    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"millstream\""));
+    response.headers_mut().insert(
+        header::WWW_AUTHENTICATE,
+        HeaderValue::from_static("Bearer realm=\"millstream\""),
+    );
     response
 }
 
 pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| str::from_utf8(line.as_bytes()).ok());
-    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+    let lines = headers
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|line| str::from_utf8(line.as_bytes()).ok());
+    lines
+        .flat_map(|line| line.split(';'))
+        .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<Caller, Error> {
     // A node without users ignores credentials: they may be meant for a proxy in front of it.
     let needs_login = access.needs_login();
     if needs_login && let Some(value) = request.headers.get(header::AUTHORIZATION) {
-        return check_authorization_header(access, value.to_str().unwrap_or_default(), peer.address).await;
+        return check_authorization_header(
+            access,
+            value.to_str().unwrap_or_default(),
+            peer.address,
+        )
+        .await;
     }
-    // Browsers also send the cookie from pages at other ports of this host, but those pages cannot set a content type that the API accepts.
-    let is_own_page = request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
+    // Browsers also send the cookie from pages at other ports of this host, but those pages cannot
+    // set a content type that the API accepts.
+    let is_own_page =
+        request.method.is_safe() || request.headers.contains_key(header::CONTENT_TYPE);
     if needs_login
         && is_own_page
         && let Some(secret) = cookie(&request.headers, SESSION_COOKIE)
@@ -108,12 +140,19 @@ async fn identify(access: &Arc<Access>, peer: &Peer, request: &Parts) -> Result<
     caller.require_login().map(|()| caller)
 }
 
-async fn check_authorization_header(access: &Arc<Access>, value: &str, from: IpAddr) -> Result<Caller, Error> {
+async fn check_authorization_header(
+    access: &Arc<Access>,
+    value: &str,
+    from: IpAddr,
+) -> Result<Caller, Error> {
     let (scheme, credentials) = value.split_once(' ').unwrap_or_default();
     if scheme.eq_ignore_ascii_case("bearer") {
         return access.check_token(credentials.trim(), from);
     }
-    let decoded = STANDARD.decode(credentials.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    let decoded = STANDARD
+        .decode(credentials.trim())
+        .ok()
+        .and_then(|bytes| String::from_utf8(bytes).ok());
     match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
         Some((user, password)) if scheme.eq_ignore_ascii_case("basic") => {
             access.check_password(user, password, from).await

@@ -1,5 +1,5 @@
-//! Enforces the permission that each route declares, and writes changes to the audit log. A route without a
-//! declaration needs an administrator.
+//! Enforces the permission that each route declares, and writes changes to the audit log. A route
+//! without a declaration needs an administrator.
 
 use crate::console;
 use crate::middleware::authentication::challenge;
@@ -43,7 +43,10 @@ impl Policy {
     pub const ADMIN: Self = Self::of(Permission::Right(Right::Admin));
 
     pub const fn of(permission: Permission) -> Self {
-        Self { permission, is_audited: matches!(permission, Permission::Right(_) | Permission::OnResource(_)) }
+        Self {
+            permission,
+            is_audited: matches!(permission, Permission::Right(_) | Permission::OnResource(_)),
+        }
     }
 }
 
@@ -54,7 +57,10 @@ impl Policies {
     pub fn new<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
         let mut paths: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for Operation { method, path, doc } in operations {
-            paths.entry(path.clone()).or_default().push((method.clone(), doc.policy));
+            paths
+                .entry(path.clone())
+                .or_default()
+                .push((method.clone(), doc.policy));
         }
         Self(paths)
     }
@@ -76,7 +82,9 @@ impl Policies {
             _ => return Policy::ADMIN,
         };
         let mut methods = self.0.get(route.as_str()).into_iter().flatten();
-        methods.find(|(known, _)| *known == method).map_or(Policy::ADMIN, |(_, policy)| *policy)
+        methods
+            .find(|(known, _)| *known == method)
+            .map_or(Policy::ADMIN, |(_, policy)| *policy)
     }
 }
 
@@ -88,13 +96,17 @@ pub async fn enforce(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let Policy { permission, is_audited } = policies.of(&parts);
+    let Policy {
+        permission,
+        is_audited,
+    } = policies.of(&parts);
     match check(&caller, permission, &mut parts).await {
         Ok(()) => {}
         Err(error) if caller.lacks_login() => return challenge(parts.uri.path(), error),
         Err(error) => return error_response(parts.uri.path(), error),
     }
-    let (method, uri) = (parts.method.clone(), parts.uri.clone());
+    let method = parts.method.clone();
+    let uri = parts.uri.clone();
     let response = next.run(Request::from_parts(parts, body)).await;
     if is_audited && !method.is_safe() && response.status().is_success() {
         caller.audit_change(method.as_str(), uri.path());
@@ -109,8 +121,14 @@ async fn check(caller: &Caller, permission: Permission, request: &mut Parts) -> 
         Permission::Right(right) => caller.require(right),
         Permission::OnResource(right) => {
             let parameters = RawPathParams::from_request_parts(request, &()).await;
-            let parameters = parameters.map_err(|error| Error::new(ErrorKind::Invalid, error.body_text()))?;
-            caller.require(parameters.iter().next().map_or(Right::Admin, |(_, name)| right(name)))
+            let parameters =
+                parameters.map_err(|error| Error::new(ErrorKind::Invalid, error.body_text()))?;
+            caller.require(
+                parameters
+                    .iter()
+                    .next()
+                    .map_or(Right::Admin, |(_, name)| right(name)),
+            )
         }
     }
 }

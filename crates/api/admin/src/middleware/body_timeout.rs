@@ -1,4 +1,5 @@
-//! Time limit for request bodies. Without it an incomplete body would hold its connection and memory forever.
+//! Time limit for request bodies. Without it an incomplete body would hold its connection and
+//! memory forever.
 
 use crate::ports::Node;
 use axum::body::{Body, Bytes, HttpBody};
@@ -21,13 +22,16 @@ pub async fn limit(State(node): State<Arc<Node>>, request: Request, next: Next) 
         return next.run(request).await;
     }
     let clock = node.runtime.clock.clone();
-    next.run(request.map(|body| Body::from_stream(with_timeout(body.into_data_stream(), clock)))).await
+    next.run(request.map(|body| Body::from_stream(with_timeout(body.into_data_stream(), clock))))
+        .await
 }
 
 /// Reason for an incomplete body.
 #[derive(Debug, thiserror::Error)]
 enum BodyError {
-    #[error("the request body is too slow: {received} bytes arrived in {waited_s} s; send the body without pauses")]
+    #[error(
+        "the request body is too slow: {received} bytes arrived in {waited_s} s; send the body without pauses"
+    )]
     Slow {
         received: u64,
         /// Total time spent waiting for data.
@@ -37,8 +41,8 @@ enum BodyError {
     Connection(#[from] axum::Error),
 }
 
-/// Yields the chunks of a body. Fails once the total waiting time exceeds [`GRACE_PERIOD`] plus the time that the received
-/// bytes need at the minimum rate.
+/// Yields the chunks of a body. Fails once the total waiting time exceeds [`GRACE_PERIOD`] plus the
+/// time that the received bytes need at the minimum rate.
 fn with_timeout(
     body: impl Stream<Item = Result<Bytes, axum::Error>> + Send + Unpin + 'static,
     clock: Arc<dyn Clock>,
@@ -58,7 +62,10 @@ fn with_timeout(
             };
             let waited = waited + clock.elapsed().saturating_sub(start);
             let received = received + chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
-            Some((chunk.map_err(BodyError::from), Some((body, received, waited))))
+            Some((
+                chunk.map_err(BodyError::from),
+                Some((body, received, waited)),
+            ))
         }
     })
 }
@@ -103,6 +110,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_connection_gets_enough_time() {
-        assert_eq!(read(8 << 10, Duration::from_secs(1), 600).await, (600 * (8 << 10), None));
+        assert_eq!(
+            read(8 << 10, Duration::from_secs(1), 600).await,
+            (600 * (8 << 10), None)
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Each node answers
-//! for its own health, metrics and logins.
+//! Passes requests on to the home node, which runs tasks and queries and leads the partitions. Each
+//! node answers for its own health, metrics and logins.
 
 use crate::middleware::authentication;
 use crate::ports::Node;
@@ -79,7 +79,8 @@ pub async fn forward_to_home(
     forwarded.unwrap_or_else(|error| error_response(&path, error))
 }
 
-/// Returns the response of the home node to a request for [`STATUS_PATH`], unless that node is unavailable or late.
+/// Returns the response of the home node to a request for [`STATUS_PATH`], unless that node is
+/// unavailable or late.
 async fn forward_status(node: &Node, caller: &Caller, mut request: Request) -> Option<Response> {
     authentication::forward(caller, request.headers_mut());
     let forwarded = async { node.home.connect().await.ok()??.send(request).await.ok() };
@@ -95,5 +96,11 @@ pub async fn require_home(State(node): State<Arc<Node>>, request: Request, next:
     if node.home.is_here() {
         return next.run(request).await;
     }
-    error_response(request.uri().path(), Error::new(ErrorKind::Unavailable, "another node has taken over; try again"))
+    error_response(
+        request.uri().path(),
+        Error::new(
+            ErrorKind::Unavailable,
+            "another node has taken over; try again",
+        ),
+    )
 }

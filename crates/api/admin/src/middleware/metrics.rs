@@ -1,4 +1,5 @@
-//! Request metrics, labelled by route and not by path: the number of routes is bounded, that of paths is not.
+//! Request metrics, labelled by route and not by path: the number of routes is bounded, that of
+//! paths is not.
 
 use crate::ports::Node;
 use axum::extract::{MatchedPath, Request, State};
@@ -19,7 +20,11 @@ pub async fn measure(State(node): State<Arc<Node>>, request: Request, next: Next
     let start = node.runtime.clock.elapsed();
     let response = next.run(request).await;
     let duration = node.runtime.clock.elapsed().saturating_sub(start);
-    node.metrics.histogram(&HTTP_TIME, &[&route]).observe(duration);
-    node.metrics.counter(&HTTP_REQUESTS, &[&route, response.status().as_str()]).inc();
+    node.metrics
+        .histogram(&HTTP_TIME, &[&route])
+        .observe(duration);
+    node.metrics
+        .counter(&HTTP_REQUESTS, &[&route, response.status().as_str()])
+        .inc();
     response
 }

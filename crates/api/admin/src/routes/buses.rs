@@ -32,14 +32,24 @@ pub fn routes() -> Api {
         .get(
             "/v1/buses",
             list,
-            RouteDoc::new("List the event buses.").needs(Permission::Login).response_like(json!([row])),
+            RouteDoc::new("List the event buses.")
+                .needs(Permission::Login)
+                .response_like(json!([row])),
         )
         .post("/v1/buses", create, create_doc.response_like(row.clone()))
-        .get("/v1/buses/{name}", describe, RouteDoc::new("Show a bus.").needs(Permission::Login).response_like(row))
+        .get(
+            "/v1/buses/{name}",
+            describe,
+            RouteDoc::new("Show a bus.")
+                .needs(Permission::Login)
+                .response_like(row),
+        )
         .delete(
             "/v1/buses/{name}",
             delete,
-            RouteDoc::new("Delete a bus and its events.").needs(Permission::Login).status(204),
+            RouteDoc::new("Delete a bus and its events.")
+                .needs(Permission::Login)
+                .status(204),
         )
         .post(
             "/v1/buses/{name}/events",
@@ -61,8 +71,15 @@ struct Create {
     partitions: Option<i32>,
 }
 
-async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<Value>> {
-    let is_visible = |row: &Value| row["topic"].as_str().is_some_and(|topic| caller.may(Right::Describe(topic)));
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Value>> {
+    let is_visible = |row: &Value| {
+        row["topic"]
+            .as_str()
+            .is_some_and(|topic| caller.may(Right::Describe(topic)))
+    };
     Json(rows(&node).into_iter().filter(is_visible).collect())
 }
 
@@ -71,8 +88,11 @@ async fn create(
     Extension(caller): Extension<Caller>,
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let topic =
-        NewTopic { name: node.buses.topic(&create.name), partitions: create.partitions, configs: BTreeMap::new() };
+    let topic = NewTopic {
+        name: node.buses.topic(&create.name),
+        partitions: create.partitions,
+        configs: BTreeMap::new(),
+    };
     caller.require(Right::Create(&topic.name))?;
     node.cluster.create_topic(topic).await?;
     caller.audit_change("create", &format!("bus:{}", create.name));
@@ -108,25 +128,36 @@ async fn put(
     body: Bytes,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     caller.require(Right::Write(&node.buses.topic(&name)))?;
-    let headers = headers.iter().filter_map(header_text).collect::<ApiResult<Vec<(String, String)>>>()?;
+    let headers = headers
+        .iter()
+        .filter_map(header_text)
+        .collect::<ApiResult<Vec<(String, String)>>>()?;
     let (accepted, duplicates) = node.buses.put(&name, &headers, body).await?;
-    Ok((StatusCode::ACCEPTED, Json(json!({"accepted": accepted, "duplicates": duplicates}))))
+    Ok((
+        StatusCode::ACCEPTED,
+        Json(json!({"accepted": accepted, "duplicates": duplicates})),
+    ))
 }
 
-/// Converts a header to text. Attributes of an event must be text; other headers that are not text are skipped.
+/// Converts a header to text. Attributes of an event must be text; other headers that are not text
+/// are skipped.
 fn header_text((name, value): (&HeaderName, &HeaderValue)) -> Option<ApiResult<(String, String)>> {
     match str::from_utf8(value.as_bytes()) {
         Ok(value) => Some(Ok((name.as_str().to_owned(), value.to_owned()))),
-        Err(_) if name.as_str().starts_with("ce-") => {
-            Some(Err(invalid(format!("the header {name} is not UTF-8; percent-encode characters that are not ASCII"))))
-        }
+        Err(_) if name.as_str().starts_with("ce-") => Some(Err(invalid(format!(
+            "the header {name} is not UTF-8; percent-encode characters that are not ASCII"
+        )))),
         Err(_) => None,
     }
 }
 
 fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
     let found = rows(node).into_iter().find(|row| row["name"] == name);
-    found.ok_or_else(|| not_found(format!("bus {name:?} does not exist; `millstream bus create {name}` creates it")))
+    found.ok_or_else(|| {
+        not_found(format!(
+            "bus {name:?} does not exist; `millstream bus create {name}` creates it"
+        ))
+    })
 }
 
 fn rows(node: &Node) -> Vec<Value> {
@@ -139,8 +170,10 @@ fn rows(node: &Node) -> Vec<Value> {
         .collect();
     let row = |topic: millstream_operations::TopicRow| {
         let name = node.buses.bus_of(&topic.name)?;
-        let count =
-            rules.iter().filter(|spec| spec.pointer("/input/bus").and_then(Value::as_str) == Some(&name)).count();
+        let count = rules
+            .iter()
+            .filter(|spec| spec.pointer("/input/bus").and_then(Value::as_str) == Some(&name))
+            .count();
         Some(json!({"name": name, "topic": topic.name, "events": topic.records, "rules": count}))
     };
     node.cluster.topics().into_iter().filter_map(row).collect()

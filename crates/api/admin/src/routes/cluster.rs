@@ -19,7 +19,9 @@ pub fn routes() -> Api {
     let token = RouteDoc::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
-    let remove = RouteDoc::new("Remove a stopped node, which must not be needed for any partition.").status(204);
+    let remove =
+        RouteDoc::new("Remove a stopped node, which must not be needed for any partition.")
+            .status(204);
     let accept = RouteDoc::new(
         "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",
     );
@@ -28,10 +30,20 @@ pub fn routes() -> Api {
         .get(
             "/v1/cluster",
             status,
-            RouteDoc::new("List the nodes.").needs(Permission::Login).response::<Vec<NodeStatus>>(json!([row])),
+            RouteDoc::new("List the nodes.")
+                .needs(Permission::Login)
+                .response::<Vec<NodeStatus>>(json!([row])),
         )
-        .get("/v1/cluster/join-token", join_token, token.response_like(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})))
-        .post("/v1/cluster/accept-loss", accept_loss, accept.response::<Vec<UncleanElection>>(elected))
+        .get(
+            "/v1/cluster/join-token",
+            join_token,
+            token.response_like(json!({"token": "fMCL8kv1SWm87L_Md-I2hg.x"})),
+        )
+        .post(
+            "/v1/cluster/accept-loss",
+            accept_loss,
+            accept.response::<Vec<UncleanElection>>(elected),
+        )
         .delete("/v1/cluster/nodes/{node}", remove_node, remove)
 }
 

@@ -1,6 +1,6 @@
-//! The demo's files, embedded in the binary: the data and schemas of `examples/flights` and the component of the
-//! function. `millstream demo` uses all of the data. `/v1/demo` returns its first rows, which the console loads
-//! through the public API.
+//! The demo's files, embedded in the binary: the data and schemas of `examples/flights` and the
+//! component of the function. `millstream demo` uses all of the data. `/v1/demo` returns its first
+//! rows, which the console loads through the public API.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -22,23 +22,51 @@ const SAMPLE_ROWS: usize = 6_000;
 
 /// Data by subject: CSV with a heading, compressed with zstd.
 pub static TABLES: [(&str, &[u8]); 4] = [
-    ("airlines", include_bytes!("../../../../../examples/flights/data/airlines.csv.zst")),
-    ("airports", include_bytes!("../../../../../examples/flights/data/airports.csv.zst")),
-    ("weather", include_bytes!("../../../../../examples/flights/data/weather.csv.zst")),
-    ("flights", include_bytes!("../../../../../examples/flights/data/flights.csv.zst")),
+    (
+        "airlines",
+        include_bytes!("../../../../../examples/flights/data/airlines.csv.zst"),
+    ),
+    (
+        "airports",
+        include_bytes!("../../../../../examples/flights/data/airports.csv.zst"),
+    ),
+    (
+        "weather",
+        include_bytes!("../../../../../examples/flights/data/weather.csv.zst"),
+    ),
+    (
+        "flights",
+        include_bytes!("../../../../../examples/flights/data/flights.csv.zst"),
+    ),
 ];
 
 /// Topics and the schemas of their values.
 pub static SCHEMAS: [(&str, &str); 5] = [
-    ("airlines", include_str!("../../../../../examples/flights/schemas/airlines.json")),
-    ("airports", include_str!("../../../../../examples/flights/schemas/airports.json")),
-    ("weather", include_str!("../../../../../examples/flights/schemas/weather.json")),
-    ("flights", include_str!("../../../../../examples/flights/schemas/flights.json")),
-    ("cancelled", include_str!("../../../../../examples/flights/schemas/cancelled.json")),
+    (
+        "airlines",
+        include_str!("../../../../../examples/flights/schemas/airlines.json"),
+    ),
+    (
+        "airports",
+        include_str!("../../../../../examples/flights/schemas/airports.json"),
+    ),
+    (
+        "weather",
+        include_str!("../../../../../examples/flights/schemas/weather.json"),
+    ),
+    (
+        "flights",
+        include_str!("../../../../../examples/flights/schemas/flights.json"),
+    ),
+    (
+        "cancelled",
+        include_str!("../../../../../examples/flights/schemas/cancelled.json"),
+    ),
 ];
 
 /// The function that checks, enriches and routes departures: `functions/flights-enrich`.
-pub static FUNCTION: &[u8] = include_bytes!("../../../../../functions/flights-enrich/flights-enrich.wasm");
+pub static FUNCTION: &[u8] =
+    include_bytes!("../../../../../functions/flights-enrich/flights-enrich.wasm");
 
 pub(crate) fn routes() -> Api {
     let tables = json!({"airlines": "carrier,name\nUA,United Air Lines Inc.\n"});
@@ -51,8 +79,18 @@ pub(crate) fn routes() -> Api {
 }
 
 async fn get(State(node): State<Arc<Node>>) -> ApiResult<Json<Value>> {
-    let internal = |reason: String| Error::new(ErrorKind::Internal, format!("the demo's data can't be read: {reason}"));
-    let sampled = node.runtime.compute.run(async { sample() }).await.map_err(|error| internal(error.to_string()))?;
+    let internal = |reason: String| {
+        Error::new(
+            ErrorKind::Internal,
+            format!("the demo's data can't be read: {reason}"),
+        )
+    };
+    let sampled = node
+        .runtime
+        .compute
+        .run(async { sample() })
+        .await
+        .map_err(|error| internal(error.to_string()))?;
     Ok(Json(sampled.map_err(|error| internal(error.to_string()))?))
 }
 
@@ -60,11 +98,15 @@ fn sample() -> std::io::Result<Value> {
     let mut tables = Map::new();
     for (name, compressed) in TABLES {
         let lines = BufReader::new(zstd::Decoder::with_buffer(compressed)?).lines();
-        let lines = lines.take(1 + SAMPLE_ROWS).collect::<std::io::Result<Vec<String>>>()?;
+        let lines = lines
+            .take(1 + SAMPLE_ROWS)
+            .collect::<std::io::Result<Vec<String>>>()?;
         tables.insert(name.to_owned(), Value::String(lines.join("\n")));
     }
-    let schemas: Map<String, Value> =
-        SCHEMAS.into_iter().map(|(topic, text)| (topic.to_owned(), text.into())).collect();
+    let schemas: Map<String, Value> = SCHEMAS
+        .into_iter()
+        .map(|(topic, text)| (topic.to_owned(), text.into()))
+        .collect();
     Ok(json!({"tables": tables, "schemas": schemas, "component": STANDARD.encode(FUNCTION)}))
 }
 
@@ -76,10 +118,18 @@ mod tests {
     #[test]
     fn the_sample_has_a_heading_and_no_quoted_cells() {
         let sample = sample().unwrap();
-        for (name, rows) in [("airlines", 16), ("airports", 1_458), ("weather", SAMPLE_ROWS), ("flights", SAMPLE_ROWS)]
-        {
+        for (name, rows) in [
+            ("airlines", 16),
+            ("airports", 1_458),
+            ("weather", SAMPLE_ROWS),
+            ("flights", SAMPLE_ROWS),
+        ] {
             let table = sample["tables"][name].as_str().unwrap();
-            assert_eq!((table.lines().count(), table.contains('"')), (1 + rows, false), "{name}");
+            assert_eq!(
+                (table.lines().count(), table.contains('"')),
+                (1 + rows, false),
+                "{name}"
+            );
         }
     }
 }

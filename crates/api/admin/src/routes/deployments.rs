@@ -1,4 +1,5 @@
-//! Actions common to functions, streams, connectors and rules, under `/v1/{functions|streams|connectors|rules}`.
+//! Actions common to functions, streams, connectors and rules, under
+//! `/v1/{functions|streams|connectors|rules}`.
 
 mod cycles;
 
@@ -27,7 +28,9 @@ pub fn routes() -> Api {
         ("connectors", DeploymentKind::Connector),
         ("rules", DeploymentKind::Rule),
     ];
-    kinds.into_iter().fold(Api::default(), |api, (path, kind)| api.merge(routes_of_kind(&format!("/v1/{path}"), kind)))
+    kinds.into_iter().fold(Api::default(), |api, (path, kind)| {
+        api.merge(routes_of_kind(&format!("/v1/{path}"), kind))
+    })
 }
 
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
@@ -36,37 +39,56 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     let list = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>| async move {
         Json(rows(&node, &caller, kind))
     };
-    let describe = move |State(node): State<Arc<Node>>,
-                         Extension(caller): Extension<Caller>,
-                         Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
+    let describe =
+        move |State(node): State<Arc<Node>>,
+              Extension(caller): Extension<Caller>,
+              Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
     let delete = move |State(node): State<Arc<Node>>,
                        Extension(caller): Extension<Caller>,
                        Path(name): Path<String>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
         match &node.sql {
-            Some(sql) if kind == DeploymentKind::Stream => sql.delete_stream(&caller, &key.name).await?,
+            Some(sql) if kind == DeploymentKind::Stream => {
+                sql.delete_stream(&caller, &key.name).await?
+            }
             _ => node.host.delete(&key).await?,
         }
         audit(&caller, "delete", &key);
         ApiResult::Ok(StatusCode::NO_CONTENT)
     };
-    let run_action =
+    let run_action = move |State(node): State<Arc<Node>>,
+                           Extension(caller): Extension<Caller>,
+                           Path((name, verb)): Path<(String, String)>,
+                           body: axum::body::Bytes| async move {
+        run_action(&node, &caller, key(name), &verb, &body).await
+    };
+    let logs =
         move |State(node): State<Arc<Node>>,
               Extension(caller): Extension<Caller>,
-              Path((name, verb)): Path<(String, String)>,
-              body: axum::body::Bytes| async move { run_action(&node, &caller, key(name), &verb, &body).await };
-    let logs = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>, Path(name): Path<String>| async move {
-        logs(&node, &caller, &key(name))
+              Path(name): Path<String>| async move { logs(&node, &caller, &key(name)) };
+    let doc = KindDocs {
+        kind: kind.as_str(),
     };
-    let doc = KindDocs { kind: kind.as_str() };
     let one = format!("{path}/{{name}}");
     Api::default()
         .get(path, list, doc.list().needs(Permission::Login))
-        .get(one.as_str(), describe, doc.describe().needs(Permission::Login))
+        .get(
+            one.as_str(),
+            describe,
+            doc.describe().needs(Permission::Login),
+        )
         .delete(one.as_str(), delete, doc.delete().needs(Permission::Login))
-        .get(format!("{one}/logs"), logs, doc.logs().needs(Permission::Login))
-        .post(format!("{one}/{{verb}}"), run_action, doc.run_action().needs(Permission::Login))
+        .get(
+            format!("{one}/logs"),
+            logs,
+            doc.logs().needs(Permission::Login),
+        )
+        .post(
+            format!("{one}/{{verb}}"),
+            run_action,
+            doc.run_action().needs(Permission::Login),
+        )
 }
 
 /// Descriptions of the routes of one kind.
@@ -81,8 +103,11 @@ impl KindDocs {
     }
 
     fn list(&self) -> RouteDoc {
-        RouteDoc::new(format!("List every {} with its state, record counts and lag.", self.kind))
-            .response_like(json!([Self::row()]))
+        RouteDoc::new(format!(
+            "List every {} with its state, record counts and lag.",
+            self.kind
+        ))
+        .response_like(json!([Self::row()]))
     }
 
     fn describe(&self) -> RouteDoc {
@@ -94,12 +119,19 @@ impl KindDocs {
         described["warning"] = Value::Null;
         described["status"] = json!({});
         described["history"] = json!([]);
-        RouteDoc::new(format!("Show a {}: its spec, tasks, progress, last error and earlier generations.", self.kind))
-            .response_like(described)
+        RouteDoc::new(format!(
+            "Show a {}: its spec, tasks, progress, last error and earlier generations.",
+            self.kind
+        ))
+        .response_like(described)
     }
 
     fn delete(&self) -> RouteDoc {
-        RouteDoc::new(format!("Stop and delete a {}. Its topics are not deleted.", self.kind)).status(204)
+        RouteDoc::new(format!(
+            "Stop and delete a {}. Its topics are not deleted.",
+            self.kind
+        ))
+        .status(204)
     }
 
     fn logs(&self) -> RouteDoc {
@@ -123,11 +155,13 @@ impl KindDocs {
 
 /// Describes the route that deploys a `kind`.
 pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
-    RouteDoc::new(format!("Deploy a {kind}, or the next generation of an existing one."))
-        .needs(Permission::Login)
-        .request::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
-        .status(201)
-        .response_like(json!({"name": name, "generation": 1}))
+    RouteDoc::new(format!(
+        "Deploy a {kind}, or the next generation of an existing one."
+    ))
+    .needs(Permission::Login)
+    .request::<Deploy>(json!({"name": name, "spec": spec, "replace": true}))
+    .status(201)
+    .response_like(json!({"name": name, "generation": 1}))
 }
 
 #[derive(Deserialize, Default)]
@@ -161,17 +195,34 @@ async fn run_action(
             result["restarted"] = json!(tasks);
         }
         "rollback" => {
-            let rollback: Rollback = if body.is_empty() { Rollback::default() } else { parse(body)? };
-            let history = node.host.deployment(&key).map(|stored| stored.history).unwrap_or_default();
-            let is_wanted = |generation: u32| rollback.generation.is_none_or(|wanted| wanted == generation);
-            if let Some((_, spec)) = history.iter().rfind(|(generation, _)| is_wanted(*generation)) {
+            let rollback: Rollback = if body.is_empty() {
+                Rollback::default()
+            } else {
+                parse(body)?
+            };
+            let history = node
+                .host
+                .deployment(&key)
+                .map(|stored| stored.history)
+                .unwrap_or_default();
+            let is_wanted = |generation: u32| {
+                rollback
+                    .generation
+                    .is_none_or(|wanted| wanted == generation)
+            };
+            if let Some((_, spec)) = history
+                .iter()
+                .rfind(|(generation, _)| is_wanted(*generation))
+            {
                 caller.require_deployment(&key, spec)?;
             }
             drop(node.host.rollback(&key, rollback.generation).await?);
         }
         "reset" => {
             let reset: Reset = parse(body)?;
-            node.host.reset(&key, TopicPosition::parse(&reset.to)?.to_reset_target()).await?;
+            node.host
+                .reset(&key, TopicPosition::parse(&reset.to)?.to_reset_target())
+                .await?;
         }
         other => {
             return Err(not_found(format!(
@@ -180,7 +231,11 @@ async fn run_action(
         }
     }
     audit(caller, verb, &key);
-    result["generation"] = json!(node.host.deployment(&key).map(|deployment| deployment.generation));
+    result["generation"] = json!(
+        node.host
+            .deployment(&key)
+            .map(|deployment| deployment.generation)
+    );
     Ok(Json(result))
 }
 
@@ -191,8 +246,15 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 
 /// List entries of the deployments of one kind that the caller may see.
 fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
-    let visible = node.host.deployments().into_iter().filter(|one| one.key.kind == kind && caller.may_see(one));
-    visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|status| row(&status)).collect()
+    let visible = node
+        .host
+        .deployments()
+        .into_iter()
+        .filter(|one| one.key.kind == kind && caller.may_see(one));
+    visible
+        .filter_map(|one| node.host.deployment_status(&one.key))
+        .map(|status| row(&status))
+        .collect()
 }
 
 fn row(status: &DeploymentStatus) -> Value {
@@ -213,16 +275,20 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
             key.kind.as_str()
         ))
     };
-    let stored = node.host.deployment(key).filter(|stored| caller.may_see(stored));
-    let (status, stored) = node.host.deployment_status(key).zip(stored).ok_or_else(missing)?;
+    let stored = node
+        .host
+        .deployment(key)
+        .filter(|stored| caller.may_see(stored));
+    let (status, stored) = node
+        .host
+        .deployment_status(key)
+        .zip(stored)
+        .ok_or_else(missing)?;
     let mut described = row(&status);
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
-    described["last_error"] = json!(
-        status
-            .last_error
-            .as_ref()
-            .map(|last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message}))
-    );
+    described["last_error"] = json!(status.last_error.as_ref().map(
+        |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
+    ));
     described["group"] = json!(key.group());
     described["may_change"] = json!(caller.may_change(&stored));
     described["warning"] = json!(cycle_warning(node, caller, &status));
@@ -239,16 +305,31 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
 
 /// Looks for a cycle through this deployment, among those that the caller may see.
 fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
-    let visible = node.host.deployments().into_iter().filter(|one| caller.may_see(one));
-    let all: Vec<Step> =
-        visible.filter_map(|one| node.host.deployment_status(&one.key)).map(|one| Step::from(&one)).collect();
+    let visible = node
+        .host
+        .deployments()
+        .into_iter()
+        .filter(|one| caller.may_see(one));
+    let all: Vec<Step> = visible
+        .filter_map(|one| node.host.deployment_status(&one.key))
+        .map(|one| Step::from(&one))
+        .collect();
     cycles::warning(&Step::from(status), &all)
 }
 
 /// Returns the recent log lines and errors of a deployment.
 fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec<Value>>> {
-    let missing = || not_found(format!("{} {:?} does not exist", key.kind.as_str(), key.name));
-    node.host.deployment(key).filter(|stored| caller.may_see(stored)).ok_or_else(missing)?;
+    let missing = || {
+        not_found(format!(
+            "{} {:?} does not exist",
+            key.kind.as_str(),
+            key.name
+        ))
+    };
+    node.host
+        .deployment(key)
+        .filter(|stored| caller.may_see(stored))
+        .ok_or_else(missing)?;
     let guest = node
         .components
         .as_ref()
@@ -258,7 +339,11 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
     lines.extend(node.host.errors(key).into_iter().map(|LoggedError { since, error }| {
         json!({"time": format_time(error.at), "since": format_time(since), "level": "error", "message": error.message})
     }));
-    let status = node.host.deployment_status(key).into_iter().flat_map(|status| status.tasks);
+    let status = node
+        .host
+        .deployment_status(key)
+        .into_iter()
+        .flat_map(|status| status.tasks);
     let notices = status.flat_map(|task| task.notices);
     lines.extend(
         notices.map(|notice| json!({"time": format_time(notice.at), "level": "warning", "message": notice.message})),
@@ -269,7 +354,8 @@ fn logs(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Vec
 }
 
 fn format_time(at: TimestampMs) -> Option<String> {
-    chrono::DateTime::from_timestamp_millis(at.0).map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
+    chrono::DateTime::from_timestamp_millis(at.0)
+        .map(|time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
 }
 
 /// Request to deploy a function, stream, connector or rule.
@@ -281,7 +367,8 @@ pub struct Deploy {
     /// Spec, whose fields depend on the kind. A secret shown as `***` keeps its stored value.
     #[serde(deserialize_with = "millstream_pattern::distinct")]
     pub spec: Value,
-    /// `false` refuses the request with status 409 if the name exists with another spec. The default is `true`.
+    /// `false` refuses the request with status 409 if the name exists with another spec. The
+    /// default is `true`.
     #[serde(default)]
     pub replace: Option<bool>,
 }
@@ -293,11 +380,20 @@ pub async fn deploy(
     kind: DeploymentKind,
     JsonBody(deploy): JsonBody<Deploy>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let key = DeploymentKey { kind, name: deploy.name };
+    let key = DeploymentKey {
+        kind,
+        name: deploy.name,
+    };
     require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &deploy.spec)?;
-    if deploy.replace == Some(false) && node.host.deployment(&key).is_some_and(|stored| stored.spec != deploy.spec) {
-        let (kind, name) = (key.kind.as_str(), &key.name);
+    if deploy.replace == Some(false)
+        && node
+            .host
+            .deployment(&key)
+            .is_some_and(|stored| stored.spec != deploy.spec)
+    {
+        let kind = key.kind.as_str();
+        let name = &key.name;
         let message = format!(
             "{kind} {name:?} already exists with other settings, which `millstream {kind} describe {name}` shows: choose another name, or change it with --replace (\"replace\": true)"
         );
@@ -305,12 +401,18 @@ pub async fn deploy(
     }
     let stored = node.host.deploy(key, deploy.spec).await?;
     audit(caller, "deploy", &stored.key);
-    Ok((StatusCode::CREATED, Json(json!({"name": stored.key.name, "generation": stored.generation}))))
+    Ok((
+        StatusCode::CREATED,
+        Json(json!({"name": stored.key.name, "generation": stored.generation})),
+    ))
 }
 
 /// Checks the rights to change the deployment, if it exists.
 pub fn require_stored(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<()> {
-    Ok(node.host.deployment(key).map_or(Ok(()), |stored| caller.require_stored(&stored))?)
+    Ok(node
+        .host
+        .deployment(key)
+        .map_or(Ok(()), |stored| caller.require_stored(&stored))?)
 }
 
 fn audit(caller: &Caller, action: &str, key: &DeploymentKey) {

@@ -22,8 +22,10 @@ use std::sync::Arc;
 pub fn routes() -> Api {
     let hash = "fe7f4635791dfd8fe2ad31b26c5fd1f2d76fc9e54b3204b8ca5fa1c121da4bc3";
     let spec = json!({"component": hash, "inputs": ["orders"], "outputs": ["discounted"], "settings": {"min": 100}});
-    let upload_doc = RouteDoc::new("Upload a Wasm component. The returned hash identifies it in a function's spec.")
-        .needs(Permission::Login);
+    let upload_doc = RouteDoc::new(
+        "Upload a Wasm component. The returned hash identifies it in a function's spec.",
+    )
+    .needs(Permission::Login);
     Api::default()
         .put(
             "/v1/components",
@@ -33,7 +35,11 @@ pub fn routes() -> Api {
                 .status(201)
                 .response_like(json!({"hash": hash, "bytes": 86_481})),
         )
-        .post("/v1/functions", create, deploy_doc("function", "discount", spec.clone()))
+        .post(
+            "/v1/functions",
+            create,
+            deploy_doc("function", "discount", spec.clone()),
+        )
         .merge(dry_run::routes(&spec))
 }
 
@@ -61,15 +67,22 @@ async fn upload(
         );
         ApiError(Error::new(ErrorKind::Invalid, message))
     };
-    let component = axum::body::to_bytes(request.into_body(), limit).await.map_err(too_large)?;
+    let component = axum::body::to_bytes(request.into_body(), limit)
+        .await
+        .map_err(too_large)?;
     let bytes = component.len();
     let hash = components.put(component).await?;
     caller.audit_change("upload", &format!("component:{hash}"));
-    Ok((StatusCode::CREATED, Json(json!({"hash": hash, "bytes": bytes}))))
+    Ok((
+        StatusCode::CREATED,
+        Json(json!({"hash": hash, "bytes": bytes})),
+    ))
 }
 
 /// Returns the port to the components, or an error in a build without functions.
 pub fn components(node: &Node) -> ApiResult<&Arc<dyn Components>> {
     let message = "this binary was built without functions; build it with the feature `functions`";
-    node.components.as_ref().ok_or_else(|| ApiError(Error::new(ErrorKind::Invalid, message)))
+    node.components
+        .as_ref()
+        .ok_or_else(|| ApiError(Error::new(ErrorKind::Invalid, message)))
 }

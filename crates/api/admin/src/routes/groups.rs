@@ -19,8 +19,7 @@ pub fn routes() -> Api {
     let row = json!({"group": "billing", "state": "Stable", "protocol_type": "consumer", "group_type": "classic", "members": 2,
         "lag": 17, "topics": {"orders": 17}});
     let mut detail = row.clone();
-    detail["member_details"] =
-        json!([{"member_id": "billing-1-6f1c", "client_id": "billing-1", "client_host": "127.0.0.1"}]);
+    detail["member_details"] = json!([{"member_id": "billing-1-6f1c", "client_id": "billing-1", "client_host": "127.0.0.1"}]);
     detail["offsets"] = json!([{"topic": "orders", "partition": 0, "offset": 383, "high_watermark": 400, "lag": 17,
         "member": "billing-1-6f1c"}]);
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
@@ -33,7 +32,9 @@ pub fn routes() -> Api {
         .get(
             "/v1/groups",
             list,
-            RouteDoc::new("List the consumer groups.").needs(Permission::Login).response::<Vec<GroupRow>>(json!([row])),
+            RouteDoc::new("List the consumer groups.")
+                .needs(Permission::Login)
+                .response::<Vec<GroupRow>>(json!([row])),
         )
         .get(
             "/v1/groups/{name}",
@@ -58,7 +59,10 @@ pub fn routes() -> Api {
         )
 }
 
-async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> ApiResult<Json<Vec<GroupRow>>> {
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> ApiResult<Json<Vec<GroupRow>>> {
     let mut rows = node.groups.list().await?;
     rows.retain(|row| caller.may(Right::DescribeGroup(&row.group)));
     rows.iter_mut().for_each(|row| hide_topics(&caller, row));
@@ -72,13 +76,18 @@ async fn describe(
 ) -> ApiResult<Json<GroupDetail>> {
     let mut group = node.groups.describe(&name).await?;
     hide_topics(&caller, &mut group.row);
-    group.offsets.retain(|offset| group.row.topics.contains_key(&offset.topic));
+    group
+        .offsets
+        .retain(|offset| group.row.topics.contains_key(&offset.topic));
     Ok(Json(group))
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
     let deleted = node.groups.delete(&name).await;
-    if deleted.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
+    if deleted
+        .as_ref()
+        .is_err_and(|error| error.kind == ErrorKind::Conflict)
+    {
         check_group_empty(&node.groups.describe(&name).await?, "it can't be deleted")?;
     }
     deleted?;
@@ -99,18 +108,31 @@ async fn reset(
         node.topics.topic(topic).is_some() && caller.may(Right::Describe(topic))
     })?;
     for name in &names {
-        caller.require(Right::Read(name.split_once(':').map_or(name, |(topic, _)| topic)))?;
+        caller.require(Right::Read(
+            name.split_once(':').map_or(name, |(topic, _)| topic),
+        ))?;
     }
     let outcome = request.apply(&*node.topics, &group, &names, now).await?;
     if outcome.applied {
-        caller.audit_change(&format!("reset offsets to {}", request.to), &format!("group:{group}"));
+        caller.audit_change(
+            &format!("reset offsets to {}", request.to),
+            &format!("group:{group}"),
+        );
     }
     Ok(Json(outcome))
 }
 
 fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
-    let Some(owner) = node.host.status().into_iter().find(|status| status.key.group() == group) else { return Ok(()) };
-    let (kind, name) = (owner.key.kind.as_str(), owner.key.name);
+    let Some(owner) = node
+        .host
+        .status()
+        .into_iter()
+        .find(|status| status.key.group() == group)
+    else {
+        return Ok(());
+    };
+    let kind = owner.key.kind.as_str();
+    let name = owner.key.name;
     let message = format!(
         "group {group:?} belongs to {kind} {name:?}, which has its own offsets: use `millstream {kind} reset {name}`"
     );
@@ -119,6 +141,7 @@ fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
 
 /// Removes the topics that the caller may not see, and their lag.
 fn hide_topics(caller: &Caller, row: &mut GroupRow) {
-    row.topics.retain(|topic, _| caller.may(Right::Describe(topic)));
+    row.topics
+        .retain(|topic, _| caller.may(Right::Describe(topic)));
     row.lag = row.topics.values().sum();
 }

@@ -12,8 +12,7 @@ use millstream_access::{Caller, Right};
 use std::sync::Arc;
 
 pub fn routes() -> Api {
-    let prometheus =
-        "# TYPE kafka_server_replicamanager_leadercount gauge\nkafka_server_replicamanager_leadercount 12\n";
+    let prometheus = "# TYPE kafka_server_replicamanager_leadercount gauge\nkafka_server_replicamanager_leadercount 12\n";
     Api::default()
         .get(
             "/healthz",
@@ -39,8 +38,8 @@ async fn liveness() -> &'static str {
     "ok\n"
 }
 
-/// Returns success if the node serves clients, otherwise 503 and the reason. Details name topics and folders, so they
-/// need a right. The probe listener has no caller and shows them.
+/// Returns success if the node serves clients, otherwise 503 and the reason. Details name topics
+/// and folders, so they need a right. The probe listener has no caller and shows them.
 async fn readiness(State(node): State<Arc<Node>>, caller: Option<Extension<Caller>>) -> Response {
     let is_brief = caller.is_some_and(|caller| !caller.may(Right::DescribeCluster));
     match node.cluster.ready() {
@@ -49,14 +48,29 @@ async fn readiness(State(node): State<Arc<Node>>, caller: Option<Extension<Calle
         // Everything else on the node works, so it stays in service.
         Ok(()) => {
             let problems = node.cluster.problems().into_iter();
-            problems.fold("ready\n".to_owned(), |text, problem| format!("{text}{problem}\n")).into_response()
+            problems
+                .fold("ready\n".to_owned(), |text, problem| {
+                    format!("{text}{problem}\n")
+                })
+                .into_response()
         }
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")).into_response(),
+        Err(reason) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("not ready: {reason}\n"),
+        )
+            .into_response(),
     }
 }
 
 /// Returns all metrics in Prometheus text format.
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
     node.gauges.refresh().await;
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], node.metrics.export()).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        node.metrics.export(),
+    )
+        .into_response()
 }

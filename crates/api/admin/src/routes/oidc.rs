@@ -1,8 +1,9 @@
-//! Login to the console at an OpenID provider: the authorization code flow of OpenID Connect Core 1.0, section 3.1, with
-//! PKCE (RFC 7636).
+//! Login to the console at an OpenID provider: the authorization code flow of OpenID Connect Core
+//! 1.0, section 3.1, with PKCE (RFC 7636).
 //!
-//! A cookie holds one random secret during the login. State, nonce and code verifier derive from it, so the node stores
-//! nothing for clients that are not authenticated, and any node can finish the login.
+//! A cookie holds one random secret during the login. State, nonce and code verifier derive from
+//! it, so the node stores nothing for clients that are not authenticated, and any node can finish
+//! the login.
 
 use crate::api::Api;
 use crate::middleware::authentication::{SESSION_COOKIE, cookie};
@@ -44,7 +45,11 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const REQUESTS_MAX: usize = 16;
 const CLOCK_SKEW_MS: i64 = 30_000;
 /// Characters that client credentials escape (RFC 6749, section 2.3.1).
-const FORM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const FORM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 /// The options `oidc.*`.
 #[derive(Clone)]
@@ -61,7 +66,9 @@ pub struct OidcConfig {
 impl fmt::Debug for OidcConfig {
     /// Leaves out the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OidcConfig").field("issuer", &self.issuer).finish_non_exhaustive()
+        f.debug_struct("OidcConfig")
+            .field("issuer", &self.issuer)
+            .finish_non_exhaustive()
     }
 }
 
@@ -88,7 +95,10 @@ impl Oidc {
     /// # Errors
     /// The TLS library cannot start.
     pub fn new(config: OidcConfig) -> Result<Self, Error> {
-        let client = Client::builder().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none()).build();
+        let client = Client::builder()
+            .timeout(REQUEST_TIMEOUT)
+            .redirect(reqwest::redirect::Policy::none())
+            .build();
         Ok(Self {
             config,
             client: client.map_err(provider_error)?,
@@ -100,19 +110,29 @@ impl Oidc {
     async fn discover(&self) -> Result<&Discovery, Error> {
         let issuer = self.config.issuer.trim_end_matches('/');
         let load = || async {
-            let json = self.fetch(self.client.get(format!("{issuer}/.well-known/openid-configuration"))).await?;
+            let json = self
+                .fetch(
+                    self.client
+                        .get(format!("{issuer}/.well-known/openid-configuration")),
+                )
+                .await?;
             let found: Discovery = serde_json::from_slice(&json).map_err(provider_error)?;
             if found.issuer.trim_end_matches('/') != issuer {
-                return Err(provider_error(format!("its issuer is {:?}, expected {issuer:?}", found.issuer)));
+                return Err(provider_error(format!(
+                    "its issuer is {:?}, expected {issuer:?}",
+                    found.issuer
+                )));
             }
             Ok(found)
         };
         self.discovery.get_or_try_init(load).await
     }
 
-    /// Exchanges the code for an ID token and validates it. The keys are fetched each time, which covers their rotation.
+    /// Exchanges the code for an ID token and validates it. The keys are fetched each time, which
+    /// covers their rotation.
     async fn exchange_code(&self, code: &str, secret: &str, now_ms: i64) -> Result<Claims, Error> {
-        let (config, discovery) = (&self.config, self.discover().await?);
+        let config = &self.config;
+        let discovery = self.discover().await?;
         let mut request = self.client.post(&discovery.token_endpoint).form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -121,39 +141,60 @@ impl Oidc {
             ("code_verifier", secret),
         ]);
         if !config.client_secret.is_empty() {
-            let [id, secret] =
-                [&config.client_id, &config.client_secret].map(|text| utf8_percent_encode(text, FORM_ESCAPES));
+            let [id, secret] = [&config.client_id, &config.client_secret]
+                .map(|text| utf8_percent_encode(text, FORM_ESCAPES));
             request = request.basic_auth(id, Some(secret));
         }
-        let tokens: Value = serde_json::from_slice(&self.fetch(request).await?).map_err(provider_error)?;
-        let token = tokens["id_token"].as_str().ok_or_else(|| provider_error("it sent no ID token"))?;
-        let keys = KeySet::parse(&self.fetch(self.client.get(&discovery.jwks_uri)).await?).map_err(provider_error)?;
+        let tokens: Value =
+            serde_json::from_slice(&self.fetch(request).await?).map_err(provider_error)?;
+        let token = tokens["id_token"]
+            .as_str()
+            .ok_or_else(|| provider_error("it sent no ID token"))?;
+        let keys = KeySet::parse(&self.fetch(self.client.get(&discovery.jwks_uri)).await?)
+            .map_err(provider_error)?;
         let validator = Validator {
             issuer: Some(discovery.issuer.clone()),
             audiences: vec![config.client_id.clone()],
             user_claim: config.user_claim.clone(),
             clock_skew_ms: CLOCK_SKEW_MS,
         };
-        let claims = validator.validate(token, &keys, now_ms).map_err(login_error)?;
+        let claims = validator
+            .validate(token, &keys, now_ms)
+            .map_err(login_error)?;
         if claims.all.get("nonce").and_then(Value::as_str) != Some(&derive("nonce", secret)) {
             return Err(login_error("the ID token belongs to another login"));
         }
-        if config.user_claim == "email" && claims.all.get("email_verified") != Some(&Value::Bool(true)) {
-            return Err(login_error("the provider has not verified the email address"));
+        if config.user_claim == "email"
+            && claims.all.get("email_verified") != Some(&Value::Bool(true))
+        {
+            return Err(login_error(
+                "the provider has not verified the email address",
+            ));
         }
         Ok(claims)
     }
 
     async fn fetch(&self, request: RequestBuilder) -> Result<Vec<u8>, Error> {
-        let busy = |_| Error::new(ErrorKind::Throttled, "too many logins wait for the OpenID provider; try again");
+        let busy = |_| {
+            Error::new(
+                ErrorKind::Throttled,
+                "too many logins wait for the OpenID provider; try again",
+            )
+        };
         let _permit = self.requests.try_acquire().map_err(busy)?;
         let failed = |error: reqwest::Error| provider_error(with_causes(&error));
-        let mut response = request.send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
+        let mut response = request
+            .send()
+            .await
+            .and_then(reqwest::Response::error_for_status)
+            .map_err(failed)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             body.extend_from_slice(&chunk);
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(provider_error(format!("its response has more than {RESPONSE_BYTES_MAX} bytes")));
+                return Err(provider_error(format!(
+                    "its response has more than {RESPONSE_BYTES_MAX} bytes"
+                )));
             }
         }
         Ok(body)
@@ -166,11 +207,17 @@ impl Oidc {
 
 pub fn routes() -> Api {
     let doc = |summary| RouteDoc::new(summary).needs(Permission::Public).status(303);
-    Api::default().get("/v1/session/oidc", begin, doc("Send the browser to the OpenID provider for a login.")).get(
-        OIDC_CALLBACK,
-        finish,
-        doc("Finish a login at the OpenID provider and send the browser to the console."),
-    )
+    Api::default()
+        .get(
+            "/v1/session/oidc",
+            begin,
+            doc("Send the browser to the OpenID provider for a login."),
+        )
+        .get(
+            OIDC_CALLBACK,
+            finish,
+            doc("Finish a login at the OpenID provider and send the browser to the console."),
+        )
 }
 
 #[derive(Deserialize, Default)]
@@ -182,11 +229,14 @@ struct Callback {
 }
 
 fn provider(node: &Node) -> ApiResult<&Oidc> {
-    node.oidc.as_ref().ok_or_else(|| not_found("this node has no OpenID provider; set the option oidc.issuer"))
+    node.oidc
+        .as_ref()
+        .ok_or_else(|| not_found("this node has no OpenID provider; set the option oidc.issuer"))
 }
 
 async fn begin(State(node): State<Arc<Node>>) -> ApiResult<Response> {
-    let (oidc, secret) = (provider(&node)?, random_text()?);
+    let oidc = provider(&node)?;
+    let secret = random_text()?;
     let parameters = [
         ("response_type", "code"),
         ("client_id", &oidc.config.client_id),
@@ -197,9 +247,17 @@ async fn begin(State(node): State<Arc<Node>>) -> ApiResult<Response> {
         ("code_challenge", &derive("", &secret)),
         ("code_challenge_method", "S256"),
     ];
-    let url =
-        Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters).map_err(provider_error)?;
-    Ok(([set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIMEOUT, oidc.is_secure())], Redirect::to(url.as_str()))
+    let url = Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters)
+        .map_err(provider_error)?;
+    Ok((
+        [set_cookie(
+            LOGIN_COOKIE,
+            &secret,
+            LOGIN_TIMEOUT,
+            oidc.is_secure(),
+        )],
+        Redirect::to(url.as_str()),
+    )
         .into_response())
 }
 
@@ -209,15 +267,26 @@ async fn finish(
     headers: HeaderMap,
     Query(callback): Query<Callback>,
 ) -> ApiResult<Response> {
-    let (oidc, access) = (provider(&node)?, &node.access);
-    let secret = cookie(&headers, LOGIN_COOKIE).filter(|secret| derive("state", secret) == callback.state);
+    let oidc = provider(&node)?;
+    let access = &node.access;
     let secret =
-        secret.ok_or_else(|| login_error("it took too long, or did not begin in this browser at this host name"))?;
+        cookie(&headers, LOGIN_COOKIE).filter(|secret| derive("state", secret) == callback.state);
+    let secret = secret.ok_or_else(|| {
+        login_error("it took too long, or did not begin in this browser at this host name")
+    })?;
     if !callback.error.is_empty() {
         return Err(login_error(format!("the provider answered {:?}", callback.error)).into());
     }
-    let Claims { user, expires_ms, .. } = oidc.exchange_code(&callback.code, secret, access.now_ms()).await?;
-    let caller = access.caller(&user, previous_caller.identity().host, Proof::Jwt { expires_ms });
+    let Claims {
+        user, expires_ms, ..
+    } = oidc
+        .exchange_code(&callback.code, secret, access.now_ms())
+        .await?;
+    let caller = access.caller(
+        &user,
+        previous_caller.identity().host,
+        Proof::Jwt { expires_ms },
+    );
     // Some providers let people choose their names.
     if [ANONYMOUS, WILDCARD].contains(&user.as_str()) || access.has_password(&user) {
         caller.audit(Outcome::LoginFailed, "login", &format!("user:{user}"));
@@ -232,15 +301,22 @@ async fn finish(
     Ok((AppendHeaders(cookies), Redirect::to("/#/logged-in")).into_response())
 }
 
-/// Derives a public value from the secret of a login. With an empty purpose it is PKCE's S256 challenge.
+/// Derives a public value from the secret of a login. With an empty purpose it is PKCE's S256
+/// challenge.
 fn derive(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(format!("{purpose}{secret}")))
 }
 
 fn provider_error(reason: impl fmt::Display) -> Error {
-    Error::new(ErrorKind::Unavailable, format!("the OpenID provider can't be used: {reason}; check the options oidc.*"))
+    Error::new(
+        ErrorKind::Unavailable,
+        format!("the OpenID provider can't be used: {reason}; check the options oidc.*"),
+    )
 }
 
 fn login_error(reason: impl fmt::Display) -> Error {
-    Error::new(ErrorKind::Unauthorized, format!("the login failed: {reason}; open the console and log in again"))
+    Error::new(
+        ErrorKind::Unauthorized,
+        format!("the login failed: {reason}; open the console and log in again"),
+    )
 }

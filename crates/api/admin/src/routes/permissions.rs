@@ -12,7 +12,10 @@ use millstream_metadata::access::{Role, SetRole};
 use millstream_task::Error;
 
 pub fn routes() -> Api {
-    users::routes().merge(tokens::routes()).merge(acls::routes()).merge(quotas::routes())
+    users::routes()
+        .merge(tokens::routes())
+        .merge(acls::routes())
+        .merge(quotas::routes())
 }
 
 impl From<millstream_metadata::Error> for ApiError {
@@ -21,11 +24,17 @@ impl From<millstream_metadata::Error> for ApiError {
     }
 }
 
-/// Prepares for a new role or ACL. The cluster's first role or ACL turns authorization on, and that must not lock the caller out.
+/// Prepares for a new role or ACL. The cluster's first role or ACL turns authorization on, and that
+/// must not lock the caller out.
 async fn prevent_lockout(access: &Access, caller: &Caller) -> ApiResult<()> {
     access.require_authorizer()?;
     if !access.is_enforced() && !access.is_configured(caller.name()) {
-        access.ask(SetRole { user: caller.name().to_owned(), role: Some(Role::Admin) }).await?;
+        access
+            .ask(SetRole {
+                user: caller.name().to_owned(),
+                role: Some(Role::Admin),
+            })
+            .await?;
         caller.audit_change("set role admin", &format!("user:{}", caller.name()));
     }
     Ok(())

@@ -33,8 +33,18 @@ pub fn routes() -> Api {
         "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
     ).needs(Permission::OnResource(|name| Right::Write(name))).unaudited();
     Api::default()
-        .get("/v1/topics/{name}/records", consume, consume_doc().text_response("application/x-ndjson", line))
-        .post("/v1/topics/{name}/records", produce, produce_doc.request::<Produce>(records).response_like(appended))
+        .get(
+            "/v1/topics/{name}/records",
+            consume,
+            consume_doc().text_response("application/x-ndjson", line),
+        )
+        .post(
+            "/v1/topics/{name}/records",
+            produce,
+            produce_doc
+                .request::<Produce>(records)
+                .response_like(appended),
+        )
 }
 
 fn consume_doc() -> RouteDoc {
@@ -85,14 +95,17 @@ async fn consume(
         None => None,
     };
     if !query.follow {
-        // Wait for the deployments, so that a client that has produced an event finds the output of its rules here.
+        // Wait for the deployments, so that a client that has produced an event finds the output of
+        // its rules here.
         node.host.settle(&name, SETTLE_MAX).await;
     }
     let reader = records.read(&name, &query, condition).await?;
     // A reader that follows a topic gets no more records after its session or its right has ended.
     let check = move || {
         if query.follow {
-            caller.require_valid_credentials().and_then(|()| caller.require(Right::Read(&name)))
+            caller
+                .require_valid_credentials()
+                .and_then(|()| caller.require(Right::Read(&name)))
         } else {
             Ok(())
         }
@@ -100,13 +113,17 @@ async fn consume(
     Ok(lines(reader, check))
 }
 
-/// Returns the records as a response. An error is its last line. `check` runs before each chunk is sent.
+/// Returns the records as a response. An error is its last line. `check` runs before each chunk is
+/// sent.
 fn lines(reader: Reader, check: impl Fn() -> Result<(), Error> + Send + 'static) -> Response {
     let lines = futures::stream::unfold(Some((reader, check)), |state| async {
         let (mut reader, check) = state?;
         let next = reader.next().await;
         match check().and(next) {
-            Ok(Some(lines)) => Some((Ok::<_, std::convert::Infallible>(lines), Some((reader, check)))),
+            Ok(Some(lines)) => Some((
+                Ok::<_, std::convert::Infallible>(lines),
+                Some((reader, check)),
+            )),
             Ok(None) => None,
             Err(error) => {
                 let last = json!({"error": {"kind": error.kind, "message": error.message}});
@@ -114,5 +131,9 @@ fn lines(reader: Reader, check: impl Fn() -> Result<(), Error> + Send + 'static)
             }
         }
     });
-    ([(header::CONTENT_TYPE, "application/x-ndjson")], Stream::from_stream(lines.boxed())).into_response()
+    (
+        [(header::CONTENT_TYPE, "application/x-ndjson")],
+        Stream::from_stream(lines.boxed()),
+    )
+        .into_response()
 }

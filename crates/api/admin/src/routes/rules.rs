@@ -22,12 +22,17 @@ pub fn routes() -> Api {
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
     let results = json!([{"rule": "big", "matches": true, "target": {"topic": "big-orders"}}]);
     let test_doc =
-        RouteDoc::new("Test which rules match an event. `rule` limits the test to one rule.").needs(Permission::Login);
-    Api::default().post("/v1/rules", create, deploy_doc("rule", "big", spec)).post(
-        "/v1/rules/test",
-        test,
-        test_doc.request::<Test>(json!({"event": event, "rule": null})).response_like(results),
-    )
+        RouteDoc::new("Test which rules match an event. `rule` limits the test to one rule.")
+            .needs(Permission::Login);
+    Api::default()
+        .post("/v1/rules", create, deploy_doc("rule", "big", spec))
+        .post(
+            "/v1/rules/test",
+            test,
+            test_doc
+                .request::<Test>(json!({"event": event, "rule": null}))
+                .response_like(results),
+        )
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -57,21 +62,27 @@ async fn test(
     JsonBody(test): JsonBody<Test>,
 ) -> ApiResult<Json<Vec<Value>>> {
     let wanted = |name: &str| test.rule.as_deref().is_none_or(|rule| rule == name);
-    let stored = node
-        .host
-        .deployments()
-        .into_iter()
-        .filter(|one| one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.may_see(one));
+    let stored = node.host.deployments().into_iter().filter(|one| {
+        one.key.kind == DeploymentKind::Rule && wanted(&one.key.name) && caller.may_see(one)
+    });
     let rules: Vec<(String, Value)> = match &test.spec {
         Some(spec) => vec![("draft".to_owned(), spec.clone())],
         None => stored.map(|one| (one.key.name, one.spec)).collect(),
     };
     if let (Some(rule), true) = (&test.rule, rules.is_empty()) {
-        return Err(crate::response::not_found(format!("rule {rule:?} does not exist")));
+        return Err(crate::response::not_found(format!(
+            "rule {rule:?} does not exist"
+        )));
     }
-    let (buses, specs) = (node.buses.clone(), rules.clone());
-    let matches = node.runtime.compute.run(async move { buses.test(&test.event, &specs) }).await;
-    let matches = matches.map_err(|error| millstream_task::Error::new(ErrorKind::Internal, error.to_string()))??;
+    let buses = node.buses.clone();
+    let specs = rules.clone();
+    let matches = node
+        .runtime
+        .compute
+        .run(async move { buses.test(&test.event, &specs) })
+        .await;
+    let matches = matches
+        .map_err(|error| millstream_task::Error::new(ErrorKind::Internal, error.to_string()))??;
     let row = |((name, spec), matches): ((String, Value), bool)| json!({"rule": name, "matches": matches, "target": secret::mask_spec(&spec, &[])["target"]});
     Ok(Json(rules.into_iter().zip(matches).map(row).collect()))
 }

@@ -1,5 +1,5 @@
-//! `/v1/session`: login, logout, and the rights of the caller. Sessions are stored as hashes in the metadata, so they
-//! are valid on every node and survive restarts.
+//! `/v1/session`: login, logout, and the rights of the caller. Sessions are stored as hashes in the
+//! metadata, so they are valid on every node and survive restarts.
 
 use crate::api::Api;
 use crate::middleware::authentication::{Peer, SESSION_COOKIE, challenge};
@@ -29,18 +29,42 @@ const BEARER_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 
 pub fn routes() -> Api {
     let session = json!({"needs_login": true, "oidc": false, "user": null});
-    let show_doc = RouteDoc::new("Get the ways to log in and, after a login, the caller's name and role.");
-    let login_doc = RouteDoc::new("Log in with a password. The session is returned as a cookie, or as a bearer token.")
-        .request::<Login>(json!({"user": "ann", "password": "secret", "bearer": false}));
+    let show_doc =
+        RouteDoc::new("Get the ways to log in and, after a login, the caller's name and role.");
+    let login_doc = RouteDoc::new(
+        "Log in with a password. The session is returned as a cookie, or as a bearer token.",
+    )
+    .request::<Login>(json!({"user": "ann", "password": "secret", "bearer": false}));
     let rights_doc = RouteDoc::new("Get the rights of the caller on the topic and the group of a name.")
         .query("name", "Name of the topic or group.")
         .response_like(json!({"read": true, "write": false, "alter": false, "alter_configs": false, "delete": false, "change_group": false}));
-    let limited = axum::handler::Handler::layer(login, axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
+    let limited =
+        axum::handler::Handler::layer(login, axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
     Api::default()
-        .get(PATH, show, show_doc.needs(Permission::Public).response_like(session))
-        .post(PATH, limited, login_doc.needs(Permission::Public).response_like(json!({"user": "ann"})))
-        .delete(PATH, logout, RouteDoc::new("End the session.").needs(Permission::Login).status(204))
-        .get("/v1/session/rights", rights, rights_doc.needs(Permission::Login))
+        .get(
+            PATH,
+            show,
+            show_doc.needs(Permission::Public).response_like(session),
+        )
+        .post(
+            PATH,
+            limited,
+            login_doc
+                .needs(Permission::Public)
+                .response_like(json!({"user": "ann"})),
+        )
+        .delete(
+            PATH,
+            logout,
+            RouteDoc::new("End the session.")
+                .needs(Permission::Login)
+                .status(204),
+        )
+        .get(
+            "/v1/session/rights",
+            rights,
+            rights_doc.needs(Permission::Login),
+        )
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -60,7 +84,8 @@ struct RightsQuery {
 
 async fn show(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let access = &node.access;
-    let mut session = json!({"needs_login": access.needs_login(), "oidc": node.oidc.is_some(), "user": null});
+    let mut session =
+        json!({"needs_login": access.needs_login(), "oidc": node.oidc.is_some(), "user": null});
     if !caller.lacks_login() {
         session["user"] = json!({
             "name": caller.name(),
@@ -76,7 +101,10 @@ async fn show(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller
     Json(session)
 }
 
-async fn rights(Extension(caller): Extension<Caller>, Query(RightsQuery { name }): Query<RightsQuery>) -> Json<Value> {
+async fn rights(
+    Extension(caller): Extension<Caller>,
+    Query(RightsQuery { name }): Query<RightsQuery>,
+) -> Json<Value> {
     Json(json!({
         "read": caller.may(Right::Read(&name)), "write": caller.may(Right::Write(&name)),
         "alter": caller.may(Right::Alter(&name)), "alter_configs": caller.may(Right::AlterConfigs(&name)),
@@ -90,46 +118,89 @@ async fn login(
     headers: HeaderMap,
     JsonBody(login): JsonBody<Login>,
 ) -> ApiResult<Response> {
-    let caller = match node.access.check_password(&login.user, &login.password, peer.address).await {
+    let caller = match node
+        .access
+        .check_password(&login.user, &login.password, peer.address)
+        .await
+    {
         Ok(caller) => caller,
         Err(error) => return Ok(challenge(PATH, error)),
     };
-    let lifetime = if login.bearer { BEARER_LIFETIME } else { node.access.session_lifetime() };
+    let lifetime = if login.bearer {
+        BEARER_LIFETIME
+    } else {
+        node.access.session_lifetime()
+    };
     let secret = create(&node, &caller, "session-", lifetime).await?;
     if login.bearer {
         return Ok(Json(json!({"user": login.user, "token": secret})).into_response());
     }
     // The origin reveals a proxy that terminates TLS.
-    let is_secure =
-        peer.has_tls || headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    Ok(([set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)], Json(json!({"user": login.user}))).into_response())
+    let is_secure = peer.has_tls
+        || headers
+            .get(header::ORIGIN)
+            .is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    Ok((
+        [set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)],
+        Json(json!({"user": login.user})),
+    )
+        .into_response())
 }
 
-async fn logout(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> ApiResult<Response> {
-    if let Proof::Token { sha256, is_session: true } = &caller.identity().proof
+async fn logout(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> ApiResult<Response> {
+    if let Proof::Token {
+        sha256,
+        is_session: true,
+    } = &caller.identity().proof
         && let Some(token) = node.access.token(sha256)
     {
         node.access.ask(DeleteToken { name: token.name }).await?;
     }
-    Ok((StatusCode::NO_CONTENT, [set_cookie(SESSION_COOKIE, "", Duration::ZERO, false)]).into_response())
+    Ok((
+        StatusCode::NO_CONTENT,
+        [set_cookie(SESSION_COOKIE, "", Duration::ZERO, false)],
+    )
+        .into_response())
 }
 
 /// Stores a session whose name starts with `prefix`, and returns its secret.
-pub async fn create(node: &Node, caller: &Caller, prefix: &str, lifetime: Duration) -> Result<String, Error> {
+pub async fn create(
+    node: &Node,
+    caller: &Caller,
+    prefix: &str,
+    lifetime: Duration,
+) -> Result<String, Error> {
     let name = format!("{prefix}{}", hex::encode(random_bytes::<12>()?));
     let secret = node
         .access
-        .issue_token(NewToken { name, user: caller.name(), lifetime: Some(lifetime), is_session: true })
+        .issue_token(NewToken {
+            name,
+            user: caller.name(),
+            lifetime: Some(lifetime),
+            is_session: true,
+        })
         .await?;
     caller.audit_change("login", &format!("user:{}", caller.name()));
     Ok(secret)
 }
 
-/// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it only for a followed link.
-pub fn set_cookie(name: &str, value: &str, lifetime: Duration, is_secure: bool) -> (HeaderName, String) {
+/// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it
+/// only for a followed link.
+pub fn set_cookie(
+    name: &str,
+    value: &str,
+    lifetime: Duration,
+    is_secure: bool,
+) -> (HeaderName, String) {
     let secure = if is_secure { "; Secure" } else { "" };
     (
         header::SET_COOKIE,
-        format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs()),
+        format!(
+            "{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}",
+            lifetime.as_secs()
+        ),
     )
 }

@@ -1,10 +1,11 @@
 //! `/v1/sql`: queries and the creation of streams.
 //!
-//! Two HTTP fields report the result's problems. `millstream-quarantined: orders=6` counts the records that a query
-//! skipped because they do not match the schema of their topic. It is a header if the query ends within
-//! [`BUFFER_BYTES_MAX`] and [`BUFFER_TIME_MAX`] of its first rows, as aggregates usually do. Otherwise it is a trailer,
-//! which HTTP sends only to clients with `te: trailers`. `millstream-error` is always a trailer and contains the kind
-//! of the error that ended the rows early.
+//! Two HTTP fields report the result's problems. `millstream-quarantined: orders=6` counts the
+//! records that a query skipped because they do not match the schema of their topic. It is a header
+//! if the query ends within [`BUFFER_BYTES_MAX`] and [`BUFFER_TIME_MAX`] of its first rows, as
+//! aggregates usually do. Otherwise it is a trailer, which HTTP sends only to clients with
+//! `te: trailers`. `millstream-error` is always a trailer and contains the kind of the error that
+//! ended the rows early.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -45,19 +46,27 @@ pub fn routes() -> Api {
         "Run SQL statements and stream the rows of the last one as JSON lines (default), a table, CSV or an Arrow IPC stream.",
     ).needs(Permission::Login);
     let example = json!({"query": "SELECT count(*) AS orders FROM orders", "format": "json"});
-    let statement = json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
-    let create_doc = RouteDoc::new("Create a stream from a `CREATE STREAM` statement.").needs(Permission::Login);
-    let follow_doc =
-        RouteDoc::new("Stream the rows of a query over one view or topic, and then their changes, as JSON lines.")
-            .needs(Permission::Login)
-            .request::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
-            .text_response("application/x-ndjson", "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n");
+    let statement =
+        json!({"sql": "CREATE STREAM large AS SELECT user, amount FROM orders WHERE amount > 100"});
+    let create_doc =
+        RouteDoc::new("Create a stream from a `CREATE STREAM` statement.").needs(Permission::Login);
+    let follow_doc = RouteDoc::new(
+        "Stream the rows of a query over one view or topic, and then their changes, as JSON lines.",
+    )
+    .needs(Permission::Login)
+    .request::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
+    .text_response(
+        "application/x-ndjson",
+        "{\"op\":\"delete\",\"key\":{\"user\":\"ada\"}}\n",
+    );
     Api::default()
         .post("/v1/sql/follow", follow, follow_doc)
         .post(
             "/v1/sql",
             query,
-            query_doc.request::<Query>(example).text_response("application/x-ndjson", "{\"orders\":3}\n"),
+            query_doc
+                .request::<Query>(example)
+                .text_response("application/x-ndjson", "{\"orders\":3}\n"),
         )
         .post(
             "/v1/streams",
@@ -102,7 +111,10 @@ struct Follow {
 
 pub fn engine(node: &Node) -> ApiResult<&Arc<dyn Sql>> {
     let not_built = || {
-        ApiError(Error::new(ErrorKind::Invalid, "this binary was built without SQL; build it with the feature `sql`"))
+        ApiError(Error::new(
+            ErrorKind::Invalid,
+            "this binary was built without SQL; build it with the feature `sql`",
+        ))
     };
     node.sql.as_ref().ok_or_else(not_built)
 }
@@ -112,7 +124,9 @@ async fn query(
     Extension(caller): Extension<Caller>,
     JsonBody(query): JsonBody<Query>,
 ) -> ApiResult<Response> {
-    let result = engine(&node)?.query(&caller, &query.query, query.parameters, query.format).await?;
+    let result = engine(&node)?
+        .query(&caller, &query.query, query.parameters, query.format)
+        .await?;
     respond(node.runtime.clock.as_ref(), result, query.format).await
 }
 
@@ -122,21 +136,33 @@ async fn follow(
     JsonBody(follow): JsonBody<Follow>,
 ) -> ApiResult<Response> {
     let lines = engine(&node)?.follow(&caller, &follow.query).await?;
-    let body = axum::body::Body::new(StreamBody::new(frames(lines, Format::Json, Box::new(Vec::new))));
+    let body = axum::body::Body::new(StreamBody::new(frames(
+        lines,
+        Format::Json,
+        Box::new(Vec::new),
+    )));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
 async fn respond(clock: &dyn Clock, result: QueryResult, format: Format) -> ApiResult<Response> {
-    let QueryResult { content_type, body, skipped } = result;
+    let QueryResult {
+        content_type,
+        body,
+        skipped,
+    } = result;
     let mut rows = body.fuse();
     // Wait for the first rows: an error before them can still set the HTTP status.
     let first = rows.next().await.transpose()?;
     let (buffered, is_complete) = buffer_first_chunks(clock, first, &mut rows).await;
-    let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
+    let mut headers =
+        HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
     if is_complete && let Some(counts) = quarantined(&skipped()) {
         headers.insert(QUARANTINED, counts);
     }
-    headers.insert(header::TRAILER, HeaderValue::from_static("millstream-quarantined, millstream-error"));
+    headers.insert(
+        header::TRAILER,
+        HeaderValue::from_static("millstream-quarantined, millstream-error"),
+    );
     let rows = stream::iter(buffered).chain(rows).boxed();
     let body = axum::body::Body::new(StreamBody::new(frames(rows, format, skipped)));
     Ok((headers, body).into_response())
@@ -150,7 +176,9 @@ async fn buffer_first_chunks(
     first: Option<Bytes>,
     rows: &mut stream::Fuse<Rows>,
 ) -> (Vec<Result<Bytes, Error>>, bool) {
-    let Some(first) = first else { return (Vec::new(), true) };
+    let Some(first) = first else {
+        return (Vec::new(), true);
+    };
     let mut bytes = first.len();
     let mut buffered = vec![Ok(first)];
     let mut timeout = clock.sleep(BUFFER_TIME_MAX);
@@ -168,8 +196,9 @@ async fn buffer_first_chunks(
     (buffered, false)
 }
 
-/// Sends the rows, followed by the trailers. The status is already sent when an error ends the rows. The error is
-/// logged and becomes the last line if the format allows it; otherwise the response is aborted.
+/// Sends the rows, followed by the trailers. The status is already sent when an error ends the
+/// rows. The error is logged and becomes the last line if the format allows it; otherwise the
+/// response is aborted.
 fn frames(
     rows: Rows,
     format: Format,
@@ -180,41 +209,70 @@ fn frames(
         Trailers(Option<ErrorKind>),
         End,
     }
-    stream::unfold((Next::Rows(rows), skipped), move |(next, skipped)| async move {
-        match next {
-            Next::Rows(mut rows) => match rows.next().await {
-                Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), (Next::Rows(rows), skipped))),
-                Some(Err(error)) => {
-                    tracing::warn!(%error, "a query failed while it returned rows");
-                    let kind = error.kind;
-                    let last = error_line(format, error);
-                    let next = if last.is_ok() { Next::Trailers(Some(kind)) } else { Next::End };
-                    Some((last.map(Frame::data), (next, skipped)))
-                }
-                None => Some((Ok(Frame::trailers(trailers(None, &skipped()))), (Next::End, skipped))),
-            },
-            Next::Trailers(error) => Some((Ok(Frame::trailers(trailers(error, &skipped()))), (Next::End, skipped))),
-            Next::End => None,
-        }
-    })
+    stream::unfold(
+        (Next::Rows(rows), skipped),
+        move |(next, skipped)| async move {
+            match next {
+                Next::Rows(mut rows) => match rows.next().await {
+                    Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), (Next::Rows(rows), skipped))),
+                    Some(Err(error)) => {
+                        tracing::warn!(%error, "a query failed while it returned rows");
+                        let kind = error.kind;
+                        let last = error_line(format, error);
+                        let next = if last.is_ok() {
+                            Next::Trailers(Some(kind))
+                        } else {
+                            Next::End
+                        };
+                        Some((last.map(Frame::data), (next, skipped)))
+                    }
+                    None => Some((
+                        Ok(Frame::trailers(trailers(None, &skipped()))),
+                        (Next::End, skipped),
+                    )),
+                },
+                Next::Trailers(error) => Some((
+                    Ok(Frame::trailers(trailers(error, &skipped()))),
+                    (Next::End, skipped),
+                )),
+                Next::End => None,
+            }
+        },
+    )
 }
 
 fn trailers(error: Option<ErrorKind>, skipped: &[SkippedRecords]) -> HeaderMap {
-    let kind = error.and_then(|kind| json!(kind).as_str().and_then(|word| HeaderValue::from_str(word).ok()));
+    let kind = error.and_then(|kind| {
+        json!(kind)
+            .as_str()
+            .and_then(|word| HeaderValue::from_str(word).ok())
+    });
     let fields = [(QUARANTINED, quarantined(skipped)), (ERROR_KIND, kind)];
-    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
 }
 
 /// Value of [`QUARANTINED`], or `None` if no record was skipped.
 fn quarantined(skipped: &[SkippedRecords]) -> Option<HeaderValue> {
-    let counts: Vec<String> = skipped.iter().map(|one| format!("{}={}", one.topic, one.records)).collect();
-    HeaderValue::from_str(&counts.join(", ")).ok().filter(|value| !value.is_empty())
+    let counts: Vec<String> = skipped
+        .iter()
+        .map(|one| format!("{}={}", one.topic, one.records))
+        .collect();
+    HeaderValue::from_str(&counts.join(", "))
+        .ok()
+        .filter(|value| !value.is_empty())
 }
 
 fn error_line(format: Format, error: Error) -> Result<Bytes, Error> {
     match format {
         Format::Table => Ok(format!("error: {}\n", error.message).into()),
-        Format::Json => Ok(format!("{}\n", json!({"error": {"kind": error.kind, "message": error.message}})).into()),
+        Format::Json => Ok(format!(
+            "{}\n",
+            json!({"error": {"kind": error.kind, "message": error.message}})
+        )
+        .into()),
         Format::Csv | Format::Arrow => Err(error),
     }
 }
@@ -225,7 +283,10 @@ async fn create(
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let (name, generation) = engine(&node)?.create_stream(&caller, &create.sql).await?;
-    Ok((StatusCode::CREATED, Json(json!({"name": name, "generation": generation}))))
+    Ok((
+        StatusCode::CREATED,
+        Json(json!({"name": name, "generation": generation})),
+    ))
 }
 
 #[cfg(test)]
@@ -252,8 +313,8 @@ mod tests {
         }
     }
 
-    /// Builds a query result in which each chunk adds one skipped record. As with a real query, its stream must not be
-    /// polled after its end.
+    /// Builds a query result in which each chunk adds one skipped record. As with a real query, its
+    /// stream must not be polled after its end.
     fn result(chunks: Vec<Result<Bytes, Error>>) -> QueryResult {
         let count = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let counted = count.clone();
@@ -263,17 +324,31 @@ mod tests {
         });
         let skipped = move || {
             let records = count.load(std::sync::atomic::Ordering::Relaxed) - 1;
-            Vec::from_iter((records > 0).then(|| SkippedRecords { topic: "orders".into(), records }))
+            Vec::from_iter((records > 0).then(|| SkippedRecords {
+                topic: "orders".into(),
+                records,
+            }))
         };
-        QueryResult { content_type: "text/plain", body: body.boxed(), skipped: Box::new(skipped) }
+        QueryResult {
+            content_type: "text/plain",
+            body: body.boxed(),
+            skipped: Box::new(skipped),
+        }
     }
 
-    fn respond_to(chunks: Vec<Result<Bytes, Error>>, format: Format) -> (HeaderMap, String, HeaderMap) {
+    fn respond_to(
+        chunks: Vec<Result<Bytes, Error>>,
+        format: Format,
+    ) -> (HeaderMap, String, HeaderMap) {
         let response = block_on(respond(&FrozenClock, result(chunks), format)).unwrap();
         let headers = response.headers().clone();
         let whole = block_on(response.into_body().collect()).unwrap();
         let trailers = whole.trailers().cloned().unwrap_or_default();
-        (headers, String::from_utf8(whole.to_bytes().to_vec()).unwrap(), trailers)
+        (
+            headers,
+            String::from_utf8(whole.to_bytes().to_vec()).unwrap(),
+            trailers,
+        )
     }
 
     #[test]
@@ -293,18 +368,39 @@ mod tests {
         );
         let long = Bytes::from(vec![b'x'; BUFFER_BYTES_MAX]);
         let (headers, body, trailers) = respond_to(vec![Ok(long), Ok("b".into())], Format::Json);
-        assert_eq!((headers.get(QUARANTINED), body.len()), (None, BUFFER_BYTES_MAX + 1));
+        assert_eq!(
+            (headers.get(QUARANTINED), body.len()),
+            (None, BUFFER_BYTES_MAX + 1)
+        );
         assert_eq!(trailers[QUARANTINED], "orders=2");
     }
 
     #[test]
     fn late_error_is_the_last_line_and_a_trailer() {
-        let chunks = || vec![Ok("1\n".into()), Err(Error::new(ErrorKind::Invalid, "it broke"))];
+        let chunks = || {
+            vec![
+                Ok("1\n".into()),
+                Err(Error::new(ErrorKind::Invalid, "it broke")),
+            ]
+        };
         let (_, body, trailers) = respond_to(chunks(), Format::Json);
-        assert_eq!(body, "1\n{\"error\":{\"kind\":\"invalid\",\"message\":\"it broke\"}}\n");
+        assert_eq!(
+            body,
+            "1\n{\"error\":{\"kind\":\"invalid\",\"message\":\"it broke\"}}\n"
+        );
         assert_eq!(trailers[ERROR_KIND], "invalid");
         let response = block_on(respond(&FrozenClock, result(chunks()), Format::Csv)).unwrap();
-        assert!(block_on(response.into_body().collect()).is_err(), "CSV has no room for an error");
-        assert!(block_on(respond(&FrozenClock, result(chunks().split_off(1)), Format::Csv)).is_err());
+        assert!(
+            block_on(response.into_body().collect()).is_err(),
+            "CSV has no room for an error"
+        );
+        assert!(
+            block_on(respond(
+                &FrozenClock,
+                result(chunks().split_off(1)),
+                Format::Csv
+            ))
+            .is_err()
+        );
     }
 }

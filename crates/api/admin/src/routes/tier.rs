@@ -33,7 +33,9 @@ pub fn routes() -> Api {
         .post(
             "/v1/tier/offload",
             offload,
-            offload_doc.request::<Offload>(json!({"topic": "orders", "drop_local": true})).response_like(copied),
+            offload_doc
+                .request::<Offload>(json!({"topic": "orders", "drop_local": true}))
+                .response_like(copied),
         )
         .post(
             "/v1/tier/recover",
@@ -52,7 +54,8 @@ struct Offload {
     /// Deletes the local copies of the segments that are in the object store.
     #[serde(default)]
     drop_local: bool,
-    /// First gives up the records that are neither local nor in the object store. Readers skip them from then on.
+    /// First gives up the records that are neither local nor in the object store. Readers skip them
+    /// from then on.
     #[serde(default)]
     accept_loss: bool,
 }
@@ -64,18 +67,45 @@ struct Recover {
     topic: String,
 }
 
-async fn status(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<TierRow>> {
-    Json(node.tier.status().await.into_iter().filter(|row| caller.may(Right::Describe(&row.topic))).collect())
+async fn status(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<TierRow>> {
+    Json(
+        node.tier
+            .status()
+            .await
+            .into_iter()
+            .filter(|row| caller.may(Right::Describe(&row.topic)))
+            .collect(),
+    )
 }
 
-async fn offload(State(node): State<Arc<Node>>, JsonBody(offload): JsonBody<Offload>) -> ApiResult<Json<Value>> {
-    let lost_offsets = if offload.accept_loss { node.tier.accept_loss(&offload.topic).await? } else { 0 };
-    let (segments, bytes, dropped_bytes) = node.tier.offload(&offload.topic, offload.drop_local).await?;
-    Ok(Json(json!({"topic": offload.topic, "segments": segments, "bytes": bytes, "dropped_bytes": dropped_bytes,
-        "lost_offsets": lost_offsets})))
+async fn offload(
+    State(node): State<Arc<Node>>,
+    JsonBody(offload): JsonBody<Offload>,
+) -> ApiResult<Json<Value>> {
+    let lost_offsets = if offload.accept_loss {
+        node.tier.accept_loss(&offload.topic).await?
+    } else {
+        0
+    };
+    let (segments, bytes, dropped_bytes) = node
+        .tier
+        .offload(&offload.topic, offload.drop_local)
+        .await?;
+    Ok(Json(
+        json!({"topic": offload.topic, "segments": segments, "bytes": bytes, "dropped_bytes": dropped_bytes,
+        "lost_offsets": lost_offsets}),
+    ))
 }
 
-async fn recover(State(node): State<Arc<Node>>, JsonBody(recover): JsonBody<Recover>) -> ApiResult<Json<Value>> {
+async fn recover(
+    State(node): State<Arc<Node>>,
+    JsonBody(recover): JsonBody<Recover>,
+) -> ApiResult<Json<Value>> {
     let partitions = node.tier.recover(&recover.topic).await?;
-    Ok(Json(json!({"topic": recover.topic, "partitions": partitions})))
+    Ok(Json(
+        json!({"topic": recover.topic, "partitions": partitions}),
+    ))
 }

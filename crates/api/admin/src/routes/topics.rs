@@ -27,24 +27,34 @@ pub fn routes() -> Api {
         "replicas": [1, 2, 3], "isr": [1, 2, 3], "elr": [], "log_start": 0,
         "high_watermark": 400, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
-    let change = json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
+    let change =
+        json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
     let create_doc = RouteDoc::new("Create a topic.")
         .needs(Permission::Login)
         .request::<NewTopic>(new)
         .status(201)
         .response::<TopicDetail>(detail.clone());
-    let alter_doc = RouteDoc::new("Set topic options (null restores the default) or add partitions.")
-        .needs(Permission::Login)
-        .request::<AlterTopic>(change);
-    let option =
-        json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted."});
-    let options_doc = RouteDoc::new("List the options of topics. The options of the node can replace a default.");
+    let alter_doc =
+        RouteDoc::new("Set topic options (null restores the default) or add partitions.")
+            .needs(Permission::Login)
+            .request::<AlterTopic>(change);
+    let option = json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted."});
+    let options_doc =
+        RouteDoc::new("List the options of topics. The options of the node can replace a default.");
     Api::default()
-        .get("/v1/topic-options", options, options_doc.needs(Permission::Login).response_like(json!([option])))
+        .get(
+            "/v1/topic-options",
+            options,
+            options_doc
+                .needs(Permission::Login)
+                .response_like(json!([option])),
+        )
         .get(
             "/v1/topics",
             list,
-            RouteDoc::new("List the topics.").needs(Permission::Login).response::<Vec<TopicRow>>(json!([row])),
+            RouteDoc::new("List the topics.")
+                .needs(Permission::Login)
+                .response::<Vec<TopicRow>>(json!([row])),
         )
         .post("/v1/topics", create, create_doc)
         .get(
@@ -54,7 +64,11 @@ pub fn routes() -> Api {
                 .needs(Permission::OnResource(|name| Right::Describe(name)))
                 .response::<TopicDetail>(detail.clone()),
         )
-        .patch("/v1/topics/{name}", alter, alter_doc.response::<TopicDetail>(detail))
+        .patch(
+            "/v1/topics/{name}",
+            alter,
+            alter_doc.response::<TopicDetail>(detail),
+        )
         .delete(
             "/v1/topics/{name}",
             delete,
@@ -64,8 +78,17 @@ pub fn routes() -> Api {
         )
 }
 
-async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<TopicRow>> {
-    Json(node.cluster.topics().into_iter().filter(|topic| caller.may(Right::Describe(&topic.name))).collect())
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<TopicRow>> {
+    Json(
+        node.cluster
+            .topics()
+            .into_iter()
+            .filter(|topic| caller.may(Right::Describe(&topic.name)))
+            .collect(),
+    )
 }
 
 async fn options() -> Json<Vec<Value>> {
@@ -91,7 +114,10 @@ async fn describe(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Json<TopicDetail>> {
-    Ok(Json(hide_configs(&caller, node.cluster.topic(&name).await?)))
+    Ok(Json(hide_configs(
+        &caller,
+        node.cluster.topic(&name).await?,
+    )))
 }
 
 async fn alter(
@@ -106,7 +132,11 @@ async fn alter(
         )));
     }
     let is_unknown = |option: &&String| !TOPIC_CONFIGS.iter().any(|known| known.name == **option);
-    let unset = change.configs.iter().filter(|(_, value)| value.is_none()).map(|(option, _)| option);
+    let unset = change
+        .configs
+        .iter()
+        .filter(|(_, value)| value.is_none())
+        .map(|(option, _)| option);
     if let Some(option) = unset.into_iter().find(is_unknown) {
         return Err(invalid(format!(
             "Unknown topic config name: {option}; `millstream config topic` lists the options"
@@ -120,8 +150,10 @@ async fn alter(
         caller.require(Right::AlterConfigs(&name))?;
         check_cold_storage(&caller, change.configs.contains_key(REMOTE_STORAGE_OPTION))?;
     }
-    let action =
-        format!("alter {}", json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions}));
+    let action = format!(
+        "alter {}",
+        json!({"configs": Vec::from_iter(change.configs.keys()), "partitions": change.partitions})
+    );
     let altered = node.cluster.alter_topic(&name, change).await?;
     caller.audit_change(&action, &format!("topic:{name}"));
     Ok(Json(hide_configs(&caller, altered)))

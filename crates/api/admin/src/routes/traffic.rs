@@ -1,6 +1,7 @@
 //! `/v1/traffic`: rates over the last hour, the current rate of each topic, and disk space.
 //!
-//! Prometheus keeps longer histories. This short history exists so that the console has something to draw on any node.
+//! Prometheus keeps longer histories. This short history exists so that the console has something
+//! to draw on any node.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -53,11 +54,13 @@ pub struct DiskSpace {
 struct Report {
     /// Seconds between two points of the history.
     interval_seconds: u64,
-    /// Last hour, oldest first: seconds since the epoch, then records in, bytes in and bytes out per second.
+    /// Last hour, oldest first: seconds since the epoch, then records in, bytes in and bytes out
+    /// per second.
     history: Vec<(i64, f64, f64, f64)>,
     /// Current rates of the topics that are written or read.
     topics: BTreeMap<String, Rates>,
-    /// Time of the last write to each topic that was written since the node started, in seconds since the epoch.
+    /// Time of the last write to each topic that was written since the node started, in seconds
+    /// since the epoch.
     last_writes: BTreeMap<String, i64>,
     /// Disks of the data folders.
     disk: Vec<DiskSpace>,
@@ -75,30 +78,51 @@ struct History {
 }
 
 impl History {
-    /// Adds a sample that was taken `seconds` after the previous one. Topics without a previous total, such as new ones,
-    /// count from zero, except in the first sample.
+    /// Adds a sample that was taken `seconds` after the previous one. Topics without a previous
+    /// total, such as new ones, count from zero, except in the first sample.
     fn add(&mut self, at: i64, seconds: f64, totals: BTreeMap<String, Totals>) {
         if !self.totals.is_empty() || !self.points.is_empty() {
             let per_second = |now: u64, before: u64| {
-                #[expect(clippy::cast_precision_loss, reason = "a rate needs no more than 52 bits")]
+                #[expect(
+                    clippy::cast_precision_loss,
+                    reason = "a rate needs no more than 52 bits"
+                )]
                 let change = now.saturating_sub(before) as f64;
                 change / seconds.max(0.001)
             };
             let rates = totals.iter().map(|(topic, now)| {
                 let before = self.totals.get(topic).copied().unwrap_or_default();
-                let [records_in, bytes_in, bytes_out] = std::array::from_fn(|at| per_second(now[at], before[at]));
-                (topic.clone(), Rates { records_in, bytes_in, bytes_out })
+                let [records_in, bytes_in, bytes_out] =
+                    std::array::from_fn(|at| per_second(now[at], before[at]));
+                (
+                    topic.clone(),
+                    Rates {
+                        records_in,
+                        bytes_in,
+                        bytes_out,
+                    },
+                )
             });
-            self.topics = rates.filter(|(_, rates)| *rates != Rates::default()).collect();
+            self.topics = rates
+                .filter(|(_, rates)| *rates != Rates::default())
+                .collect();
         }
-        let written = self.topics.iter().filter(|(_, rates)| rates.records_in > 0.0);
-        self.last_writes.extend(written.map(|(topic, _)| (topic.clone(), at)));
-        self.last_writes.retain(|topic, _| totals.contains_key(topic));
-        let sum = self.topics.values().fold(Rates::default(), |sum, one| Rates {
-            records_in: sum.records_in + one.records_in,
-            bytes_in: sum.bytes_in + one.bytes_in,
-            bytes_out: sum.bytes_out + one.bytes_out,
-        });
+        let written = self
+            .topics
+            .iter()
+            .filter(|(_, rates)| rates.records_in > 0.0);
+        self.last_writes
+            .extend(written.map(|(topic, _)| (topic.clone(), at)));
+        self.last_writes
+            .retain(|topic, _| totals.contains_key(topic));
+        let sum = self
+            .topics
+            .values()
+            .fold(Rates::default(), |sum, one| Rates {
+                records_in: sum.records_in + one.records_in,
+                bytes_in: sum.bytes_in + one.bytes_in,
+                bytes_out: sum.bytes_out + one.bytes_out,
+            });
         self.points.push_back((at, sum));
         if self.points.len() > SAMPLES {
             self.points.pop_front();
@@ -114,7 +138,9 @@ impl Traffic {
     /// Starts to sample. It ends when the node stops.
     pub fn start(runtime: &Runtime, metrics: &Metrics, topics: Arc<dyn Topics>) -> Arc<Self> {
         let traffic = Arc::new(Self(Mutex::default()));
-        let (sampled, metrics, clock) = (traffic.clone(), metrics.clone(), runtime.clock.clone());
+        let sampled = traffic.clone();
+        let metrics = metrics.clone();
+        let clock = runtime.clock.clone();
         runtime.tasks.spawn_until_stopped("traffic", async move {
             let mut last = clock.elapsed();
             loop {
@@ -123,8 +149,13 @@ impl Traffic {
                     let totals = [total(&MESSAGES_IN), total(&BYTES_IN), total(&BYTES_OUT)];
                     (topic.name, totals)
                 });
-                let (now, totals) = (clock.elapsed(), totals.collect());
-                sampled.0.lock().add(clock.now().0 / 1000, now.saturating_sub(last).as_secs_f64(), totals);
+                let now = clock.elapsed();
+                let totals = totals.collect();
+                sampled.0.lock().add(
+                    clock.now().0 / 1000,
+                    now.saturating_sub(last).as_secs_f64(),
+                    totals,
+                );
                 last = now;
                 clock.sleep(INTERVAL).await;
             }
@@ -145,15 +176,27 @@ pub fn routes() -> Api {
     Api::default().get("/v1/traffic", report, doc.response::<Report>(example))
 }
 
-async fn report(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Report> {
+async fn report(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Report> {
     // The history and the disks cover all topics.
     let sees_cluster = caller.may(Right::DescribeCluster);
     let mut disk = Vec::new();
-    for folder in node.cluster.data_folders().into_iter().filter(|_| sees_cluster) {
+    for folder in node
+        .cluster
+        .data_folders()
+        .into_iter()
+        .filter(|_| sees_cluster)
+    {
         // A folder whose disk is gone has no space to report.
         if let Ok((free, total)) = node.runtime.disk.space(&folder).await {
             let folder = folder.display().to_string();
-            disk.push(DiskSpace { folder, free_bytes: free, used_bytes: total.saturating_sub(free) });
+            disk.push(DiskSpace {
+                folder,
+                free_bytes: free,
+                used_bytes: total.saturating_sub(free),
+            });
         }
     }
     let history = node.traffic.0.lock();
@@ -172,8 +215,12 @@ async fn report(State(node): State<Arc<Node>>, Extension(caller): Extension<Call
 }
 
 fn visible<T: Copy>(caller: &Caller, topics: &BTreeMap<String, T>) -> BTreeMap<String, T> {
-    let visible = topics.iter().filter(|(topic, _)| caller.may(Right::Describe(topic)));
-    visible.map(|(topic, value)| (topic.clone(), *value)).collect()
+    let visible = topics
+        .iter()
+        .filter(|(topic, _)| caller.may(Right::Describe(topic)));
+    visible
+        .map(|(topic, value)| (topic.clone(), *value))
+        .collect()
 }
 
 #[cfg(test)]
@@ -181,17 +228,42 @@ mod tests {
     use super::*;
 
     fn totals(pairs: &[(&str, Totals)]) -> BTreeMap<String, Totals> {
-        pairs.iter().map(|(topic, totals)| ((*topic).to_owned(), *totals)).collect()
+        pairs
+            .iter()
+            .map(|(topic, totals)| ((*topic).to_owned(), *totals))
+            .collect()
     }
 
     #[test]
     fn rates_are_differences_between_samples() {
         let mut history = History::default();
         history.add(0, 0.0, totals(&[("a", [100, 1000, 0])]));
-        assert_eq!(history.points[0].1, Rates::default(), "records from before the first sample are no traffic");
-        history.add(10, 10.0, totals(&[("a", [150, 2000, 0]), ("new", [10, 100, 100])]));
-        assert_eq!(history.topics["a"], Rates { records_in: 5.0, bytes_in: 100.0, bytes_out: 0.0 });
-        assert_eq!(history.points[1].1, Rates { records_in: 6.0, bytes_in: 110.0, bytes_out: 10.0 });
+        assert_eq!(
+            history.points[0].1,
+            Rates::default(),
+            "records from before the first sample are no traffic"
+        );
+        history.add(
+            10,
+            10.0,
+            totals(&[("a", [150, 2000, 0]), ("new", [10, 100, 100])]),
+        );
+        assert_eq!(
+            history.topics["a"],
+            Rates {
+                records_in: 5.0,
+                bytes_in: 100.0,
+                bytes_out: 0.0
+            }
+        );
+        assert_eq!(
+            history.points[1].1,
+            Rates {
+                records_in: 6.0,
+                bytes_in: 110.0,
+                bytes_out: 10.0
+            }
+        );
         history.add(20, 10.0, totals(&[("a", [150, 2000, 0])]));
         assert!(history.topics.is_empty());
         assert_eq!(history.last_writes, BTreeMap::from([("a".to_owned(), 10)]));
@@ -201,6 +273,9 @@ mod tests {
     fn the_history_is_one_hour_long() {
         let mut history = History::default();
         (0..1000).for_each(|at| history.add(at, 10.0, BTreeMap::new()));
-        assert_eq!((history.points.len(), history.points[0].0), (SAMPLES, 1000 - 360));
+        assert_eq!(
+            (history.points.len(), history.points[0].0),
+            (SAMPLES, 1000 - 360)
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Appends the records of a request. All records are checked before the first one is written. Errors contain the index
-//! of the record.
+//! Appends the records of a request. All records are checked before the first one is written.
+//! Errors contain the index of the record.
 
 use super::codec::{Encode, Encoder};
 use super::content::{Headers, RequestContent};
@@ -14,24 +14,27 @@ use utoipa::ToSchema;
 
 /// Maximum size of a batch, below Kafka's default for `max.message.bytes`.
 const BATCH_BYTES: usize = 512 << 10;
-/// Maximum size of all values of a request. The defaults of a schema can make them much larger than the request.
+/// Maximum size of all values of a request. The defaults of a schema can make them much larger than
+/// the request.
 const VALUES_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Produce {
     records: Vec<NewRecord>,
-    /// With `json`, values that are JSON are checked against the newest schema of `<topic>-value` and stored in its
-    /// format. With `text`, the same applies to strings that contain JSON. Without this field or without a schema, JSON
-    /// is stored as text.
+    /// With `json`, values that are JSON are checked against the newest schema of `<topic>-value`
+    /// and stored in its format. With `text`, the same applies to strings that contain JSON.
+    /// Without this field or without a schema, JSON is stored as text.
     #[serde(default)]
     schema: Option<Encode>,
-    /// Appends the valid records and lists the others under `failed`, instead of rejecting the whole request.
+    /// Appends the valid records and lists the others under `failed`, instead of rejecting the
+    /// whole request.
     #[serde(default)]
     partial: bool,
 }
 
-/// A record. Keys, values and the values of headers are strings, `{"base64": "..."}` for bytes that are not text, null, or any other JSON.
+/// A record. Keys, values and the values of headers are strings, `{"base64": "..."}` for bytes that
+/// are not text, null, or any other JSON.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewRecord {
@@ -96,9 +99,18 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Result<
         None => None,
     };
     let mut outcome = Appended::default();
-    let batches = batches(log, &topic, encoder.as_ref(), &produce.records, &mut outcome.failed)?;
+    let batches = batches(
+        log,
+        &topic,
+        encoder.as_ref(),
+        &produce.records,
+        &mut outcome.failed,
+    )?;
     if let Some(first) = outcome.failed.first().filter(|_| !produce.partial) {
-        let message = format!("record {}: {}; no record was appended", first.record, first.message);
+        let message = format!(
+            "record {}: {}; no record was appended",
+            first.record, first.message
+        );
         return Err(Error::new(first.kind, message));
     }
     for (index, batch) in batches {
@@ -108,16 +120,20 @@ pub async fn append_all(log: &Records, name: &str, produce: &Produce) -> Result<
     outcome.failed.sort_by_key(|one| one.record);
     match outcome.failed.first().filter(|_| !produce.partial) {
         Some(first) => {
-            let (appended, all) = (outcome.appended, produce.records.len());
-            let message =
-                format!("record {}: {}; {appended} of {all} records were appended", first.record, first.message);
+            let appended = outcome.appended;
+            let all = produce.records.len();
+            let message = format!(
+                "record {}: {}; {appended} of {all} records were appended",
+                first.record, first.message
+            );
             Err(Error::new(first.kind, message))
         }
         None => Ok(outcome),
     }
 }
 
-/// Groups the records by partition into batches below the size limit, and adds invalid records to the failed ones.
+/// Groups the records by partition into batches below the size limit, and adds invalid records to
+/// the failed ones.
 fn batches(
     log: &Records,
     topic: &TopicView,
@@ -126,39 +142,64 @@ fn batches(
     failed: &mut Vec<FailedRecord>,
 ) -> Result<Vec<(i32, Batch)>, Error> {
     let now = log.runtime.clock.now().0;
-    // Like the sticky partitioner, all records of a request without key and partition go to one partition.
-    let sticky = i32::try_from(log.runtime.random.below(u64::try_from(topic.partitions).unwrap_or(1))).unwrap_or(0);
+    // Like the sticky partitioner, all records of a request without key and partition go to one
+    // partition.
+    let sticky = i32::try_from(
+        log.runtime
+            .random
+            .below(u64::try_from(topic.partitions).unwrap_or(1)),
+    )
+    .unwrap_or(0);
     let mut open: BTreeMap<i32, Batch> = BTreeMap::new();
-    let (mut full, mut bytes) = (Vec::new(), 0);
+    let mut full = Vec::new();
+    let mut bytes = 0;
     for (request_index, record) in records.iter().enumerate() {
         let (index, content) = match record.prepared(topic, sticky, encoder) {
             Ok(prepared) => prepared,
             Err(error) => {
-                failed.push(FailedRecord { record: request_index, kind: error.kind, message: error.message });
+                failed.push(FailedRecord {
+                    record: request_index,
+                    kind: error.kind,
+                    message: error.message,
+                });
                 continue;
             }
         };
         bytes += content.value.as_ref().map_or(0, Vec::len);
         if bytes > VALUES_BYTES_MAX {
-            let message =
-                format!("the encoded values have more than {VALUES_BYTES_MAX} bytes: send fewer records per request");
+            let message = format!(
+                "the encoded values have more than {VALUES_BYTES_MAX} bytes: send fewer records per request"
+            );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         let batch = open.entry(index).or_default();
-        let headers = content.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
-        batch.records.push(record.timestamp.unwrap_or(now), content.key.as_deref(), content.value.as_deref(), headers);
+        let headers = content
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref()));
+        batch.records.push(
+            record.timestamp.unwrap_or(now),
+            content.key.as_deref(),
+            content.value.as_deref(),
+            headers,
+        );
         batch.indexes.push(request_index);
         if batch.records.payload_bytes() >= BATCH_BYTES {
             full.push((index, std::mem::take(batch)));
         }
     }
-    full.extend(open.into_iter().filter(|(_, batch)| !batch.indexes.is_empty()));
+    full.extend(
+        open.into_iter()
+            .filter(|(_, batch)| !batch.indexes.is_empty()),
+    );
     Ok(full)
 }
 
-/// Returns a warning if retention can delete some of the records at once, as in a copy of an old topic.
+/// Returns a warning if retention can delete some of the records at once, as in a copy of an old
+/// topic.
 fn retention_warning(log: &Records, topic: &TopicView, records: &[NewRecord]) -> Option<String> {
-    let (name, retention_ms) = (&topic.name, log.topics.retention_ms(topic)?);
+    let name = &topic.name;
+    let retention_ms = log.topics.retention_ms(topic)?;
     let expired = 0..log.runtime.clock.now().0.saturating_sub(retention_ms);
     records.iter().filter_map(|record| record.timestamp).any(|time| expired.contains(&time)).then(|| {
         format!(
@@ -176,8 +217,15 @@ struct RecordBytes {
 
 impl NewRecord {
     /// Returns the record's partition and bytes.
-    fn prepared(&self, topic: &TopicView, sticky: i32, encoder: Option<&Encoder>) -> Result<(i32, RecordBytes), Error> {
-        let content = self.content(encoder).map_err(|reason| Error::new(ErrorKind::Invalid, reason))?;
+    fn prepared(
+        &self,
+        topic: &TopicView,
+        sticky: i32,
+        encoder: Option<&Encoder>,
+    ) -> Result<(i32, RecordBytes), Error> {
+        let content = self
+            .content(encoder)
+            .map_err(|reason| Error::new(ErrorKind::Invalid, reason))?;
         let index = match (self.partition, &content.key) {
             (Some(index), _) => index,
             (None, Some(key)) => millstream_task::partition_of(key, topic.partitions),
@@ -188,27 +236,37 @@ impl NewRecord {
     }
 
     fn content(&self, encoder: Option<&Encoder>) -> Result<RecordBytes, String> {
-        let parse =
-            |json: &Option<Box<RawValue>>| json.as_deref().map_or(Ok(RequestContent::Null), RequestContent::parse);
+        let parse = |json: &Option<Box<RawValue>>| {
+            json.as_deref()
+                .map_or(Ok(RequestContent::Null), RequestContent::parse)
+        };
         let value = parse(&self.value).map_err(|reason| format!("value: {reason}"))?;
         let value = match encoder {
             Some(encoder) => encoder.value(value)?,
             None => value,
         };
         let header = |(name, value): &(String, Box<RawValue>)| {
-            let value = RequestContent::parse(value).map_err(|reason| format!("header {name:?}: {reason}"))?;
+            let value = RequestContent::parse(value)
+                .map_err(|reason| format!("header {name:?}: {reason}"))?;
             Ok((name.clone(), value.into_bytes()))
         };
         Ok(RecordBytes {
-            key: parse(&self.key).map_err(|reason| format!("key: {reason}"))?.into_bytes(),
+            key: parse(&self.key)
+                .map_err(|reason| format!("key: {reason}"))?
+                .into_bytes(),
             value: value.into_bytes(),
-            headers: self.headers.0.iter().map(header).collect::<Result<_, String>>()?,
+            headers: self
+                .headers
+                .0
+                .iter()
+                .map(header)
+                .collect::<Result<_, String>>()?,
         })
     }
 }
 
-/// Appends a batch. If the topic rejects it, appends its records one by one to find the invalid one and keep the
-/// others.
+/// Appends a batch. If the topic rejects it, appends its records one by one to find the invalid one
+/// and keep the others.
 async fn append(
     log: &Records,
     topic: &TopicView,
@@ -219,14 +277,21 @@ async fn append(
     let to = partition(topic, index)?;
     let Batch { records, indexes } = batch;
     let batch_offset = log.topics.append(to, &records).await;
-    let is_refused = batch_offset.as_ref().is_err_and(|error| error.kind == ErrorKind::Invalid);
+    let is_refused = batch_offset
+        .as_ref()
+        .is_err_and(|error| error.kind == ErrorKind::Invalid);
     if !is_refused || indexes.len() == 1 {
         outcome.add(index, &indexes, batch_offset.map(|offset| offset.0));
         return Ok(());
     }
     for (at, request_index) in indexes.iter().enumerate() {
         let mut one = Columns::default();
-        one.push(records.timestamps[at], records.keys.get(at), records.values.get(at), records.headers.get(at));
+        one.push(
+            records.timestamps[at],
+            records.keys.get(at),
+            records.values.get(at),
+            records.headers.get(at),
+        );
         let appended = log.topics.append(to, &one).await;
         outcome.add(index, &[*request_index], appended.map(|offset| offset.0));
     }
@@ -239,15 +304,23 @@ impl Appended {
             Ok(offset) => {
                 self.appended += indexes.len();
                 match self.offsets.last_mut() {
-                    Some(last) if last.partition == partition && last.offset + last.records as i64 == offset => {
+                    Some(last)
+                        if last.partition == partition
+                            && last.offset + last.records as i64 == offset =>
+                    {
                         last.records += indexes.len();
                     }
-                    _ => self.offsets.push(OffsetRange { partition, offset, records: indexes.len() }),
+                    _ => self.offsets.push(OffsetRange {
+                        partition,
+                        offset,
+                        records: indexes.len(),
+                    }),
                 }
             }
             Err(mut error) => {
                 if let [_] = indexes {
-                    // The caller reports the record's index in the request, so its index in this single-record batch is removed from the message.
+                    // The caller reports the record's index in the request, so its index in this
+                    // single-record batch is removed from the message.
                     error.message = error.message.replace("record 0 of the batch", "the record");
                 }
                 let failed = |request_index: &usize| FailedRecord {

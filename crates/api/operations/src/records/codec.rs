@@ -40,15 +40,26 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new(topic: &str, decode: Decode, lookup: Arc<dyn SchemaLookup>) -> Self {
-        let latest = lookup.latest(&value_subject(topic)).filter(|found| found.schema_type == SchemaType::Avro);
-        let topic_schema = latest.and_then(|found| json_form(&Schema::of(&found, lookup.as_ref()).ok()?));
-        Self { decode, lookup, topic_schema, cache: HashMap::new() }
+        let latest = lookup
+            .latest(&value_subject(topic))
+            .filter(|found| found.schema_type == SchemaType::Avro);
+        let topic_schema =
+            latest.and_then(|found| json_form(&Schema::of(&found, lookup.as_ref()).ok()?));
+        Self {
+            decode,
+            lookup,
+            topic_schema,
+            cache: HashMap::new(),
+        }
     }
 
     /// Returns the key, value and headers of the record at `index` as a JSON object.
     pub fn record(&mut self, records: &Columns, index: usize) -> Value {
-        let headers: Vec<_> =
-            records.headers.get(index).map(|(name, value)| (name, ResponseContent::Exact(value))).collect();
+        let headers: Vec<_> = records
+            .headers
+            .get(index)
+            .map(|(name, value)| (name, ResponseContent::Exact(value)))
+            .collect();
         let key = self.key(records.keys.get(index));
         let value = self.value(records.values.get(index));
         json!({"key": key, "value": value, "headers": headers})
@@ -68,20 +79,33 @@ impl Decoder {
         stored: Option<&'a [u8]>,
         topic_schema: Option<Arc<JsonForm>>,
     ) -> ResponseContent<'a> {
-        let (Some(bytes), true) = (stored, self.decode != Decode::None) else { return ResponseContent::Exact(stored) };
+        let (Some(bytes), true) = (stored, self.decode != Decode::None) else {
+            return ResponseContent::Exact(stored);
+        };
         let framed = wire::split(bytes);
         let writer_schema = framed.id.and_then(|id| self.by_id(id));
         let decoded = writer_schema
             .and_then(|form| form.decode(framed.payload).ok())
-            .or_else(|| topic_schema.as_ref().and_then(|form| form.decode(bytes).ok()));
-        let text = match decoded.as_deref().map_or(std::str::from_utf8(bytes), std::str::from_utf8) {
+            .or_else(|| {
+                topic_schema
+                    .as_ref()
+                    .and_then(|form| form.decode(bytes).ok())
+            });
+        let text = match decoded
+            .as_deref()
+            .map_or(std::str::from_utf8(bytes), std::str::from_utf8)
+        {
             Ok(text) => text.to_owned(),
             Err(_) => return ResponseContent::Exact(stored),
         };
         if self.decode == Decode::Json && text.trim_start().starts_with(['{', '[']) {
-            let line = String::from_utf8(compact(&text)).ok().and_then(|line| RawValue::from_string(line).ok());
+            let line = String::from_utf8(compact(&text))
+                .ok()
+                .and_then(|line| RawValue::from_string(line).ok());
             // An object that a client would parse as base64 bytes is returned as a string.
-            if let Some(json) = line.filter(|json| matches!(RequestContent::parse(json), Ok(RequestContent::Json(_)))) {
+            if let Some(json) = line
+                .filter(|json| matches!(RequestContent::parse(json), Ok(RequestContent::Json(_))))
+            {
                 return ResponseContent::Json(json);
             }
         }
@@ -93,7 +117,10 @@ impl Decoder {
             self.cache.clear();
         }
         let lookup = self.lookup.as_ref();
-        self.cache.entry(id).or_insert_with(|| json_form(&Schema::of(&lookup.by_id(id)?, lookup).ok()?)).clone()
+        self.cache
+            .entry(id)
+            .or_insert_with(|| json_form(&Schema::of(&lookup.by_id(id)?, lookup).ok()?))
+            .clone()
     }
 }
 
@@ -125,19 +152,35 @@ impl Encoder {
     ///
     /// # Errors
     /// The registered schema is not usable.
-    pub fn new(topic: &str, encode: Encode, lookup: Arc<dyn SchemaLookup>) -> Result<Option<Self>, Error> {
+    pub fn new(
+        topic: &str,
+        encode: Encode,
+        lookup: Arc<dyn SchemaLookup>,
+    ) -> Result<Option<Self>, Error> {
         let subject = value_subject(topic);
-        let Some(latest) = lookup.latest(&subject) else { return Ok(None) };
-        let form = Schema::of(&latest, lookup.as_ref()).and_then(JsonForm::new).map_err(|error| {
-            Error::new(ErrorKind::Invalid, format!("the schema registered under {subject:?} can't be used: {error}"))
-        })?;
+        let Some(latest) = lookup.latest(&subject) else {
+            return Ok(None);
+        };
+        let form = Schema::of(&latest, lookup.as_ref())
+            .and_then(JsonForm::new)
+            .map_err(|error| {
+                Error::new(
+                    ErrorKind::Invalid,
+                    format!("the schema registered under {subject:?} can't be used: {error}"),
+                )
+            })?;
         let prefix = match latest.schema_type {
             SchemaType::Avro => wire::prefix(latest.id).to_vec(),
-            // Every consumer can read JSON without a prefix, but only consumers with a registry client can read it with
-            // one.
+            // Every consumer can read JSON without a prefix, but only consumers with a registry
+            // client can read it with one.
             SchemaType::Json | SchemaType::Protobuf => Vec::new(),
         };
-        Ok(Some(Self { encode, form, prefix, lookup }))
+        Ok(Some(Self {
+            encode,
+            form,
+            prefix,
+            lookup,
+        }))
     }
 
     /// Returns the value to store.
@@ -147,15 +190,23 @@ impl Encoder {
     pub fn value(&self, content: RequestContent) -> Result<RequestContent, String> {
         let json = match content {
             RequestContent::Json(json) => json,
-            RequestContent::Text(text) if self.encode == Encode::Text && !self.is_encoded(&text) => text,
+            RequestContent::Text(text)
+                if self.encode == Encode::Text && !self.is_encoded(&text) =>
+            {
+                text
+            }
             other => return Ok(other),
         };
         let encoded = self.form.encode(&json).map_err(|error| error.to_string())?;
-        Ok(RequestContent::Bytes([&self.prefix, encoded.as_ref()].concat()))
+        Ok(RequestContent::Bytes(
+            [&self.prefix, encoded.as_ref()].concat(),
+        ))
     }
 
     /// Returns whether a value already starts with the id of a known schema.
     fn is_encoded(&self, value: &[u8]) -> bool {
-        wire::split(value).id.is_some_and(|id| self.lookup.by_id(id).is_some())
+        wire::split(value)
+            .id
+            .is_some_and(|id| self.lookup.by_id(id).is_some())
     }
 }

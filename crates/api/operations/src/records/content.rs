@@ -1,5 +1,5 @@
-//! JSON form of keys, values and headers, without loss: text is a string, other bytes are `{"base64": "..."}`, null is
-//! null.
+//! JSON form of keys, values and headers, without loss: text is a string, other bytes are
+//! `{"base64": "..."}`, null is null.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -70,7 +70,9 @@ impl RequestContent {
             Some(b'{') => match serde_json::from_str::<Base64Object>(text) {
                 Ok(Base64Object { base64 }) => {
                     let bytes = STANDARD.decode(&base64);
-                    bytes.map(Self::Bytes).map_err(|error| format!("{base64:?} is not base64: {error}"))
+                    bytes
+                        .map(Self::Bytes)
+                        .map_err(|error| format!("{base64:?} is not base64: {error}"))
                 }
                 Err(_) => Ok(Self::Json(compact(text))),
             },
@@ -130,7 +132,8 @@ impl<'de> Deserialize<'de> for Headers {
 
 /// Removes the white space between the tokens of valid JSON, so that it fits on one line.
 pub fn compact(json: &str) -> Vec<u8> {
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     let keep = |byte: &u8| {
         let is_space = matches!(byte, b' ' | b'\t' | b'\n' | b'\r') && !in_string;
         in_string ^= *byte == b'"' && !escaped;
@@ -152,13 +155,23 @@ mod tests {
     #[test]
     fn every_form_is_parsed() {
         assert_eq!(parse("null"), Ok(RequestContent::Null));
-        assert_eq!(parse(r#""a\n\"b""#), Ok(RequestContent::Text(b"a\n\"b".to_vec())));
-        assert_eq!(parse(r#"{"base64":"/wA="}"#), Ok(RequestContent::Bytes(vec![255, 0])));
+        assert_eq!(
+            parse(r#""a\n\"b""#),
+            Ok(RequestContent::Text(b"a\n\"b".to_vec()))
+        );
+        assert_eq!(
+            parse(r#"{"base64":"/wA="}"#),
+            Ok(RequestContent::Bytes(vec![255, 0]))
+        );
         assert_eq!(
             parse(r#"{"base64":"/wA=","b":1}"#),
             Ok(RequestContent::Json(br#"{"base64":"/wA=","b":1}"#.to_vec()))
         );
-        assert!(parse(r#"{"base64":"no!"}"#).expect_err("not base64").contains("not base64"));
+        assert!(
+            parse(r#"{"base64":"no!"}"#)
+                .expect_err("not base64")
+                .contains("not base64")
+        );
     }
 
     #[test]
@@ -166,7 +179,9 @@ mod tests {
         let json = "{ \"z\" : 12345678901234567890123 ,\n \"a\\\" \" : [ 1.10, \" \\\\\" ] }";
         assert_eq!(
             parse(json),
-            Ok(RequestContent::Json(br#"{"z":12345678901234567890123,"a\" ":[1.10," \\"]}"#.to_vec()))
+            Ok(RequestContent::Json(
+                br#"{"z":12345678901234567890123,"a\" ":[1.10," \\"]}"#.to_vec()
+            ))
         );
     }
 

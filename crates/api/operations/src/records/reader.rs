@@ -31,8 +31,19 @@ pub struct Cursor {
 
 impl Cursor {
     pub fn new(partition: TopicPartition, next: Offset, end: Offset) -> Self {
-        let chunk = Chunk { records: Arc::default(), selected: Vec::new(), next, quarantined: 0 };
-        Self { partition, next, end, chunk, returned: 0 }
+        let chunk = Chunk {
+            records: Arc::default(),
+            selected: Vec::new(),
+            next,
+            quarantined: 0,
+        };
+        Self {
+            partition,
+            next,
+            end,
+            chunk,
+            returned: 0,
+        }
     }
 
     /// Returns the timestamp of the next record, if it was read.
@@ -57,7 +68,8 @@ pub struct Reader {
     pub(super) discovery: Option<Arc<dyn Clock>>,
     /// Number of records that do not match the schema and were not reported yet.
     pub(super) quarantined: usize,
-    /// Set if the reader counts records that do not match the schema. For a tail read, `tail::starts` has already counted them.
+    /// Set if the reader counts records that do not match the schema. For a tail read,
+    /// `tail::starts` has already counted them.
     pub(super) counts_quarantined: bool,
 }
 
@@ -86,7 +98,8 @@ impl Reader {
             if !lines.is_empty() {
                 return Ok(Some(lines.into()));
             }
-            let is_done = self.remaining == 0 || self.cursors.iter().all(|cursor| cursor.next >= cursor.end);
+            let is_done =
+                self.remaining == 0 || self.cursors.iter().all(|cursor| cursor.next >= cursor.end);
             if !is_done {
                 continue;
             }
@@ -104,22 +117,34 @@ impl Reader {
     async fn fill(&mut self) -> Result<(), Error> {
         for cursor in &mut self.cursors {
             while self.remaining > 0 && cursor.time().is_none() && cursor.next < cursor.end {
-                cursor.chunk = self.source.read(cursor.partition, cursor.next, cursor.end).await?;
+                cursor.chunk = self
+                    .source
+                    .read(cursor.partition, cursor.next, cursor.end)
+                    .await?;
                 cursor.next = cursor.chunk.next;
                 cursor.returned = 0;
-                self.quarantined += if self.counts_quarantined { cursor.chunk.quarantined } else { 0 };
+                self.quarantined += if self.counts_quarantined {
+                    cursor.chunk.quarantined
+                } else {
+                    0
+                };
             }
         }
         Ok(())
     }
 
-    /// Merges the records that were read, oldest first, until a partition needs another read. The order within a
-    /// partition does not change.
+    /// Merges the records that were read, oldest first, until a partition needs another read. The
+    /// order within a partition does not change.
     fn merge(&mut self) -> Vec<u8> {
         let mut lines = Vec::new();
         while self.remaining > 0 && lines.len() < CHUNK_BYTES {
-            let heads = self.cursors.iter_mut().filter_map(|cursor| Some((cursor.time()?, cursor)));
-            let Some((_, cursor)) = heads.min_by_key(|(time, _)| *time) else { break };
+            let heads = self
+                .cursors
+                .iter_mut()
+                .filter_map(|cursor| Some((cursor.time()?, cursor)));
+            let Some((_, cursor)) = heads.min_by_key(|(time, _)| *time) else {
+                break;
+            };
             write_line(cursor, &mut self.decoder, &mut lines);
             cursor.returned += 1;
             self.remaining -= 1;
@@ -131,8 +156,13 @@ impl Reader {
     }
 
     fn quarantine_notice(&mut self) -> Bytes {
-        let (count, name) = (std::mem::take(&mut self.quarantined), &self.source.name);
-        let records = if count == 1 { "1 record does".to_owned() } else { format!("{count} records do") };
+        let count = std::mem::take(&mut self.quarantined);
+        let name = &self.source.name;
+        let records = if count == 1 {
+            "1 record does".to_owned()
+        } else {
+            format!("{count} records do")
+        };
         let message = format!(
             "{records} not fit the schema of {name:?}, so the condition skips them: see \"{name}$quarantine\" with \
              millstream sql"
@@ -143,23 +173,35 @@ impl Reader {
     /// Waits until a partition has new records, or the topic has new partitions.
     async fn wait(&mut self) -> Result<(), Error> {
         let topics = self.source.topics.clone();
-        let waits = self.cursors.iter().map(|cursor| topics.readable(cursor.partition, cursor.next));
+        let waits = self
+            .cursors
+            .iter()
+            .map(|cursor| topics.readable(cursor.partition, cursor.next));
         let mut readable = futures::future::select_all(waits);
         let known = self.cursors.len();
         let added = loop {
-            let Some(clock) = &self.discovery else { break readable.await.0.map(|()| Vec::new())? };
+            let Some(clock) = &self.discovery else {
+                break readable.await.0.map(|()| Vec::new())?;
+            };
             let is_readable = tokio::select! {
                 (outcome, _, _) = &mut readable => outcome.map(|()| true)?,
                 () = clock.sleep(DISCOVERY_INTERVAL) => false,
             };
             let topic = topics.topic(&self.source.name);
-            let added: Vec<TopicPartition> =
-                topic.iter().flat_map(|topic| topic.topic_partitions()).skip(known).collect();
+            let added: Vec<TopicPartition> = topic
+                .iter()
+                .flat_map(|topic| topic.topic_partitions())
+                .skip(known)
+                .collect();
             if is_readable || !added.is_empty() {
                 break added;
             }
         };
-        self.cursors.extend(added.into_iter().map(|partition| Cursor::new(partition, Offset(0), Offset(0))));
+        self.cursors.extend(
+            added
+                .into_iter()
+                .map(|partition| Cursor::new(partition, Offset(0), Offset(0))),
+        );
         for cursor in &mut self.cursors {
             cursor.end = topics.bounds(cursor.partition).await?.high_watermark;
         }
@@ -168,7 +210,14 @@ impl Reader {
 }
 
 fn write_line(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
-    let Some(index) = cursor.chunk.selected.get(cursor.returned).map(|index| *index as usize) else { return };
+    let Some(index) = cursor
+        .chunk
+        .selected
+        .get(cursor.returned)
+        .map(|index| *index as usize)
+    else {
+        return;
+    };
     let records = &cursor.chunk.records;
     let line = Line {
         partition: cursor.partition.partition.0,
@@ -176,7 +225,11 @@ fn write_line(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
         timestamp: records.timestamps[index],
         key: decoder.key(records.keys.get(index)),
         value: decoder.value(records.values.get(index)),
-        headers: records.headers.get(index).map(|(name, value)| (name, ResponseContent::Exact(value))).collect(),
+        headers: records
+            .headers
+            .get(index)
+            .map(|(name, value)| (name, ResponseContent::Exact(value)))
+            .collect(),
     };
     // Serializing these types to memory does not fail.
     let _ = serde_json::to_writer(&mut *lines, &line);

@@ -16,11 +16,20 @@ use std::time::Duration;
 const READ_BYTES: usize = 1 << 20;
 
 async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
-    let source = Source { topics: topics.clone(), name: "t".into(), selection, read_bytes: READ_BYTES };
+    let source = Source {
+        topics: topics.clone(),
+        name: "t".into(),
+        selection,
+        read_bytes: READ_BYTES,
+    };
     let mut cursors = Vec::new();
     for partition in topics.topic("t").unwrap().topic_partitions() {
         let bounds = topics.bounds(partition).await.unwrap();
-        cursors.push(Cursor::new(partition, bounds.log_start, bounds.high_watermark));
+        cursors.push(Cursor::new(
+            partition,
+            bounds.log_start,
+            bounds.high_watermark,
+        ));
     }
     let decoder = Decoder::new("t", Decode::None, Arc::new(MemorySchemas::new()));
     Reader {
@@ -39,16 +48,22 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
 async fn lines(mut reader: Reader) -> Vec<Value> {
     let mut found = Vec::new();
     while let Some(lines) = reader.next().await.unwrap() {
-        let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        let lines = lines
+            .split(|byte| *byte == b'\n')
+            .filter(|line| !line.is_empty());
         found.extend(lines.map(|line| serde_json::from_slice::<Value>(line).unwrap()));
     }
     found
 }
 
-/// Creates a topic whose partitions have records with these timestamps. The value of each record is its timestamp.
+/// Creates a topic whose partitions have records with these timestamps. The value of each record is
+/// its timestamp.
 async fn topic(times: &[&[i64]]) -> Arc<MemoryTopics> {
     let topics = Arc::new(MemoryTopics::new());
-    let topic = topics.create("t", i32::try_from(times.len()).unwrap(), &BTreeMap::new()).await.unwrap();
+    let topic = topics
+        .create("t", i32::try_from(times.len()).unwrap(), &BTreeMap::new())
+        .await
+        .unwrap();
     for (partition, times) in topic.topic_partitions().zip(times) {
         for time in *times {
             let mut records = Columns::default();
@@ -61,14 +76,25 @@ async fn topic(times: &[&[i64]]) -> Arc<MemoryTopics> {
 }
 
 fn times(lines: &[Value]) -> Vec<i64> {
-    lines.iter().map(|line| line["timestamp"].as_i64().unwrap()).collect()
+    lines
+        .iter()
+        .map(|line| line["timestamp"].as_i64().unwrap())
+        .collect()
 }
 
 #[tokio::test]
 async fn partitions_are_merged_by_time() {
     let topics = topic(&[&[1, 4, 9], &[2, 3, 10, 11], &[], &[5]]).await;
-    assert_eq!(times(&lines(reader(&topics, Selection::default()).await).await), [1, 2, 3, 4, 5, 9, 10, 11]);
-    let odd = Selection { key: Some(b"odd".to_vec()), since: Some(3), until: Some(11), ..Selection::default() };
+    assert_eq!(
+        times(&lines(reader(&topics, Selection::default()).await).await),
+        [1, 2, 3, 4, 5, 9, 10, 11]
+    );
+    let odd = Selection {
+        key: Some(b"odd".to_vec()),
+        since: Some(3),
+        until: Some(11),
+        ..Selection::default()
+    };
     assert_eq!(times(&lines(reader(&topics, odd).await).await), [3, 5, 9]);
 }
 
@@ -82,9 +108,16 @@ async fn last_records_span_all_partitions() {
         (3, Some("even"), &[2, 4, 10]),
         (0, None, &[]),
     ] {
-        let selection = Selection { key: key.map(|key: &str| key.as_bytes().to_vec()), ..Selection::default() };
+        let selection = Selection {
+            key: key.map(|key: &str| key.as_bytes().to_vec()),
+            ..Selection::default()
+        };
         let mut reader = reader(&topics, selection).await;
-        let ranges: Vec<_> = reader.cursors.iter().map(|one| (one.partition, one.next, one.end)).collect();
+        let ranges: Vec<_> = reader
+            .cursors
+            .iter()
+            .map(|one| (one.partition, one.next, one.end))
+            .collect();
         let (starts, _) = tail::starts(&reader.source, &ranges, count).await.unwrap();
         reader.cursors = ranges
             .iter()
@@ -101,7 +134,8 @@ async fn reader_continues_after_a_lone_transaction_marker() {
     let topic = topics.create("t", 1, &BTreeMap::new()).await.unwrap();
     let partition = topic.topic_partitions().next().unwrap();
     let producer = topics.producer("p", Duration::from_secs(1)).await.unwrap();
-    // This value fills a whole read, so it is never fetched together with the transaction marker before it.
+    // This value fills a whole read, so it is never fetched together with the transaction marker
+    // before it.
     let large = "x".repeat(READ_BYTES);
     for value in ["small", &large, "last"] {
         let mut records = Columns::default();
@@ -110,7 +144,10 @@ async fn reader_continues_after_a_lone_transaction_marker() {
         producer.commit("g", &[]).await.unwrap();
     }
     let found = lines(reader(&topics, Selection::default()).await).await;
-    let offsets: Vec<i64> = found.iter().map(|line| line["offset"].as_i64().unwrap()).collect();
+    let offsets: Vec<i64> = found
+        .iter()
+        .map(|line| line["offset"].as_i64().unwrap())
+        .collect();
     assert_eq!(offsets, [0, 2, 4]);
 }
 
@@ -118,11 +155,27 @@ async fn reader_continues_after_a_lone_transaction_marker() {
 async fn following_reader_discovers_new_partitions() {
     let topics = topic(&[&[]]).await;
     let discovery = Some(millstream_runtime::Runtime::real().clock);
-    let reader = Reader { follow: true, discovery, remaining: 1, ..reader(&topics, Selection::default()).await };
+    let reader = Reader {
+        follow: true,
+        discovery,
+        remaining: 1,
+        ..reader(&topics, Selection::default()).await
+    };
     topics.grow("t", 2);
     let mut records = Columns::default();
     records.push(7, None, None, []);
-    topics.append(topics.topic("t").unwrap().topic_partitions().last().unwrap(), &records).await.unwrap();
+    topics
+        .append(
+            topics
+                .topic("t")
+                .unwrap()
+                .topic_partitions()
+                .last()
+                .unwrap(),
+            &records,
+        )
+        .await
+        .unwrap();
     let read = tokio::time::timeout(Duration::from_secs(60), lines(reader)).await;
     assert_eq!(times(&read.unwrap()), [7]);
 }

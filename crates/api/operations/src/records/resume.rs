@@ -12,10 +12,12 @@ type Offsets = BTreeMap<i32, i64>;
 /// Position of a reader. The response begins with it if the request sets `show_start`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadPosition {
-    /// A topic that is deleted and created again gets another id, and its offsets name other records.
+    /// A topic that is deleted and created again gets another id, and its offsets name other
+    /// records.
     pub topic_id: String,
     offsets: Offsets,
-    /// The request's `since` as a date and time, because an age would mean another time in the next request.
+    /// The request's `since` as a date and time, because an age would mean another time in the next
+    /// request.
     since: Option<String>,
 }
 
@@ -28,7 +30,9 @@ impl ReadPosition {
         let since = since.and_then(|time| DateTime::from_timestamp_millis(time.0));
         Self {
             topic_id: topic.to_string(),
-            offsets: starts.map(|(partition, start)| (partition.partition.0, start.0)).collect(),
+            offsets: starts
+                .map(|(partition, start)| (partition.partition.0, start.0))
+                .collect(),
             since: since.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true)),
         }
     }
@@ -40,8 +44,13 @@ impl ReadPosition {
 
     /// Makes `query` begin at this position.
     pub fn resume(&self, query: &mut super::Consume) {
-        let offsets: Vec<_> = self.offsets.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
-        (query.from, query.since, query.offsets) = (None, self.since.clone(), Some(offsets.join(",")));
+        let offsets: Vec<_> = self
+            .offsets
+            .iter()
+            .map(|(partition, offset)| format!("{partition}:{offset}"))
+            .collect();
+        (query.from, query.since, query.offsets) =
+            (None, self.since.clone(), Some(offsets.join(",")));
     }
 }
 
@@ -49,7 +58,10 @@ impl ReadPosition {
 pub(super) fn parse_offsets(list: &str) -> Result<Offsets, Error> {
     let one = |item: &str| {
         let (partition, offset) = item.split_once(':')?;
-        Some((partition.trim().parse().ok()?, offset.trim().parse().ok().filter(|offset| *offset >= 0)?))
+        Some((
+            partition.trim().parse().ok()?,
+            offset.trim().parse().ok().filter(|offset| *offset >= 0)?,
+        ))
     };
     list.split(',').map(one).collect::<Option<_>>().ok_or_else(|| {
         let message =

@@ -6,7 +6,8 @@ use millstream_task::{Error, Topics};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
 use std::sync::Arc;
 
-/// Size of decoded records after which a piece ends. Compressed batches can grow by a factor of thousands.
+/// Size of decoded records after which a piece ends. Compressed batches can grow by a factor of
+/// thousands.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 
 /// Conditions that a record must meet.
@@ -38,7 +39,8 @@ pub struct Chunk {
     pub selected: Vec<u32>,
     /// Offset of the next read.
     pub next: Offset,
-    /// Number of records that do not match the topic's schema, so that no condition is true for them.
+    /// Number of records that do not match the topic's schema, so that no condition is true for
+    /// them.
     pub quarantined: usize,
 }
 
@@ -47,14 +49,28 @@ impl Source {
     ///
     /// # Errors
     /// Errors of the log and of the condition. An error for a damaged batch contains its offset.
-    pub async fn read(&self, partition: TopicPartition, from: Offset, end: Offset) -> Result<Chunk, Error> {
-        let empty = |next| Chunk { records: Arc::default(), selected: Vec::new(), next, quarantined: 0 };
+    pub async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        end: Offset,
+    ) -> Result<Chunk, Error> {
+        let empty = |next| Chunk {
+            records: Arc::default(),
+            selected: Vec::new(),
+            next,
+            quarantined: 0,
+        };
         let fetched = match self.topics.read(partition, from, self.read_bytes).await {
             Ok(fetched) => fetched,
             Err(error) if error.kind == ErrorKind::Invalid => {
                 // Retention may have deleted the next records.
                 let start = self.topics.bounds(partition).await?.log_start;
-                return if start > from { Ok(empty(start)) } else { Err(error) };
+                return if start > from {
+                    Ok(empty(start))
+                } else {
+                    Err(error)
+                };
             }
             Err(error) => return Err(with_skip_advice(error, partition)),
         };
@@ -68,7 +84,9 @@ impl Source {
                 if !batch.is_control() {
                     let at = batch.base_offset();
                     let damaged = |error| self.damaged(partition, at, &error);
-                    records.append_batch(batch, from, &Limits::default()).map_err(damaged)?;
+                    records
+                        .append_batch(batch, from, &Limits::default())
+                        .map_err(damaged)?;
                 }
                 if records.payload_bytes() >= DECODED_BYTES_MAX {
                     break 'read;
@@ -80,24 +98,37 @@ impl Source {
             return Ok(empty(end));
         }
         let (records, selected, quarantined) = self.select(partition, records, end).await?;
-        Ok(Chunk { records, selected, next: next.min(end), quarantined })
+        Ok(Chunk {
+            records,
+            selected,
+            next: next.min(end),
+            quarantined,
+        })
     }
 
-    /// Returns the records, the indexes of the selected ones, and the number of records that do not match the schema.
+    /// Returns the records, the indexes of the selected ones, and the number of records that do not
+    /// match the schema.
     async fn select(
         &self,
         partition: TopicPartition,
         records: Columns,
         end: Offset,
     ) -> Result<(Arc<Columns>, Vec<u32>, usize), Error> {
-        let Selection { key, since, until, condition } = &self.selection;
+        let Selection {
+            key,
+            since,
+            until,
+            condition,
+        } = &self.selection;
         let is_selected = |index: &u32| {
             let at = *index as usize;
             let time = records.timestamps[at];
             records.offsets[at] < end.0
                 && since.is_none_or(|since| time >= since)
                 && until.is_none_or(|until| time < until)
-                && key.as_deref().is_none_or(|key| records.keys.get(at) == Some(key))
+                && key
+                    .as_deref()
+                    .is_none_or(|key| records.keys.get(at) == Some(key))
         };
         let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
         let selected: Vec<u32> = (0..count).filter(is_selected).collect();
@@ -105,14 +136,24 @@ impl Source {
             return Ok((Arc::new(records), selected, 0));
         };
         let mut narrowed = Columns::default();
-        selected.iter().for_each(|index| narrowed.push_from(&records, *index as usize));
+        selected
+            .iter()
+            .for_each(|index| narrowed.push_from(&records, *index as usize));
         let narrowed = Arc::new(narrowed);
-        let matches = condition.matches(partition.partition.0, narrowed.clone()).await?;
+        let matches = condition
+            .matches(partition.partition.0, narrowed.clone())
+            .await?;
         Ok((narrowed, matches.rows, matches.quarantined))
     }
 
-    fn damaged(&self, partition: TopicPartition, at: Offset, error: &millstream_record::Error) -> Error {
-        let (name, partition) = (&self.name, partition.partition);
+    fn damaged(
+        &self,
+        partition: TopicPartition,
+        at: Offset,
+        error: &millstream_record::Error,
+    ) -> Error {
+        let name = &self.name;
+        let partition = partition.partition;
         let message = format!(
             "the batch at offset {at} of partition {partition} of {name:?} can't be read: {error}; start after it with --from"
         );
@@ -122,8 +163,13 @@ impl Source {
 
 /// Extends the error message with the option that skips the damaged records.
 fn with_skip_advice(error: Error, partition: TopicPartition) -> Error {
-    let Some(offsets) = &error.damaged else { return error };
+    let Some(offsets) = &error.damaged else {
+        return error;
+    };
     let index = partition.partition;
-    let message = format!("{}; to continue after them: --partition {index} --from {}", error.message, offsets.end);
+    let message = format!(
+        "{}; to continue after them: --partition {index} --from {}",
+        error.message, offsets.end
+    );
     Error { message, ..error }
 }

@@ -1,5 +1,5 @@
-//! Finds the start offsets of the last records of a topic, over all partitions by time. Reads backwards in growing
-//! steps, so that a long log is not read completely.
+//! Finds the start offsets of the last records of a topic, over all partitions by time. Reads
+//! backwards in growing steps, so that a long log is not read completely.
 
 use super::select::Source;
 use millstream_task::Error;
@@ -22,8 +22,9 @@ struct BackwardCursor {
     first: Offset,
 }
 
-/// Returns the offset in each partition from which the last `count` selected records start, and the number of records that were read and do
-/// not match the topic's schema. Returns `None` if nothing had to be read.
+/// Returns the offset in each partition from which the last `count` selected records start, and the
+/// number of records that were read and do not match the topic's schema. Returns `None` if nothing
+/// had to be read.
 ///
 /// # Errors
 /// As [`Source::read`].
@@ -32,7 +33,10 @@ pub async fn starts(
     ranges: &[(TopicPartition, Offset, Offset)],
     count: u64,
 ) -> Result<(Vec<Offset>, Option<usize>), Error> {
-    let total: i64 = ranges.iter().map(|(_, start, end)| end.0.saturating_sub(start.0)).sum();
+    let total: i64 = ranges
+        .iter()
+        .map(|(_, start, end)| end.0.saturating_sub(start.0))
+        .sum();
     if i64::try_from(count).is_ok_and(|count| count >= total) {
         return Ok((ranges.iter().map(|(_, start, _)| *start).collect(), None));
     }
@@ -53,25 +57,35 @@ pub async fn starts(
                 quarantined += one.step_back(source).await?;
             }
         }
-        let newest =
-            partitions.iter_mut().filter_map(|one| Some((one.found.back()?.0, one))).max_by_key(|(time, _)| *time);
+        let newest = partitions
+            .iter_mut()
+            .filter_map(|one| Some((one.found.back()?.0, one)))
+            .max_by_key(|(time, _)| *time);
         let Some((_, one)) = newest else { break };
         if let Some((_, offset)) = one.found.pop_back() {
             one.first = offset;
         }
     }
-    Ok((partitions.iter().map(|one| one.first).collect(), Some(quarantined)))
+    Ok((
+        partitions.iter().map(|one| one.first).collect(),
+        Some(quarantined),
+    ))
 }
 
 impl BackwardCursor {
     async fn step_back(&mut self, source: &Source) -> Result<usize, Error> {
-        let from = self.start.max(Offset(self.unread_end.0.saturating_sub(self.step)));
-        let (mut next, mut quarantined) = (from, 0);
+        let from = self
+            .start
+            .max(Offset(self.unread_end.0.saturating_sub(self.step)));
+        let mut next = from;
+        let mut quarantined = 0;
         while next < self.unread_end {
             let chunk = source.read(self.partition, next, self.unread_end).await?;
             let records = &chunk.records;
             let indexes = chunk.selected.iter().map(|index| *index as usize);
-            self.found.extend(indexes.map(|index| (records.timestamps[index], Offset(records.offsets[index]))));
+            self.found.extend(
+                indexes.map(|index| (records.timestamps[index], Offset(records.offsets[index]))),
+            );
             quarantined += chunk.quarantined;
             next = chunk.next;
         }

@@ -1,11 +1,11 @@
-//! Parses times as users write them: an age such as `1h`, a date such as `2026-01-31T12:00:00Z`, or a number since the
-//! epoch.
+//! Parses times as users write them: an age such as `1h`, a date such as `2026-01-31T12:00:00Z`, or
+//! a number since the epoch.
 
 use millstream_task::Error;
 use millstream_types::{ErrorKind, TimestampMs};
 
-/// Numbers at or above this value are milliseconds since the epoch (from 1973), smaller ones are seconds (up to the
-/// year 5138).
+/// Numbers at or above this value are milliseconds since the epoch (from 1973), smaller ones are
+/// seconds (up to the year 5138).
 const MILLIS_MIN: i64 = 100_000_000_000;
 /// Smaller numbers are rejected, because they are probably ages without a unit.
 const SECONDS_MIN: i64 = 100_000_000;
@@ -19,7 +19,9 @@ pub fn parse(text: &str, now: TimestampMs) -> Result<TimestampMs, Error> {
     if trimmed == "now" {
         return Ok(now);
     }
-    let found = parse_epoch(trimmed).or_else(|| parse_age(trimmed, now)).or_else(|| parse_date_time(trimmed));
+    let found = parse_epoch(trimmed)
+        .or_else(|| parse_age(trimmed, now))
+        .or_else(|| parse_date_time(trimmed));
     found.map(TimestampMs).ok_or_else(|| {
         let message = format!(
             "{text:?} is not a time: expected an age (90s, 10m, 1h30m, 2d), a date or time such as 2026-01-31 or \
@@ -48,7 +50,9 @@ fn parse_age(text: &str, now: TimestampMs) -> Option<i64> {
         let digits = rest.find(|character: char| !character.is_ascii_digit())?;
         let number: i64 = rest[..digits].parse().ok()?;
         let unit = &rest[digits..];
-        let letters = unit.find(|character: char| character.is_ascii_digit()).unwrap_or(unit.len());
+        let letters = unit
+            .find(|character: char| character.is_ascii_digit())
+            .unwrap_or(unit.len());
         let millis = match &unit[..letters] {
             "ms" => 1,
             "s" => 1_000,
@@ -69,9 +73,20 @@ fn parse_date_time(text: &str) -> Option<i64> {
     if let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) {
         return Some(time.timestamp_millis());
     }
-    let formats = ["%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M"];
-    let time = formats.iter().find_map(|format| chrono::NaiveDateTime::parse_from_str(text, format).ok());
-    let midnight = || chrono::NaiveDate::parse_from_str(text, "%Y-%m-%d").ok()?.and_hms_opt(0, 0, 0);
+    let formats = [
+        "%Y-%m-%dT%H:%M:%S%.f",
+        "%Y-%m-%d %H:%M:%S%.f",
+        "%Y-%m-%dT%H:%M",
+        "%Y-%m-%d %H:%M",
+    ];
+    let time = formats
+        .iter()
+        .find_map(|format| chrono::NaiveDateTime::parse_from_str(text, format).ok());
+    let midnight = || {
+        chrono::NaiveDate::parse_from_str(text, "%Y-%m-%d")
+            .ok()?
+            .and_hms_opt(0, 0, 0)
+    };
     Some(time.or_else(midnight)?.and_utc().timestamp_millis())
 }
 
@@ -96,8 +111,23 @@ mod tests {
         ] {
             assert_eq!(parse(text, now), Ok(TimestampMs(expected)), "{text}");
         }
-        for text in ["", "-", "10", "yesterday", "1x", "h", "99999999999999999999d", "2026-13-01"] {
-            assert!(parse(text, now).expect_err(text).message.contains("is not a time"), "{text}");
+        for text in [
+            "",
+            "-",
+            "10",
+            "yesterday",
+            "1x",
+            "h",
+            "99999999999999999999d",
+            "2026-13-01",
+        ] {
+            assert!(
+                parse(text, now)
+                    .expect_err(text)
+                    .message
+                    .contains("is not a time"),
+                "{text}"
+            );
         }
     }
 }

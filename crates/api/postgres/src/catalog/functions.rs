@@ -1,4 +1,5 @@
-//! PostgreSQL's functions about the session and the catalog. They work row by row on text, which suffices for a catalog.
+//! PostgreSQL's functions about the session and the catalog. They work row by row on text, which
+//! suffices for a catalog.
 
 use super::snapshot::{PUBLIC, Snapshot, namespace};
 use super::tables;
@@ -11,9 +12,12 @@ use datafusion::catalog::{TableFunctionArgs, TableFunctionImpl, TableProvider};
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility, lit,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
+    Volatility, lit,
 };
-use datafusion::sql::sqlparser::keywords::{ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS};
+use datafusion::sql::sqlparser::keywords::{
+    ALL_KEYWORDS, ALL_KEYWORDS_INDEX, RESERVED_FOR_COLUMN_ALIAS,
+};
 use datafusion_pg_catalog::pg_catalog::{array_bounds_udf, quote_ident_udf};
 use pgwire::api::Type;
 use std::collections::BTreeSet;
@@ -32,21 +36,34 @@ pub(super) fn reads_relations(name: &str) -> bool {
 }
 
 /// Registers the functions in `names` that this module implements.
-pub(super) fn register(state: &mut SessionState, names: &BTreeSet<String>, snapshot: &Arc<Snapshot>) -> Result<()> {
+pub(super) fn register(
+    state: &mut SessionState,
+    names: &BTreeSet<String>,
+    snapshot: &Arc<Snapshot>,
+) -> Result<()> {
     if names.contains("pg_get_keywords") {
         state.register_udtf("pg_get_keywords", tables::library()?.keywords.clone());
     }
-    if let Some(series) = state.table_functions().get("generate_series").map(|series| series.function().clone()) {
+    if let Some(series) = state
+        .table_functions()
+        .get("generate_series")
+        .map(|series| series.function().clone())
+    {
         state.register_udtf("generate_series", Arc::new(Series(series)));
     }
     for name in names {
-        let function = match (name.as_str(), relation_function(name).or_else(|| session_function(name))) {
+        let function = match (
+            name.as_str(),
+            relation_function(name).or_else(|| session_function(name)),
+        ) {
             ("parse_ident", _) => quote_ident_udf::create_parse_ident_udf(),
             ("array_lower", _) => array_bounds_udf::create_array_lower_udf(),
             ("array_upper", _) => array_bounds_udf::create_array_upper_udf(),
             (_, Some((result, body))) => {
-                let signature =
-                    Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Immutable);
+                let signature = Signature::one_of(
+                    vec![TypeSignature::Nullary, TypeSignature::VariadicAny],
+                    Volatility::Immutable,
+                );
                 ScalarUDF::new_from_impl(TextFunction {
                     name: name.clone(),
                     signature,
@@ -68,15 +85,22 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
         "regclassout" => text(|all, args| {
             let relation = &all.table(args.get(0)?)?.relation;
             let name = quote_ident(&relation.name);
-            Some(if relation.schema == PUBLIC { name } else { format!("{}.{name}", relation.schema) })
+            Some(if relation.schema == PUBLIC {
+                name
+            } else {
+                format!("{}.{name}", relation.schema)
+            })
         }),
-        "pg_table_is_visible" => {
-            boolean(|all, args| Some((all.table(args.get(0)?)?.relation.schema == PUBLIC).to_string()))
-        }
+        "pg_table_is_visible" => boolean(|all, args| {
+            Some((all.table(args.get(0)?)?.relation.schema == PUBLIC).to_string())
+        }),
         "pg_get_viewdef" => text(|all, args| all.table(args.get(0)?)?.relation.definition.clone()),
         "has_table_privilege" | "has_any_column_privilege" => boolean(|all, args| {
-            let [.., table, privileges] = args.0[..] else { return None };
-            let (relation, wanted) = (&all.table(table?)?.relation, privileges?.to_ascii_lowercase());
+            let [.., table, privileges] = args.0[..] else {
+                return None;
+            };
+            let relation = &all.table(table?)?.relation;
+            let wanted = privileges?.to_ascii_lowercase();
             Some(
                 ((relation.is_readable && wanted.contains("select"))
                     || (relation.is_writable && wanted.contains("insert")))
@@ -89,11 +113,20 @@ fn relation_function(name: &str) -> Option<(DataType, Body)> {
 
 fn session_function(name: &str) -> Option<(DataType, Body)> {
     match name {
-        "version" => text(|_, _| Some(format!("PostgreSQL {VERSION} (Millstream {})", env!("CARGO_PKG_VERSION")))),
+        "version" => text(|_, _| {
+            Some(format!(
+                "PostgreSQL {VERSION} (Millstream {})",
+                env!("CARGO_PKG_VERSION")
+            ))
+        }),
         "current_database" | "current_catalog" => text(|_, _| Some(DATABASE.to_owned())),
         "current_schema" => text(|_, _| Some(PUBLIC.to_owned())),
-        "current_user" | "session_user" | "pg_get_userbyid" => text(|all, _| Some(all.settings.user.clone())),
-        "current_setting" => text(|all, args| Some(all.settings.get(args.get(0)?).ok()?.1.to_owned())),
+        "current_user" | "session_user" | "pg_get_userbyid" => {
+            text(|all, _| Some(all.settings.user.clone()))
+        }
+        "current_setting" => {
+            text(|all, args| Some(all.settings.get(args.get(0)?).ok()?.1.to_owned()))
+        }
         "pg_backend_pid" => integer(|all, _| Some(all.settings.process.to_string())),
         "pg_encoding_to_char" => text(|_, _| Some("UTF8".to_owned())),
         "pg_is_in_recovery" => boolean(|_, _| Some(false.to_string())),
@@ -101,12 +134,23 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
             boolean(|_, _| Some(true.to_string()))
         }
         "format_type" | "regtypeout" => text(|_, args| {
-            let modifier = args.get(1).and_then(|modifier| modifier.parse().ok()).unwrap_or(-1);
-            Some(types::sql_name(&Type::from_oid(args.get(0)?.parse().ok()?)?, modifier))
+            let modifier = args
+                .get(1)
+                .and_then(|modifier| modifier.parse().ok())
+                .unwrap_or(-1);
+            Some(types::sql_name(
+                &Type::from_oid(args.get(0)?.parse().ok()?)?,
+                modifier,
+            ))
         }),
         "to_regtype" => integer(|_, args| {
             let name = args.get(0)?.trim_start_matches("pg_catalog.");
-            Some(name.parse().ok().or_else(|| types::named(name).map(Type::oid))?.to_string())
+            Some(
+                name.parse()
+                    .ok()
+                    .or_else(|| types::named(name).map(Type::oid))?
+                    .to_string(),
+            )
         }),
         "to_regnamespace" => integer(|_, args| Some(namespace(args.get(0)?)?.0.to_string())),
         "regnamespaceout" => text(|_, args| Some(namespace(args.get(0)?)?.1.to_owned())),
@@ -114,10 +158,17 @@ fn session_function(name: &str) -> Option<(DataType, Body)> {
         "format" => text(|_, args| format(args)),
         "like_escape" => text(|_, args| like_escape(args.get(0)?, args.get(1)?.chars().next())),
         "pg_size_pretty" => text(|_, args| size_pretty(args.get(0)?.parse().ok()?)),
-        // Topics have no comments, defaults, constraints or locks, and `system.topics` has their sizes.
-        "obj_description" | "col_description" | "shobj_description" | "pg_get_expr" => text(|_, _| None),
-        "pg_get_constraintdef" | "pg_get_partkeydef" | "pg_advisory_unlock_all" => text(|_, _| None),
-        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" | "pg_database_size" => integer(|_, _| None),
+        // Topics have no comments, defaults, constraints or locks, and `system.topics` has their
+        // sizes.
+        "obj_description" | "col_description" | "shobj_description" | "pg_get_expr" => {
+            text(|_, _| None)
+        }
+        "pg_get_constraintdef" | "pg_get_partkeydef" | "pg_advisory_unlock_all" => {
+            text(|_, _| None)
+        }
+        "pg_table_size" | "pg_relation_size" | "pg_total_relation_size" | "pg_database_size" => {
+            integer(|_, _| None)
+        }
         _ => None,
     }
 }
@@ -135,25 +186,36 @@ fn boolean(body: Body) -> Option<(DataType, Body)> {
 }
 
 fn quote_ident(name: &str) -> String {
-    let keyword =
-        ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).map(|index| ALL_KEYWORDS_INDEX[index]);
+    let keyword = ALL_KEYWORDS
+        .binary_search(&name.to_ascii_uppercase().as_str())
+        .map(|index| ALL_KEYWORDS_INDEX[index]);
     let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
-        && name.chars().all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'))
+        && name
+            .chars()
+            .all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'))
         && !keyword.is_ok_and(|keyword| RESERVED_FOR_COLUMN_ALIAS.contains(&keyword));
-    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    if is_plain {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    }
 }
 
 /// Supports `%s`, `%I`, `%L` and `%%`.
 fn format(args: &Arguments<'_>) -> Option<String> {
-    let (mut template, mut values, mut result) = (args.get(0)?.chars(), args.0.iter().copied().skip(1), String::new());
+    let mut template = args.get(0)?.chars();
+    let mut values = args.0.iter().copied().skip(1);
+    let mut result = String::new();
     while let Some(character) = template.next() {
         match (character == '%').then(|| template.next()) {
             None | Some(Some('%')) => result.push(character),
             Some(Some('s')) => result += values.next()?.unwrap_or_default(),
             Some(Some('I')) => result += &quote_ident(values.next()??),
             Some(Some('L')) => {
-                result +=
-                    &values.next()?.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")))
+                result += &values.next()?.map_or_else(
+                    || "NULL".to_owned(),
+                    |text| format!("'{}'", text.replace('\'', "''")),
+                )
             }
             Some(_) => return None,
         }
@@ -163,10 +225,15 @@ fn format(args: &Arguments<'_>) -> Option<String> {
 
 /// Converts a pattern of LIKE to one whose escape character is the backslash.
 fn like_escape(pattern: &str, escape: Option<char>) -> Option<String> {
-    let (mut characters, mut result) = (pattern.chars(), String::new());
+    let mut characters = pattern.chars();
+    let mut result = String::new();
     while let Some(character) = characters.next() {
         let is_escape = Some(character) == escape;
-        let character = if is_escape { characters.next()? } else { character };
+        let character = if is_escape {
+            characters.next()?
+        } else {
+            character
+        };
         if character == '\\' || (is_escape && matches!(character, '%' | '_')) {
             result.push('\\');
         }
@@ -176,23 +243,36 @@ fn like_escape(pattern: &str, escape: Option<char>) -> Option<String> {
 }
 
 fn size_pretty(bytes: i64) -> Option<String> {
-    let units = ["bytes", "kB", "MB", "GB", "TB", "PB"].into_iter().zip((0..).step_by(10));
-    let mut sizes = units.map(|(unit, shift): (&str, u32)| ((i128::from(bytes) + (1 << shift >> 1)) >> shift, unit));
-    sizes.find(|(size, _)| size.abs() < 10_240).map(|(size, unit)| format!("{size} {unit}"))
+    let units = ["bytes", "kB", "MB", "GB", "TB", "PB"]
+        .into_iter()
+        .zip((0..).step_by(10));
+    let mut sizes = units
+        .map(|(unit, shift): (&str, u32)| ((i128::from(bytes) + (1 << shift >> 1)) >> shift, unit));
+    sizes
+        .find(|(size, _)| size.abs() < 10_240)
+        .map(|(size, unit)| format!("{size} {unit}"))
 }
 
-/// `generate_series` for integers of any size. Drivers send parameters in the smallest type that holds them.
+/// `generate_series` for integers of any size. Drivers send parameters in the smallest type that
+/// holds them.
 #[derive(Debug)]
 struct Series(Arc<dyn TableFunctionImpl>);
 
 impl TableFunctionImpl for Series {
     fn call_with_args(&self, call: TableFunctionArgs<'_, '_>) -> Result<Arc<dyn TableProvider>> {
         let widened = call.exprs().iter().map(|argument| match argument {
-            Expr::Literal(value, _) if value.data_type().is_integer() && value.is_null() => Ok(lit(ScalarValue::Null)),
-            Expr::Literal(value, _) if value.data_type().is_integer() => value.cast_to(&DataType::Int64).map(lit),
+            Expr::Literal(value, _) if value.data_type().is_integer() && value.is_null() => {
+                Ok(lit(ScalarValue::Null))
+            }
+            Expr::Literal(value, _) if value.data_type().is_integer() => {
+                value.cast_to(&DataType::Int64).map(lit)
+            }
             other => Ok(other.clone()),
         });
-        self.0.call_with_args(TableFunctionArgs::new(&widened.collect::<Result<Vec<_>>>()?, call.session()))
+        self.0.call_with_args(TableFunctionArgs::new(
+            &widened.collect::<Result<Vec<_>>>()?,
+            call.session(),
+        ))
     }
 }
 
@@ -229,16 +309,27 @@ impl ScalarUDFImpl for TextFunction {
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         // A constant stays one value for all rows.
-        let columns = call.args.iter().map(|argument| Ok(cast(&argument.to_array(1)?, &DataType::Utf8)?));
+        let columns = call
+            .args
+            .iter()
+            .map(|argument| Ok(cast(&argument.to_array(1)?, &DataType::Utf8)?));
         let columns = columns.collect::<Result<Vec<_>>>()?;
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut bytes = 0;
         for row in 0..call.number_rows {
             let values = columns.iter().map(|column| {
                 let row = if column.len() == 1 { 0 } else { row };
-                column.is_valid(row).then(|| column.as_string::<i32>().value(row))
+                column
+                    .is_valid(row)
+                    .then(|| column.as_string::<i32>().value(row))
             });
             let arguments = Arguments(values.collect());
-            bytes += arguments.0.iter().flatten().map(|text| text.len()).sum::<usize>();
+            bytes += arguments
+                .0
+                .iter()
+                .flatten()
+                .map(|text| text.len())
+                .sum::<usize>();
             if bytes > BATCH_BYTES_MAX {
                 return exec_err!(
                     "{} works on at most {BATCH_BYTES_MAX} bytes at a time; use shorter values",
@@ -252,7 +343,10 @@ impl ScalarUDFImpl for TextFunction {
             bytes += result.as_ref().map_or(0, String::len);
             results.push(result);
         }
-        Ok(ColumnarValue::Array(cast(&StringArray::from(results), &self.result)?))
+        Ok(ColumnarValue::Array(cast(
+            &StringArray::from(results),
+            &self.result,
+        )?))
     }
 }
 

@@ -1,12 +1,13 @@
-//! Replaces PostgreSQL's syntax that the engine lacks by equivalents, and collects the catalog tables and the functions
-//! that a query names.
+//! Replaces PostgreSQL's syntax that the engine lacks by equivalents, and collects the catalog
+//! tables and the functions that a query names.
 
 use super::snapshot::PUBLIC;
 use super::syntax::{array, as_string, call, cast, normalized, null, path, sql_type, string, take};
 use super::{PG_CATALOG, tables};
 use crate::values::{parameter, types};
 use datafusion::sql::sqlparser::ast::{
-    ArrayElemTypeDef, BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, Value, VisitorMut,
+    ArrayElemTypeDef, BinaryOperator, DataType, Expr, Ident, ObjectName, Query, TableFactor, Value,
+    VisitorMut,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -26,7 +27,12 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
         match table {
-            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. } => self.function(name),
+            TableFactor::Table {
+                name,
+                args: Some(_),
+                ..
+            }
+            | TableFactor::Function { name, .. } => self.function(name),
             TableFactor::Table { name, .. } => {
                 if let Some((schema, table)) = tables::find(name) {
                     *name = ObjectName::from(vec![Ident::new(schema), Ident::new(&table)]);
@@ -72,13 +78,30 @@ fn adjust(expr: &mut Expr) {
         }
         Expr::AnyOp { right: list, .. }
         | Expr::AllOp { right: list, .. }
-        | Expr::Cast { expr: list, data_type: DataType::Array(_), .. } => {
+        | Expr::Cast {
+            expr: list,
+            data_type: DataType::Array(_),
+            ..
+        } => {
             if let Some(elements) = as_string(list).and_then(parameter::text_array) {
-                **list = array(elements.into_iter().map(|element| element.map_or_else(null, string)));
+                **list = array(
+                    elements
+                        .into_iter()
+                        .map(|element| element.map_or_else(null, string)),
+                );
             }
         }
         // The engine knows only the backslash as an escape character.
-        Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+        Expr::Like {
+            pattern,
+            escape_char,
+            ..
+        }
+        | Expr::ILike {
+            pattern,
+            escape_char,
+            ..
+        } => {
             if let Some(escape) = escape_char.take() {
                 **pattern = call("like_escape", [take(pattern), Expr::Value(escape)]);
             }
@@ -89,23 +112,50 @@ fn adjust(expr: &mut Expr) {
 
 fn equivalent(expr: &mut Expr) -> Option<Expr> {
     match expr {
-        Expr::Collate { expr, collation } if ["default", "C"].contains(&path(collation).pop()?.as_str()) => {
+        Expr::Collate { expr, collation }
+            if ["default", "C"].contains(&path(collation).pop()?.as_str()) =>
+        {
             Some(take(expr))
         }
-        Expr::Identifier(name) if name.quote_style.is_none() && normalized(name) == "current_schema" => {
+        Expr::Identifier(name)
+            if name.quote_style.is_none() && normalized(name) == "current_schema" =>
+        {
             Some(string(PUBLIC))
         }
-        Expr::Cast { expr, data_type, .. } => plain_cast(expr, data_type),
+        Expr::Cast {
+            expr, data_type, ..
+        } => plain_cast(expr, data_type),
         Expr::Function(function) if path(&function.name).pop()? == "current_schemas" => {
-            let has_implicit = function.args.to_string().to_ascii_lowercase().contains("true");
-            Some(array(has_implicit.then_some(PG_CATALOG).into_iter().chain([PUBLIC]).map(string)))
+            let has_implicit = function
+                .args
+                .to_string()
+                .to_ascii_lowercase()
+                .contains("true");
+            Some(array(
+                has_implicit
+                    .then_some(PG_CATALOG)
+                    .into_iter()
+                    .chain([PUBLIC])
+                    .map(string),
+            ))
         }
         // The engine's own `any` does not coerce the elements.
-        Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => in_list(left, right, false),
-        Expr::AllOp { left, compare_op: BinaryOperator::NotEq, right } => in_list(left, right, true),
-        Expr::InSubquery { expr, subquery, negated } if lists_search_path(subquery) => {
-            in_list(expr, &array([string(PUBLIC)]), *negated)
-        }
+        Expr::AnyOp {
+            left,
+            compare_op: BinaryOperator::Eq,
+            right,
+            ..
+        } => in_list(left, right, false),
+        Expr::AllOp {
+            left,
+            compare_op: BinaryOperator::NotEq,
+            right,
+        } => in_list(left, right, true),
+        Expr::InSubquery {
+            expr,
+            subquery,
+            negated,
+        } if lists_search_path(subquery) => in_list(expr, &array([string(PUBLIC)]), *negated),
         _ => None,
     }
 }
@@ -113,36 +163,60 @@ fn equivalent(expr: &mut Expr) -> Option<Expr> {
 /// Converts a comparison with the elements of an array literal.
 fn in_list(value: &mut Expr, list: &Expr, negated: bool) -> Option<Expr> {
     let list = elements(list).filter(|list| !list.is_empty())?;
-    Some(Expr::InList { expr: Box::new(take(value)), list, negated })
+    Some(Expr::InList {
+        expr: Box::new(take(value)),
+        list,
+        negated,
+    })
 }
 
 fn elements(list: &Expr) -> Option<Vec<Expr>> {
     match list {
         Expr::Array(literal) => Some(literal.elem.clone()),
-        Expr::Cast { expr, data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)), .. } => {
-            Some(elements(expr)?.into_iter().map(|one| cast(one, element.as_ref().clone())).collect())
-        }
+        Expr::Cast {
+            expr,
+            data_type: DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)),
+            ..
+        } => Some(
+            elements(expr)?
+                .into_iter()
+                .map(|one| cast(one, element.as_ref().clone()))
+                .collect(),
+        ),
         _ => None,
     }
 }
 
-/// Recognizes Grafana's subquery for the schemas of the search path, which uses a scalar function as a table.
+/// Recognizes Grafana's subquery for the schemas of the search path, which uses a scalar function
+/// as a table.
 fn lists_search_path(query: &Query) -> bool {
     let is_path = |table: &TableFactor| {
         matches!(table, TableFactor::Table { .. })
-            && table.to_string().starts_with("string_to_array(current_setting('search_path')")
+            && table
+                .to_string()
+                .starts_with("string_to_array(current_setting('search_path')")
     };
-    query
-        .body
-        .as_select()
-        .is_some_and(|select| select.selection.is_none() && select.from.iter().any(|from| is_path(&from.relation)))
+    query.body.as_select().is_some_and(|select| {
+        select.selection.is_none() && select.from.iter().any(|from| is_path(&from.relation))
+    })
 }
 
 fn plain_operator(operator: &BinaryOperator) -> Option<BinaryOperator> {
     use BinaryOperator as B;
-    let B::PGCustomBinaryOperator(path) = operator else { return None };
-    let known = [B::PGRegexMatch, B::PGRegexIMatch, B::PGRegexNotMatch, B::PGRegexNotIMatch, B::Eq, B::NotEq];
-    known.into_iter().find(|plain| path.last() == Some(&plain.to_string()))
+    let B::PGCustomBinaryOperator(path) = operator else {
+        return None;
+    };
+    let known = [
+        B::PGRegexMatch,
+        B::PGRegexIMatch,
+        B::PGRegexNotMatch,
+        B::PGRegexNotIMatch,
+        B::Eq,
+        B::NotEq,
+    ];
+    known
+        .into_iter()
+        .find(|plain| path.last() == Some(&plain.to_string()))
 }
 
 /// Converts a cast to a type of the catalog.
@@ -153,20 +227,31 @@ fn plain_cast(value: &mut Expr, data_type: &DataType) -> Option<Expr> {
         return Some(call(&format!("to_{plain}"), [take(value)]));
     }
     if let ("text" | "varchar", Expr::Function(inner)) = (plain, &*value)
-        && let Some(alias) = OID_ALIASES.into_iter().find(|alias| inner.name.to_string() == format!("to_{alias}"))
+        && let Some(alias) = OID_ALIASES
+            .into_iter()
+            .find(|alias| inner.name.to_string() == format!("to_{alias}"))
     {
         return Some(call(&format!("{alias}out"), [take(value)]));
     }
     let engine_type = match plain {
         // The catalog has the names of functions in the place of their oids.
-        "regproc" => return Some(call("replace", [take(value), string("pg_catalog."), string("")])),
+        "regproc" => {
+            return Some(call(
+                "replace",
+                [take(value), string("pg_catalog."), string("")],
+            ));
+        }
         "oid" => "bigint".to_owned(),
         "oid[]" => "bigint[]".to_owned(),
         "name" | "\"char\"" | "bpchar" | "uuid" | "character varying" => "text".to_owned(),
         "bytea" => {
-            return Some(Expr::value(Value::HexStringLiteral(as_string(value)?.strip_prefix("\\x")?.to_owned())));
+            return Some(Expr::value(Value::HexStringLiteral(
+                as_string(value)?.strip_prefix("\\x")?.to_owned(),
+            )));
         }
-        _ if plain.len() < name.len() => types::named(plain).map_or_else(|| plain.to_owned(), parameter::engine_type),
+        _ if plain.len() < name.len() => {
+            types::named(plain).map_or_else(|| plain.to_owned(), parameter::engine_type)
+        }
         _ => return None,
     };
     sql_type(&engine_type).map(|data_type| cast(take(value), data_type))

@@ -1,12 +1,13 @@
-//! Removes the parts of a catalog query that cannot have rows. Topics have no indexes, constraints, defaults or
-//! triggers, so these catalog tables are always empty, and the queries about them use SQL that the engine cannot plan.
+//! Removes the parts of a catalog query that cannot have rows. Topics have no indexes, constraints,
+//! defaults or triggers, so these catalog tables are always empty, and the queries about them use
+//! SQL that the engine cannot plan.
 
 use super::syntax::{array, boolean, call, cast, is_null, item_name, null, sql_type, take};
 use super::{syntax, tables};
 use datafusion::execution::SessionState;
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, VisitMut, Visitor, VisitorMut,
+    self, Expr, FunctionArguments, GroupByExpr, Ident, JoinOperator, Query, Select, SelectItem,
+    SetExpr, TableFactor, TableWithJoins, VisitMut, Visitor, VisitorMut,
 };
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -29,8 +30,15 @@ impl VisitorMut for Simplifier<'_> {
         {
             let mut taken = HashSet::new();
             let column = |(index, name): (usize, String)| {
-                let name = if taken.insert(name.clone()) { name } else { format!("{name}_{index}") };
-                SelectItem::ExprWithAlias { expr: null(), alias: Ident::with_quote('"', name) }
+                let name = if taken.insert(name.clone()) {
+                    name
+                } else {
+                    format!("{name}_{index}")
+                };
+                SelectItem::ExprWithAlias {
+                    expr: null(),
+                    alias: Ident::with_quote('"', name),
+                }
             };
             select.projection = names.into_iter().enumerate().map(column).collect();
             (select.from, select.selection) = (Vec::new(), Some(boolean(false)));
@@ -59,19 +67,24 @@ impl VisitorMut for Simplifier<'_> {
 
 impl Simplifier<'_> {
     fn aggregates(&self, select: &Select) -> bool {
-        let mut finder = AggregateFinder { state: self.0, depth: 0 };
+        let mut finder = AggregateFinder {
+            state: self.0,
+            depth: 0,
+        };
         select.having.is_some() || ast::Visit::visit(&select.projection, &mut finder).is_break()
     }
 
-    /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated subqueries only if they
-    /// aggregate, and the maximum of at most one row is its value.
+    /// Wraps the value of a lookup in a catalog table in `max`. The engine runs correlated
+    /// subqueries only if they aggregate, and the maximum of at most one row is its value.
     fn aggregate_lookup(&self, query: &mut Query) {
         let is_catalog = |from: &TableWithJoins| matches!(&from.relation, TableFactor::Table { name, .. } if tables::find(name).is_some());
-        if let (SetExpr::Select(select), None, None) = (query.body.as_mut(), &query.limit_clause, &query.order_by)
+        if let (SetExpr::Select(select), None, None) =
+            (query.body.as_mut(), &query.limit_clause, &query.order_by)
             && select.from.iter().any(is_catalog)
             && !has_groups(select)
             && !self.aggregates(select)
-            && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] = &mut select.projection[..]
+            && let [SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }] =
+                &mut select.projection[..]
         {
             *expr = call("max", [take(expr)]);
         }
@@ -98,9 +111,14 @@ impl Visitor for AggregateFinder<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        let name = syntax::expr_name(expr).filter(|_| self.depth == 0 && matches!(expr, Expr::Function(_)));
+        let name = syntax::expr_name(expr)
+            .filter(|_| self.depth == 0 && matches!(expr, Expr::Function(_)));
         let found = name.is_some_and(|name| self.state.aggregate_functions().contains_key(&name));
-        if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if found {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     }
 }
 
@@ -108,30 +126,43 @@ impl Visitor for AggregateFinder<'_> {
 fn constant(expr: &Expr) -> Option<Expr> {
     match expr {
         Expr::Subquery(query) => is_empty(&query.body).then(null),
-        Expr::Exists { subquery, negated } | Expr::InSubquery { subquery, negated, .. } => {
-            is_empty(&subquery.body).then(|| boolean(*negated))
-        }
+        Expr::Exists { subquery, negated }
+        | Expr::InSubquery {
+            subquery, negated, ..
+        } => is_empty(&subquery.body).then(|| boolean(*negated)),
         Expr::Function(function) if matches!(&function.args, FunctionArguments::Subquery(query) if is_empty(&query.body)) => {
             Some(cast(array([]), sql_type("text[]")?))
         }
-        Expr::Case { conditions, else_result, .. } => {
-            conditions.iter().map(|case| &case.result).chain(else_result.as_deref()).all(is_null).then(null)
-        }
+        Expr::Case {
+            conditions,
+            else_result,
+            ..
+        } => conditions
+            .iter()
+            .map(|case| &case.result)
+            .chain(else_result.as_deref())
+            .all(is_null)
+            .then(null),
         _ => None,
     }
 }
 
-/// Returns whether a SELECT has groups, so that empty input gives no row. ROLLUP and similar clauses do give a row.
+/// Returns whether a SELECT has groups, so that empty input gives no row. ROLLUP and similar
+/// clauses do give a row.
 fn has_groups(select: &Select) -> bool {
-    let has_total = |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
+    let has_total =
+        |key: &Expr| matches!(key, Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_));
     matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.iter().all(has_total))
 }
 
 /// Recognizes a query that the simplifier has emptied.
 fn is_empty(body: &SetExpr) -> bool {
-    let is_emptied = |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
+    let is_emptied =
+        |item: &SelectItem| matches!(item, SelectItem::ExprWithAlias { expr, .. } if is_null(expr));
     match body {
-        SetExpr::Select(select) => select.selection == Some(boolean(false)) && select.projection.iter().all(is_emptied),
+        SetExpr::Select(select) => {
+            select.selection == Some(boolean(false)) && select.projection.iter().all(is_emptied)
+        }
         SetExpr::Query(query) => is_empty(&query.body),
         SetExpr::SetOperation { left, right, .. } => is_empty(left) && is_empty(right),
         _ => false,
@@ -139,26 +170,32 @@ fn is_empty(body: &SetExpr) -> bool {
 }
 
 fn is_empty_join(from: &TableWithJoins) -> bool {
-    from.joins.iter().fold(is_empty_table(&from.relation), |left, join| match join.join_operator {
-        JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
-            left || is_empty_table(&join.relation)
-        }
-        JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => left,
-        _ => left && is_empty_table(&join.relation),
-    })
+    from.joins
+        .iter()
+        .fold(is_empty_table(&from.relation), |left, join| {
+            match join.join_operator {
+                JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
+                    left || is_empty_table(&join.relation)
+                }
+                JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => left,
+                _ => left && is_empty_table(&join.relation),
+            }
+        })
 }
 
 fn is_empty_table(table: &TableFactor) -> bool {
     match table {
-        TableFactor::Table { name, args: None, .. } => {
-            tables::find(name).is_some_and(|(_, name)| tables::is_empty(&name))
-        }
+        TableFactor::Table {
+            name, args: None, ..
+        } => tables::find(name).is_some_and(|(_, name)| tables::is_empty(&name)),
         TableFactor::Derived { subquery, .. } => is_empty(&subquery.body),
-        TableFactor::NestedJoin { table_with_joins, .. } => is_empty_join(table_with_joins),
+        TableFactor::NestedJoin {
+            table_with_joins, ..
+        } => is_empty_join(table_with_joins),
         // No table has storage options.
-        TableFactor::UNNEST { array_exprs, .. } => {
-            array_exprs.iter().all(|list| syntax::expr_name(list).as_deref() == Some("reloptions"))
-        }
+        TableFactor::UNNEST { array_exprs, .. } => array_exprs
+            .iter()
+            .all(|list| syntax::expr_name(list).as_deref() == Some("reloptions")),
         _ => false,
     }
 }

@@ -9,8 +9,12 @@ use std::collections::{BTreeMap, HashMap};
 pub(super) const PUBLIC: &str = "public";
 /// Oid of the caller's role, the only one in the catalog.
 pub(super) const ROLE: i32 = 10;
-pub(super) const NAMESPACES: [(i32, &str); 4] =
-    [(11, PG_CATALOG), (2_200, PUBLIC), (13_000, INFORMATION_SCHEMA), (16_000, "system")];
+pub(super) const NAMESPACES: [(i32, &str); 4] = [
+    (11, PG_CATALOG),
+    (2_200, PUBLIC),
+    (13_000, INFORMATION_SCHEMA),
+    (16_000, "system"),
+];
 /// Clients assume that lower oids belong to built-in objects.
 const OID_MIN: i32 = 16_384;
 
@@ -30,24 +34,42 @@ pub(super) struct Table {
 
 impl Snapshot {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, tables: BTreeMap::new(), oids: HashMap::new() }
+        Self {
+            settings,
+            tables: BTreeMap::new(),
+            oids: HashMap::new(),
+        }
     }
 
     /// Lists the tables. Their columns are optional, because they need the schema of every topic.
-    pub(super) async fn load(&mut self, relations: &Relations, has_columns: bool) -> Result<(), Error> {
+    pub(super) async fn load(
+        &mut self,
+        relations: &Relations,
+        has_columns: bool,
+    ) -> Result<(), Error> {
         for relation in relations.list().await? {
             let mut columns = Vec::new();
             if has_columns && let Some(schema) = relations.columns(&relation).await {
                 columns.extend(
-                    Column::all(&schema).into_iter().zip(schema.fields().iter().map(|field| field.is_nullable())),
+                    Column::all(&schema)
+                        .into_iter()
+                        .zip(schema.fields().iter().map(|field| field.is_nullable())),
                 );
             }
             let mut oid = preferred_oid(&relation);
             while self.tables.contains_key(&oid) {
                 oid += 1;
             }
-            self.oids.insert((relation.schema.clone(), relation.name.clone()), oid);
-            self.tables.insert(oid, Table { oid, relation, columns });
+            self.oids
+                .insert((relation.schema.clone(), relation.name.clone()), oid);
+            self.tables.insert(
+                oid,
+                Table {
+                    oid,
+                    relation,
+                    columns,
+                },
+            );
         }
         Ok(())
     }
@@ -58,7 +80,9 @@ impl Snapshot {
             let mut words = Words::new(text).ok()?;
             let mut path = words.path().ok().filter(|_| words.end().is_ok())?;
             let name = path.pop()?;
-            self.oids.get(&(path.pop().unwrap_or_else(|| PUBLIC.to_owned()), name)).copied()
+            self.oids
+                .get(&(path.pop().unwrap_or_else(|| PUBLIC.to_owned()), name))
+                .copied()
         };
         self.tables.get(&text.parse().ok().or_else(named)?)
     }
@@ -66,12 +90,16 @@ impl Snapshot {
 
 /// Finds a namespace by its oid or name.
 pub(super) fn namespace(text: &str) -> Option<(i32, &'static str)> {
-    NAMESPACES.into_iter().find(|(oid, name)| *name == text || text.parse() == Ok(*oid))
+    NAMESPACES
+        .into_iter()
+        .find(|(oid, name)| *name == text || text.parse() == Ok(*oid))
 }
 
 /// Hashes the name (FNV-1a), so that an oid is the same in every statement and on every node.
 fn preferred_oid(relation: &Relation) -> i32 {
     let bytes = relation.schema.bytes().chain(relation.name.bytes());
-    let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    let hash = bytes.fold(0x811c_9dc5_u32, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    });
     OID_MIN + (hash >> 2).cast_signed()
 }

@@ -1,8 +1,8 @@
 //! Reads and builds parts of syntax trees.
 
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Array, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, SelectItem, SetExpr, Value,
+    AccessExpr, Array, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArgumentList, FunctionArguments, Ident, ObjectName, SelectItem, SetExpr, Value,
 };
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -19,7 +19,9 @@ pub(super) fn column_names(body: &SetExpr) -> Vec<Option<String>> {
 
 pub(super) fn item_name(item: &SelectItem) -> Option<String> {
     match item {
-        SelectItem::UnnamedExpr(expr) => Some(expr_name(expr).unwrap_or_else(|| "?column?".to_owned())),
+        SelectItem::UnnamedExpr(expr) => {
+            Some(expr_name(expr).unwrap_or_else(|| "?column?".to_owned()))
+        }
         SelectItem::ExprWithAlias { alias, .. } => Some(normalized(alias)),
         _ => None,
     }
@@ -30,14 +32,19 @@ pub(super) fn expr_name(expr: &Expr) -> Option<String> {
         Expr::Identifier(name) => Some(normalized(name)),
         Expr::CompoundIdentifier(names) => names.last().map(normalized),
         Expr::CompoundFieldAccess { root, access_chain } => {
-            let field = access_chain
-                .iter()
-                .rev()
-                .find_map(|access| if let AccessExpr::Dot(field) = access { Some(field) } else { None });
+            let field = access_chain.iter().rev().find_map(|access| {
+                if let AccessExpr::Dot(field) = access {
+                    Some(field)
+                } else {
+                    None
+                }
+            });
             expr_name(field.unwrap_or(root))
         }
         Expr::Function(function) => path(&function.name).pop(),
-        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::Collate { expr, .. } => expr_name(expr),
+        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::Collate { expr, .. } => {
+            expr_name(expr)
+        }
         Expr::Subquery(query) => column_names(&query.body).pop()?,
         Expr::Case { .. } => Some("case".to_owned()),
         Expr::Array(_) => Some("array".to_owned()),
@@ -51,11 +58,19 @@ pub(super) fn expr_name(expr: &Expr) -> Option<String> {
 }
 
 pub(super) fn normalized(name: &Ident) -> String {
-    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_ascii_lowercase() }
+    if name.quote_style.is_some() {
+        name.value.clone()
+    } else {
+        name.value.to_ascii_lowercase()
+    }
 }
 
 pub(super) fn path(name: &ObjectName) -> Vec<String> {
-    name.0.iter().filter_map(|part| part.as_ident()).map(normalized).collect()
+    name.0
+        .iter()
+        .filter_map(|part| part.as_ident())
+        .map(normalized)
+        .collect()
 }
 
 pub(super) fn null() -> Expr {
@@ -75,20 +90,39 @@ pub(super) fn string(text: impl Into<String>) -> Expr {
 }
 
 pub(super) fn as_string(expr: &Expr) -> Option<&str> {
-    let Expr::Value(literal) = expr else { return None };
-    if let Value::SingleQuotedString(text) = &literal.value { Some(text) } else { None }
+    let Expr::Value(literal) = expr else {
+        return None;
+    };
+    if let Value::SingleQuotedString(text) = &literal.value {
+        Some(text)
+    } else {
+        None
+    }
 }
 
 pub(super) fn array(elements: impl IntoIterator<Item = Expr>) -> Expr {
-    Expr::Array(Array { elem: elements.into_iter().collect(), named: true })
+    Expr::Array(Array {
+        elem: elements.into_iter().collect(),
+        named: true,
+    })
 }
 
 pub(super) fn sql_type(name: &str) -> Option<DataType> {
-    Parser::new(&PostgreSqlDialect {}).try_with_sql(name).ok()?.parse_data_type().ok()
+    Parser::new(&PostgreSqlDialect {})
+        .try_with_sql(name)
+        .ok()?
+        .parse_data_type()
+        .ok()
 }
 
 pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
+    Expr::Cast {
+        kind: CastKind::Cast,
+        expr: Box::new(expr),
+        data_type,
+        array: false,
+        format: None,
+    }
 }
 
 pub(super) fn take(expr: &mut Expr) -> Expr {
@@ -96,12 +130,19 @@ pub(super) fn take(expr: &mut Expr) -> Expr {
 }
 
 pub(super) fn call(name: &str, arguments: impl IntoIterator<Item = Expr>) -> Expr {
-    let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))).collect();
+    let args = arguments
+        .into_iter()
+        .map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)))
+        .collect();
     Expr::Function(Function {
         name: ObjectName::from(vec![Ident::new(name)]),
         uses_odbc_syntax: false,
         parameters: FunctionArguments::None,
-        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),
+        args: FunctionArguments::List(FunctionArgumentList {
+            duplicate_treatment: None,
+            args,
+            clauses: Vec::new(),
+        }),
         filter: None,
         null_treatment: None,
         over: None,

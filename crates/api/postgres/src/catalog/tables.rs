@@ -1,5 +1,5 @@
-//! Finds and builds the tables of the catalog. Those without a definition here are empty, with the columns that
-//! `datafusion-pg-catalog` has from a real PostgreSQL.
+//! Finds and builds the tables of the catalog. Those without a definition here are empty, with the
+//! columns that `datafusion-pg-catalog` has from a real PostgreSQL.
 
 mod definitions;
 
@@ -10,7 +10,9 @@ use super::{INFORMATION_SCHEMA, PG_CATALOG};
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::json::ReaderBuilder;
-use datafusion::catalog::{CatalogProviderList, MemTable, MemoryCatalogProviderList, TableProvider};
+use datafusion::catalog::{
+    CatalogProviderList, MemTable, MemoryCatalogProviderList, TableProvider,
+};
 use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::sql::sqlparser::ast::ObjectName;
 use datafusion_pg_catalog::pg_catalog::context::EmptyContextProvider;
@@ -30,8 +32,14 @@ pub(super) struct Library {
 /// Returns the schema and name of a catalog table. `pg_catalog` is in the search path.
 pub(super) fn find(name: &ObjectName) -> Option<(&'static str, String)> {
     let mut path = path(name);
-    let name = path.pop().filter(|name| definition(name).is_some() || PG_CATALOG_TABLES.contains(&name.as_str()))?;
-    let schema = if name.starts_with("pg_") { PG_CATALOG } else { INFORMATION_SCHEMA };
+    let name = path
+        .pop()
+        .filter(|name| definition(name).is_some() || PG_CATALOG_TABLES.contains(&name.as_str()))?;
+    let schema = if name.starts_with("pg_") {
+        PG_CATALOG
+    } else {
+        INFORMATION_SCHEMA
+    };
     (path.last().map_or(PG_CATALOG, String::as_str) == schema).then_some((schema, name))
 }
 
@@ -44,49 +52,79 @@ pub(super) fn build(name: &str, snapshot: &Snapshot) -> Result<Arc<dyn TableProv
     let batch = match definition(name) {
         Some(definition) => batch(definition, snapshot)?,
         None => {
-            let schema =
-                library()?.schemas.get(name).ok_or_else(|| internal_datafusion_err!("{name} has no columns"))?;
+            let schema = library()?
+                .schemas
+                .get(name)
+                .ok_or_else(|| internal_datafusion_err!("{name} has no columns"))?;
             RecordBatch::new_empty(schema.clone())
         }
     };
-    Ok(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?))
+    Ok(Arc::new(MemTable::try_new(
+        batch.schema(),
+        vec![vec![batch]],
+    )?))
 }
 
 pub(super) fn library() -> Result<&'static Library> {
     static LIBRARY: LazyLock<Result<Library>> = LazyLock::new(|| {
         let tables = Arc::new(PgCatalogStaticTables::try_new()?);
         let catalogs: Arc<dyn CatalogProviderList> = Arc::new(MemoryCatalogProviderList::new());
-        let provider = PgCatalogSchemaProvider::try_new(catalogs, tables.clone(), EmptyContextProvider)?;
+        let provider =
+            PgCatalogSchemaProvider::try_new(catalogs, tables.clone(), EmptyContextProvider)?;
         let mut schemas = HashMap::new();
         for name in PG_CATALOG_TABLES {
-            schemas.extend(provider.build_table_by_name(name)?.map(|table| (*name, without_metadata(&table.schema()))));
+            schemas.extend(
+                provider
+                    .build_table_by_name(name)?
+                    .map(|table| (*name, without_metadata(&table.schema()))),
+            );
         }
-        Ok(Library { schemas, keywords: tables.pg_get_keywords.clone() })
+        Ok(Library {
+            schemas,
+            keywords: tables.pg_get_keywords.clone(),
+        })
     });
-    LIBRARY.as_ref().map_err(|error| internal_datafusion_err!("the catalog can't be loaded: {error}"))
+    LIBRARY
+        .as_ref()
+        .map_err(|error| internal_datafusion_err!("the catalog can't be loaded: {error}"))
 }
 
 fn without_metadata(schema: &Schema) -> SchemaRef {
-    let fields = schema.fields().iter().map(|field| Field::new(field.name(), field.data_type().clone(), true));
+    let fields = schema
+        .fields()
+        .iter()
+        .map(|field| Field::new(field.name(), field.data_type().clone(), true));
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
 fn definition(name: &str) -> Option<&'static Definition> {
-    DEFINITIONS.iter().find(|definition| definition.name == name)
+    DEFINITIONS
+        .iter()
+        .find(|definition| definition.name == name)
 }
 
 fn batch(definition: &Definition, snapshot: &Snapshot) -> Result<RecordBatch> {
-    let (fields, defaults): (Vec<Field>, Vec<Value>) = definition.columns.split_whitespace().map(column).unzip();
+    let (fields, defaults): (Vec<Field>, Vec<Value>) =
+        definition.columns.split_whitespace().map(column).unzip();
     let mut rows = definition.rows.map_or_else(Vec::new, |rows| rows(snapshot));
     for row in rows.iter_mut().filter_map(Value::as_object_mut) {
-        for (field, default) in fields.iter().zip(&defaults).filter(|(_, default)| !default.is_null()) {
-            row.entry(field.name().as_str()).or_insert_with(|| default.clone());
+        for (field, default) in fields
+            .iter()
+            .zip(&defaults)
+            .filter(|(_, default)| !default.is_null())
+        {
+            row.entry(field.name().as_str())
+                .or_insert_with(|| default.clone());
         }
     }
     let schema = Arc::new(Schema::new(fields));
-    let mut decoder = ReaderBuilder::new(schema.clone()).with_batch_size(rows.len().max(1)).build_decoder()?;
+    let mut decoder = ReaderBuilder::new(schema.clone())
+        .with_batch_size(rows.len().max(1))
+        .build_decoder()?;
     decoder.serialize(&rows)?;
-    Ok(decoder.flush()?.unwrap_or_else(|| RecordBatch::new_empty(schema)))
+    Ok(decoder
+        .flush()?
+        .unwrap_or_else(|| RecordBatch::new_empty(schema)))
 }
 
 /// Parses one word of [`Definition::columns`] to a field and its default.
@@ -97,7 +135,9 @@ fn column(word: &str) -> (Field, Value) {
             Ok(number @ Value::Number(_)) => (name, DataType::Int32, number),
             _ => (name, DataType::Utf8, text.into()),
         },
-        (None, Some((name, "list"))) => (name, DataType::new_list(DataType::Utf8, true), Value::Null),
+        (None, Some((name, "list"))) => {
+            (name, DataType::new_list(DataType::Utf8, true), Value::Null)
+        }
         (None, Some((name, _))) => (name, DataType::Int32, Value::Null),
         (None, None) => (word, DataType::Utf8, Value::Null),
     };

@@ -25,12 +25,21 @@ impl Session<'_> {
                 self.end_transaction();
                 Ok("COMMIT")
             }
-            Control::Commit | Control::Rollback => self.roll_back().inspect(|_| self.end_transaction()),
-            Control::RollbackToSavepoint => self.roll_back(),
-            Control::SetModes { modes, is_default } => self.set_modes(modes, *is_default).map(|()| "SET"),
-            Control::Set { name, value, is_local } => {
-                self.settings.set(name, value.as_deref(), *is_local).map(|()| "SET")
+            Control::Commit | Control::Rollback => {
+                self.roll_back().inspect(|_| self.end_transaction())
             }
+            Control::RollbackToSavepoint => self.roll_back(),
+            Control::SetModes { modes, is_default } => {
+                self.set_modes(modes, *is_default).map(|()| "SET")
+            }
+            Control::Set {
+                name,
+                value,
+                is_local,
+            } => self
+                .settings
+                .set(name, value.as_deref(), *is_local)
+                .map(|()| "SET"),
             Control::Reset(name) if name == ALL => {
                 self.settings.reset();
                 Ok("RESET")
@@ -66,9 +75,11 @@ impl Session<'_> {
             let (name, value) = self.settings.get(name)?;
             vec![(name, vec![value])]
         };
-        let columns = columns.into_iter().map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
-        let batch =
-            RecordBatch::try_from_iter(columns).map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
+        let columns = columns
+            .into_iter()
+            .map(|(name, texts)| (name, Arc::new(StringArray::from(texts)) as ArrayRef));
+        let batch = RecordBatch::try_from_iter(columns)
+            .map_err(|error| Error::new(code::INTERNAL, error.to_string()))?;
         let rows = Rows {
             schema: batch.schema(),
             batches: futures::stream::iter([Ok(batch)]).boxed(),
@@ -79,7 +90,8 @@ impl Session<'_> {
 
     fn roll_back(&mut self) -> Result<&'static str, Error> {
         if self.has_changed {
-            self.writer.warn("the changes since BEGIN stay, because every statement commits by itself")?;
+            self.writer
+                .warn("the changes since BEGIN stay, because every statement commits by itself")?;
         }
         if self.transaction == TransactionStatus::Error {
             self.transaction = TransactionStatus::Transaction;
@@ -91,8 +103,15 @@ impl Session<'_> {
         if modes.wants_snapshot {
             self.writer.warn("the isolation level stays READ COMMITTED: every statement reads the newest records")?;
         }
-        let Some(is_read_only) = modes.is_read_only else { return Ok(()) };
-        let name = if is_default { "default_transaction_read_only" } else { "transaction_read_only" };
-        self.settings.set(name, Some(if is_read_only { "on" } else { "off" }), false)
+        let Some(is_read_only) = modes.is_read_only else {
+            return Ok(());
+        };
+        let name = if is_default {
+            "default_transaction_read_only"
+        } else {
+            "transaction_read_only"
+        };
+        self.settings
+            .set(name, Some(if is_read_only { "on" } else { "off" }), false)
     }
 }

@@ -23,11 +23,21 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub(super) fn new(columns: Vec<Column>, rows: Rows) -> Self {
-        Self { columns, rows: Some(rows), batch: Vec::new(), unsent: 0..0 }
+        Self {
+            columns,
+            rows: Some(rows),
+            batch: Vec::new(),
+            unsent: 0..0,
+        }
     }
 
     /// Sends the next `rows_max` rows, or all rows if `rows_max` is zero.
-    pub(super) async fn send(&mut self, writer: &mut Writer, formats: &Formats, rows_max: u64) -> Result<(), Error> {
+    pub(super) async fn send(
+        &mut self,
+        writer: &mut Writer,
+        formats: &Formats,
+        rows_max: u64,
+    ) -> Result<(), Error> {
         let mut message = DataRow::new(BytesMut::new(), width(&self.columns, formats)?);
         let mut sent = 0;
         while rows_max == 0 || sent < rows_max {
@@ -49,11 +59,14 @@ impl Cursor {
         while self.unsent.is_empty()
             && let Some(rows) = &mut self.rows
         {
-            // Encoding runs on an I/O thread, whose other connections must not wait for a long result.
+            // Encoding runs on an I/O thread, whose other connections must not wait for a long
+            // result.
             tokio::task::yield_now().await;
             if let Some(batch) = rows.batches.next().await.transpose()? {
                 let columns = rows.schema.fields().iter().zip(batch.columns());
-                self.batch = columns.map(|(field, array)| Values::new(field, array)).collect::<Result<_, _>>()?;
+                self.batch = columns
+                    .map(|(field, array)| Values::new(field, array))
+                    .collect::<Result<_, _>>()?;
                 self.unsent = 0..batch.num_rows();
                 continue;
             }
@@ -75,11 +88,28 @@ pub(super) fn warn_left_out(left_out: &[LeftOut], writer: &mut Writer) -> Result
 
 pub(super) fn description(columns: &[Column], formats: &Formats) -> Result<RowDescription, Error> {
     width(columns, formats)?;
-    let field = |(index, Column { name, data_type, modifier }): (usize, &Column)| {
+    let field = |(
+        index,
+        Column {
+            name,
+            data_type,
+            modifier,
+        },
+    ): (usize, &Column)| {
         let format = formats.is_binary(index).into();
-        FieldDescription::new(replace_nul_bytes(name), 0, 0, data_type.oid(), types::size(data_type), *modifier, format)
+        FieldDescription::new(
+            replace_nul_bytes(name),
+            0,
+            0,
+            data_type.oid(),
+            types::size(data_type),
+            *modifier,
+            format,
+        )
     };
-    Ok(RowDescription::new(columns.iter().enumerate().map(field).collect()))
+    Ok(RowDescription::new(
+        columns.iter().enumerate().map(field).collect(),
+    ))
 }
 
 /// Checks and returns the number of columns.
@@ -88,7 +118,11 @@ fn width(columns: &[Column], formats: &Formats) -> Result<i16, Error> {
     i16::try_from(columns.len()).map_err(|_| {
         Error::new(
             code::LIMIT_EXCEEDED,
-            format!("the result has {} columns, and the limit is {}", columns.len(), i16::MAX),
+            format!(
+                "the result has {} columns, and the limit is {}",
+                columns.len(),
+                i16::MAX
+            ),
         )
     })
 }

@@ -1,5 +1,5 @@
-//! The extended query protocol: prepared statements, parameters and portals. A statement is planned at every use,
-//! with the values of its parameters and the current topics.
+//! The extended query protocol: prepared statements, parameters and portals. A statement is planned
+//! at every use, with the values of its parameters and the current topics.
 
 use super::cursor::description;
 use super::statement::Statement;
@@ -20,7 +20,8 @@ pub(super) struct Prepared {
     statement: Statement,
     types: Vec<Type>,
     bytes: usize,
-    /// Hash of the column types that were last described to the client, which uses those types to decode later rows.
+    /// Hash of the column types that were last described to the client, which uses those types to
+    /// decode later rows.
     described: Mutex<Option<u64>>,
 }
 
@@ -34,34 +35,65 @@ pub(super) struct Portal {
 }
 
 impl Session<'_> {
-    pub(super) async fn parse(&mut self, name: String, text: &str, declared: &[u32]) -> Result<(), Error> {
+    pub(super) async fn parse(
+        &mut self,
+        name: String,
+        text: &str,
+        declared: &[u32],
+    ) -> Result<(), Error> {
         let mut statements = split_statements(text)?;
         if statements.len() > 1 {
-            return Err(millstream_sql::Error::MultipleStatements { count: statements.len() }.into());
+            return Err(millstream_sql::Error::MultipleStatements {
+                count: statements.len(),
+            }
+            .into());
         }
         let sql = statements.pop().unwrap_or_default();
         let types = self.parameter_types(&sql, declared).await?;
         let bytes = sql.len() + size_of_val(types.as_slice());
-        let prepared = Prepared { statement: Statement::parse(sql)?, types, bytes, described: Mutex::default() };
+        let prepared = Prepared {
+            statement: Statement::parse(sql)?,
+            types,
+            bytes,
+            described: Mutex::default(),
+        };
         self.prepared.insert(name, Arc::new(prepared), bytes)?;
         self.writer.send(&ParseComplete::new())
     }
 
     pub(super) fn bind(&mut self, bind: Bind) -> Result<(), Error> {
-        let Bind { portal, statement, value_formats, values, result_formats } = bind;
+        let Bind {
+            portal,
+            statement,
+            value_formats,
+            values,
+            result_formats,
+        } = bind;
         let prepared = self.prepared.get(&statement)?.clone();
         if values.len() != prepared.types.len() {
-            let message =
-                format!("Bind has {} values, and the statement has {} parameters", values.len(), prepared.types.len());
+            let message = format!(
+                "Bind has {} values, and the statement has {} parameters",
+                values.len(),
+                prepared.types.len()
+            );
             return Err(Error::new(code::PROTOCOL_VIOLATION, message));
         }
         value_formats.check(values.len())?;
         // Slices would keep the whole read buffer alive.
-        let values: Vec<_> = values.iter().map(|value| value.as_deref().map(Bytes::copy_from_slice)).collect();
+        let values: Vec<_> = values
+            .iter()
+            .map(|value| value.as_deref().map(Bytes::copy_from_slice))
+            .collect();
         let bytes = prepared.bytes + values.iter().flatten().map(Bytes::len).sum::<usize>();
         self.portals.insert(
             portal,
-            Portal { prepared, value_formats, values, result_formats, response: None },
+            Portal {
+                prepared,
+                value_formats,
+                values,
+                result_formats,
+                response: None,
+            },
             bytes,
         )?;
         self.writer.send(&BindComplete::new())
@@ -72,17 +104,26 @@ impl Session<'_> {
             Target::Statement(name) => {
                 let prepared = self.prepared.get(&name)?.clone();
                 let columns = self.statement_columns(&prepared).await?;
-                self.writer.send(&ParameterDescription::new(prepared.types.iter().map(Type::oid).collect()))?;
+                self.writer.send(&ParameterDescription::new(
+                    prepared.types.iter().map(Type::oid).collect(),
+                ))?;
                 (prepared, columns, Formats::default())
             }
             Target::Portal(name) => {
                 let columns = self.portal_columns(&name).await?;
                 let portal = self.portals.get(&name)?;
-                (portal.prepared.clone(), columns, portal.result_formats.clone())
+                (
+                    portal.prepared.clone(),
+                    columns,
+                    portal.result_formats.clone(),
+                )
             }
         };
-        let Some(mut columns) = columns else { return self.writer.send(&NoData::new()) };
-        // The scale of a result can depend on the values, and JDBC rounds all later rows to the described scale.
+        let Some(mut columns) = columns else {
+            return self.writer.send(&NoData::new());
+        };
+        // The scale of a result can depend on the values, and JDBC rounds all later rows to the
+        // described scale.
         if prepared.types.contains(&Type::NUMERIC) {
             columns.iter_mut().for_each(|column| column.modifier = -1);
         }
@@ -93,13 +134,21 @@ impl Session<'_> {
     pub(super) async fn execute(&mut self, name: String, rows_max: u64) -> Result<(), Error> {
         let portal = self.portals.get(&name)?;
         let formats = portal.result_formats.clone();
-        let described = portal.prepared.described.lock().filter(|_| portal.response.is_none());
+        let described = portal
+            .prepared
+            .described
+            .lock()
+            .filter(|_| portal.response.is_none());
         let mut response = self.take_response(&name).await?;
         if let Response::Rows(cursor) = &response
             && described.is_some_and(|described| described != fingerprint(&cursor.columns))
         {
-            // Drivers match on the exact text of this PostgreSQL error and prepare the statement again.
-            return Err(Error::new(code::NOT_SUPPORTED, "cached plan must not change result type"));
+            // Drivers match on the exact text of this PostgreSQL error and prepare the statement
+            // again.
+            return Err(Error::new(
+                code::NOT_SUPPORTED,
+                "cached plan must not change result type",
+            ));
         }
         self.respond(&mut response, &formats, rows_max).await?;
         // COMMIT and ROLLBACK close all portals, including their own.
@@ -117,24 +166,36 @@ impl Session<'_> {
         self.writer.send(&CloseComplete::new())
     }
 
-    /// Infers undeclared parameter types from the parameters' uses. A type that cannot be inferred defaults to text.
+    /// Infers undeclared parameter types from the parameters' uses. A type that cannot be inferred
+    /// defaults to text.
     async fn parameter_types(&mut self, sql: &str, declared: &[u32]) -> Result<Vec<Type>, Error> {
-        let mut types: Vec<Type> = declared.iter().map(|oid| Type::from_oid(*oid).unwrap_or(Type::UNKNOWN)).collect();
+        let mut types: Vec<Type> = declared
+            .iter()
+            .map(|oid| Type::from_oid(*oid).unwrap_or(Type::UNKNOWN))
+            .collect();
         types.resize(parameter_count(sql)?.max(declared.len()), Type::UNKNOWN);
         if types.contains(&Type::UNKNOWN) {
             let (request, _) = self.request(sql, types.iter().map(parameter::null).collect());
             let inferred = self.connection.session().parameter_types(request).await?;
-            for (data_type, inferred) in types.iter_mut().zip(&inferred).filter(|(known, _)| **known == Type::UNKNOWN) {
+            for (data_type, inferred) in types
+                .iter_mut()
+                .zip(&inferred)
+                .filter(|(known, _)| **known == Type::UNKNOWN)
+            {
                 *data_type = types::of_arrow(inferred);
             }
         }
         Ok(types)
     }
 
-    async fn statement_columns(&mut self, prepared: &Prepared) -> Result<Option<Vec<Column>>, Error> {
+    async fn statement_columns(
+        &mut self,
+        prepared: &Prepared,
+    ) -> Result<Option<Vec<Column>>, Error> {
         match &prepared.statement {
             Statement::Query(sql) => {
-                let (request, frontend) = self.request(sql, prepared.types.iter().map(parameter::null).collect());
+                let (request, frontend) =
+                    self.request(sql, prepared.types.iter().map(parameter::null).collect());
                 let schema = self.connection.session().columns(request).await?;
                 Ok(Some(frontend.columns(&schema)))
             }
@@ -145,11 +206,18 @@ impl Session<'_> {
 
     /// Starts the query of a portal, so that it is planned only once.
     async fn portal_columns(&mut self, name: &str) -> Result<Option<Vec<Column>>, Error> {
-        if !matches!(self.portals.get(name)?.prepared.statement, Statement::Query(_) | Statement::Show(_)) {
+        if !matches!(
+            self.portals.get(name)?.prepared.statement,
+            Statement::Query(_) | Statement::Show(_)
+        ) {
             return Ok(None);
         }
         let response = self.take_response(name).await?;
-        let columns = if let Response::Rows(cursor) = &response { Some(cursor.columns.clone()) } else { None };
+        let columns = if let Response::Rows(cursor) = &response {
+            Some(cursor.columns.clone())
+        } else {
+            None
+        };
         self.portals.get(name)?.response = Some(response);
         Ok(columns)
     }
@@ -160,7 +228,8 @@ impl Session<'_> {
         if let Some(response) = portal.response.take() {
             return Ok(response);
         }
-        let (prepared, parameters) = (portal.prepared.clone(), portal.parameters()?);
+        let prepared = portal.prepared.clone();
+        let parameters = portal.parameters()?;
         self.run(&prepared.statement, parameters).await
     }
 }
@@ -168,24 +237,39 @@ impl Session<'_> {
 impl Portal {
     fn parameters(&self) -> Result<Vec<Parameter>, Error> {
         let decode = |(index, (value, data_type)): (usize, (&Option<Bytes>, &Type))| {
-            let Some(value) = value else { return Ok(parameter::null(data_type)) };
+            let Some(value) = value else {
+                return Ok(parameter::null(data_type));
+            };
             let is_binary = self.value_formats.is_binary(index);
             parameter::decode(data_type, value, is_binary).ok_or_else(|| {
-                let (code, format) =
-                    if is_binary { (code::INVALID_BINARY, "binary") } else { (code::INVALID_TEXT, "text") };
+                let (code, format) = if is_binary {
+                    (code::INVALID_BINARY, "binary")
+                } else {
+                    (code::INVALID_TEXT, "text")
+                };
                 let name = types::sql_name(data_type, -1);
                 Error::new(
                     code,
-                    format!("the parameter ${} is not a supported {format} value of the type {name}", index + 1),
+                    format!(
+                        "the parameter ${} is not a supported {format} value of the type {name}",
+                        index + 1
+                    ),
                 )
             })
         };
-        self.values.iter().zip(&self.prepared.types).enumerate().map(decode).collect()
+        self.values
+            .iter()
+            .zip(&self.prepared.types)
+            .enumerate()
+            .map(decode)
+            .collect()
     }
 }
 
 fn fingerprint(columns: &[Column]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    columns.iter().for_each(|column| column.data_type.oid().hash(&mut hasher));
+    columns
+        .iter()
+        .for_each(|column| column.data_type.oid().hash(&mut hasher));
     hasher.finish()
 }

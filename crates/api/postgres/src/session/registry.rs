@@ -16,23 +16,39 @@ pub(super) struct Registry<T> {
 }
 
 impl<T> Registry<T> {
-    pub(super) fn new(kind: &'static str, count_max: usize, [unknown_code, duplicate_code]: [&'static str; 2]) -> Self {
-        Self { kind, count_max, unknown_code, duplicate_code, entries: HashMap::new() }
+    pub(super) fn new(
+        kind: &'static str,
+        count_max: usize,
+        [unknown_code, duplicate_code]: [&'static str; 2],
+    ) -> Self {
+        Self {
+            kind,
+            count_max,
+            unknown_code,
+            duplicate_code,
+            entries: HashMap::new(),
+        }
     }
 
     /// Adds an entry. Only the unnamed entry can be replaced.
     pub(super) fn insert(&mut self, name: String, entry: T, bytes: usize) -> Result<(), Error> {
-        let (kind, bytes) = (self.kind, bytes + name.len());
+        let kind = self.kind;
+        let bytes = bytes + name.len();
         if name.is_empty() {
             self.remove("");
         } else if self.entries.contains_key(&name) {
-            return Err(Error::new(self.duplicate_code, format!("{kind} {name:?} already exists")));
+            return Err(Error::new(
+                self.duplicate_code,
+                format!("{kind} {name:?} already exists"),
+            ));
         }
         if self.entries.len() >= self.count_max
             || self.entries.values().map(|(_, bytes)| bytes).sum::<usize>() + bytes > BYTES_MAX
         {
-            let message =
-                format!("a session may have {} {kind}s of {BYTES_MAX} bytes together; close some", self.count_max);
+            let message = format!(
+                "a session may have {} {kind}s of {BYTES_MAX} bytes together; close some",
+                self.count_max
+            );
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
         self.entries.insert(name, (entry, bytes));
@@ -40,8 +56,16 @@ impl<T> Registry<T> {
     }
 
     pub(super) fn get(&mut self, name: &str) -> Result<&mut T, Error> {
-        let unknown = || Error::new(self.unknown_code, format!("{} {name:?} does not exist", self.kind));
-        self.entries.get_mut(name).map(|(entry, _)| entry).ok_or_else(unknown)
+        let unknown = || {
+            Error::new(
+                self.unknown_code,
+                format!("{} {name:?} does not exist", self.kind),
+            )
+        };
+        self.entries
+            .get_mut(name)
+            .map(|(entry, _)| entry)
+            .ok_or_else(unknown)
     }
 
     pub(super) fn remove(&mut self, name: &str) {

@@ -72,12 +72,20 @@ pub(super) struct Modes {
 impl Statement {
     pub(super) fn parse(sql: String) -> Result<Self, Error> {
         let words = &mut Words::new(&sql)?;
-        let statement = match words.next().map(|word| word.to_string().to_ascii_uppercase()).as_deref() {
+        let statement = match words
+            .next()
+            .map(|word| word.to_string().to_ascii_uppercase())
+            .as_deref()
+        {
             None => Self::Empty,
-            Some("SHOW") if !SHOWN_BY_ENGINE.iter().any(|object| words.follows(object)) => Self::Show(name(words)?),
+            Some("SHOW") if !SHOWN_BY_ENGINE.iter().any(|object| words.follows(object)) => {
+                Self::Show(name(words)?)
+            }
             Some(verb) => match control(verb, words)? {
                 Some(control) => Self::Control(control),
-                None if Command::parse(&sql)? == Command::Query => return Ok(Self::Query(sql.clone())),
+                None if Command::parse(&sql)? == Command::Query => {
+                    return Ok(Self::Query(sql.clone()));
+                }
                 None => return Ok(Self::Change(sql.clone())),
             },
         };
@@ -87,12 +95,18 @@ impl Statement {
 
     /// Returns whether the statement may run in a failed transaction.
     pub(super) const fn ends_failed_transaction(&self) -> bool {
-        matches!(self, Self::Empty | Self::Control(Control::Commit | Control::Rollback | Control::RollbackToSavepoint))
+        matches!(
+            self,
+            Self::Empty
+                | Self::Control(Control::Commit | Control::Rollback | Control::RollbackToSavepoint)
+        )
     }
 }
 
 fn control(verb: &str, words: &mut Words<'_>) -> Result<Option<Control>, Error> {
-    if ["BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT"].contains(&verb) && !words.skip_over("TRANSACTION") {
+    if ["BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT"].contains(&verb)
+        && !words.skip_over("TRANSACTION")
+    {
         words.skip_over("WORK");
     }
     let object = |words: &mut Words<'_>, noise: &str| {
@@ -102,7 +116,9 @@ fn control(verb: &str, words: &mut Words<'_>) -> Result<Option<Control>, Error> 
     Ok(Some(match verb {
         "BEGIN" | "START" => Control::Begin(modes(words)),
         "COMMIT" | "END" => Control::Commit,
-        "ROLLBACK" if words.skip_over("TO") => object(words, "SAVEPOINT").map(|_| Control::RollbackToSavepoint)?,
+        "ROLLBACK" if words.skip_over("TO") => {
+            object(words, "SAVEPOINT").map(|_| Control::RollbackToSavepoint)?
+        }
         "ROLLBACK" | "ABORT" => Control::Rollback,
         "SAVEPOINT" => words.value().map(|_| Control::Ignored("SAVEPOINT"))?,
         "RELEASE" => object(words, "SAVEPOINT").map(|_| Control::Ignored("RELEASE"))?,
@@ -120,32 +136,52 @@ fn set(words: &mut Words<'_>) -> Result<Control, Error> {
     let is_local = !words.skip_over("SESSION") && words.skip_over("LOCAL");
     let is_default = words.skip_over("CHARACTERISTICS AS");
     if words.skip_over("TRANSACTION") {
-        return Ok(Control::SetModes { modes: modes(words), is_default });
+        return Ok(Control::SetModes {
+            modes: modes(words),
+            is_default,
+        });
     }
     let name = name(words)?;
     if !words.skip_over("TO") {
         words.skip_over("=");
     }
     if words.skip_over("DEFAULT") || words.skip_over("LOCAL") {
-        return Ok(Control::Set { name, value: None, is_local });
+        return Ok(Control::Set {
+            name,
+            value: None,
+            is_local,
+        });
     }
     let mut values = vec![words.value()?];
     while words.skip_over(",") {
         values.push(words.value()?);
     }
-    Ok(Control::Set { name, value: Some(values.join(", ")), is_local })
+    Ok(Control::Set {
+        name,
+        value: Some(values.join(", ")),
+        is_local,
+    })
 }
 
 fn name(words: &mut Words<'_>) -> Result<String, Error> {
-    match PHRASES.into_iter().find(|(phrase, _)| words.skip_over(phrase)) {
+    match PHRASES
+        .into_iter()
+        .find(|(phrase, _)| words.skip_over(phrase))
+    {
         Some((_, name)) => Ok(name.to_owned()),
         None => Ok(words.path()?.join(".")),
     }
 }
 
 fn modes(words: &mut Words<'_>) -> Modes {
-    const WITHOUT_EFFECT: [&str; 6] =
-        [",", "ISOLATION LEVEL", "READ COMMITTED", "READ UNCOMMITTED", "NOT DEFERRABLE", "DEFERRABLE"];
+    const WITHOUT_EFFECT: [&str; 6] = [
+        ",",
+        "ISOLATION LEVEL",
+        "READ COMMITTED",
+        "READ UNCOMMITTED",
+        "NOT DEFERRABLE",
+        "DEFERRABLE",
+    ];
     let mut modes = Modes::default();
     loop {
         if words.skip_over("READ ONLY") {

@@ -13,7 +13,10 @@ const ELEMENTS_MAX: usize = 65_536;
 const DIGITS_MAX: usize = 38;
 
 pub(crate) fn null(data_type: &Type) -> Parameter {
-    Parameter { value: Value::Null, sql_type: (*data_type != Type::UNKNOWN).then(|| engine_type(data_type)) }
+    Parameter {
+        value: Value::Null,
+        sql_type: (*data_type != Type::UNKNOWN).then(|| engine_type(data_type)),
+    }
 }
 
 /// Returns `None` for a malformed value, and for the binary format of a type that is not supported.
@@ -30,7 +33,10 @@ pub(crate) fn decode(data_type: &Type, bytes: &Bytes, is_binary: bool) -> Option
         (&Type::NUMERIC_ARRAY, Value::Array(values)) => exact_numeric(values) + "[]",
         _ => engine_type(data_type),
     };
-    Some(Parameter { value, sql_type: Some(sql_type) })
+    Some(Parameter {
+        value,
+        sql_type: Some(sql_type),
+    })
 }
 
 /// Returns the type of the engine that holds the values of a type.
@@ -42,7 +48,9 @@ pub(crate) fn engine_type(data_type: &Type) -> String {
         Type::OID => "bigint".to_owned(),
         // Nanoseconds, the engine's default, end in the year 2262.
         Type::TIMESTAMP | Type::TIMESTAMPTZ => format!("{}(6)", data_type.name()),
-        Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => types::sql_name(data_type, -1),
+        Type::BOOL | Type::BYTEA | Type::DATE | Type::TIME | Type::INTERVAL => {
+            types::sql_name(data_type, -1)
+        }
         Type::INT2 | Type::INT4 | Type::INT8 | Type::FLOAT4 | Type::FLOAT8 | Type::NUMERIC => {
             types::sql_name(data_type, -1)
         }
@@ -57,7 +65,11 @@ pub(crate) fn text_array(text: &str) -> Option<Vec<Option<String>>> {
     while !rest.is_empty() && elements.len() < ELEMENTS_MAX {
         let (element, after) = text_element(rest)?;
         elements.push(element);
-        rest = if after.is_empty() { after } else { after.trim_start().strip_prefix(',')?.trim_start() };
+        rest = if after.is_empty() {
+            after
+        } else {
+            after.trim_start().strip_prefix(',')?.trim_start()
+        };
     }
     rest.is_empty().then_some(elements)
 }
@@ -66,9 +78,13 @@ pub(crate) fn text_array(text: &str) -> Option<Vec<Option<String>>> {
 fn text_element(text: &str) -> Option<(Option<String>, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
         let (word, rest) = text.split_at(text.find([',', '{', '"', '\\']).unwrap_or(text.len()));
-        return Some((Some(word.trim().to_owned()).filter(|word| !word.eq_ignore_ascii_case("null")), rest));
+        return Some((
+            Some(word.trim().to_owned()).filter(|word| !word.eq_ignore_ascii_case("null")),
+            rest,
+        ));
     };
-    let (mut characters, mut element) = (quoted.chars(), String::new());
+    let mut characters = quoted.chars();
+    let mut element = String::new();
     loop {
         match characters.next()? {
             '"' => return Some((Some(element), characters.as_str())),
@@ -80,13 +96,17 @@ fn text_element(text: &str) -> Option<(Option<String>, &str)> {
 
 /// Returns a decimal type that holds these numbers without rounding.
 fn exact_numeric(numbers: &[Value]) -> String {
-    let (mut before, mut scale) = (0, 0);
+    let mut before = 0;
+    let mut scale = 0;
     for number in numbers.iter().filter_map(Value::as_str) {
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         before = whole.trim_start_matches(['-', '+', '0']).len().max(before);
         scale = fraction.len().max(scale);
     }
-    format!("numeric({},{scale})", (before + scale).clamp(1, 2 * DIGITS_MAX))
+    format!(
+        "numeric({},{scale})",
+        (before + scale).clamp(1, 2 * DIGITS_MAX)
+    )
 }
 
 fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
@@ -99,37 +119,54 @@ fn normalize_text(data_type: &Type, text: &str) -> Option<String> {
         Type::DATE => text.split_whitespace().next().map(str::to_owned),
         Type::TIME => text.split(['+', '-']).next().map(str::to_owned),
         Type::TIMESTAMP => {
-            let zone = text.rfind(['+', '-']).filter(|sign| text[..*sign].contains(':'));
+            let zone = text
+                .rfind(['+', '-'])
+                .filter(|sign| text[..*sign].contains(':'));
             Some(text[..zone.unwrap_or(text.len())].trim().to_owned())
         }
         Type::TIMESTAMPTZ if !text.contains(':') => Some(text.replacen(' ', " 00:00:00", 1)),
         Type::NUMERIC => without_exponent(text),
-        Type::INTERVAL => Some(text.split_whitespace().map(with_units).collect::<Vec<_>>().join(" ")),
+        Type::INTERVAL => Some(
+            text.split_whitespace()
+                .map(with_units)
+                .collect::<Vec<_>>()
+                .join(" "),
+        ),
         _ => Some(text.to_owned()),
     }
 }
 
 /// Rewrites the word `-1:30:00` of an interval as `-1 hours -30 minutes -00 seconds`.
 fn with_units(word: &str) -> String {
-    let (sign, unsigned) = (if word.starts_with('-') { "-" } else { "" }, word.trim_start_matches(['-', '+']));
+    let sign = if word.starts_with('-') { "-" } else { "" };
+    let unsigned = word.trim_start_matches(['-', '+']);
     if !word.contains(':') {
         return format!("{sign}{unsigned}");
     }
     let parts = unsigned.splitn(3, ':').zip(["hours", "minutes", "seconds"]);
-    parts.map(|(count, unit)| format!("{sign}{count} {unit}")).collect::<Vec<_>>().join(" ")
+    parts
+        .map(|(count, unit)| format!("{sign}{count} {unit}"))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Rewrites `1.5E-7` as `0.00000015`.
 fn without_exponent(text: &str) -> Option<String> {
-    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return Some(text.to_owned()) };
+    let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
+        return Some(text.to_owned());
+    };
     let exponent: i8 = exponent.parse().ok()?;
     let (sign, unsigned) = mantissa.split_at(usize::from(mantissa.starts_with(['-', '+'])));
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let zeros = "0".repeat(exponent.unsigned_abs().into());
     let digits = format!("{zeros}{whole}{fraction}{zeros}");
-    let (whole, fraction) =
-        digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
-    Some(format!("{sign}0{whole}.{}", fraction.trim_end_matches('0')).trim_end_matches('.').to_owned())
+    let (whole, fraction) = digits
+        .split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
+    Some(
+        format!("{sign}0{whole}.{}", fraction.trim_end_matches('0'))
+            .trim_end_matches('.')
+            .to_owned(),
+    )
 }
 
 fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
@@ -144,15 +181,20 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
         Type::NUMERIC => numeric::decode(&mut bytes)?,
         Type::DATE => text::date(bytes.try_get_i32().ok()?.checked_add(EPOCH_DAYS)?)?,
         Type::TIME => text::time(bytes.try_get_i64().ok()?),
-        Type::TIMESTAMP | Type::TIMESTAMPTZ => text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?,
+        Type::TIMESTAMP | Type::TIMESTAMPTZ => {
+            text::timestamp(bytes.try_get_i64().ok()?.checked_add(EPOCH_MICROS)?)?
+        }
         Type::INTERVAL => {
-            let (micros, days, months) =
-                (bytes.try_get_i64().ok()?, bytes.try_get_i32().ok()?, bytes.try_get_i32().ok()?);
+            let micros = bytes.try_get_i64().ok()?;
+            let days = bytes.try_get_i32().ok()?;
+            let months = bytes.try_get_i32().ok()?;
             format!("{months} months {days} days {micros} microseconds")
         }
         Type::UUID => {
             let digits = format!("{:032x}", bytes.try_get_u128().ok()?);
-            [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-")
+            [0..8, 8..12, 12..16, 16..20, 20..32]
+                .map(|group| &digits[group])
+                .join("-")
         }
         Type::BYTEA => return Some(hex::encode(bytes)),
         Type::JSONB => return String::from_utf8(bytes.strip_prefix(&[1])?.to_vec()).ok(),
@@ -166,10 +208,23 @@ fn binary(data_type: &Type, mut bytes: Bytes) -> Option<String> {
 
 fn binary_array(element: &Type, mut fields: Fields) -> Option<Vec<Option<String>>> {
     let mut next = || fields.uint32().ok();
-    let (dimensions, _has_nulls, _type) = (next()?, next()?, next()?);
-    let (count, _first_index) = if dimensions == 0 { (0, 1) } else { (next()?, next()?) };
+    let dimensions = next()?;
+    let _has_nulls = next()?;
+    let _type = next()?;
+    let (count, _first_index) = if dimensions == 0 {
+        (0, 1)
+    } else {
+        (next()?, next()?)
+    };
     if dimensions > 1 || count as usize > ELEMENTS_MAX {
         return None;
     }
-    (0..count).map(|_| fields.value().ok()?.map_or(Some(None), |bytes| binary(element, bytes).map(Some))).collect()
+    (0..count)
+        .map(|_| {
+            fields
+                .value()
+                .ok()?
+                .map_or(Some(None), |bytes| binary(element, bytes).map(Some))
+        })
+        .collect()
 }

@@ -6,11 +6,17 @@ use std::fmt::{Display, LowerExp};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 
-/// Writes the shortest digits that round-trip. Uses scientific notation if the exponent is below -4 or at least `digits`.
+/// Writes the shortest digits that round-trip. Uses scientific notation if the exponent is below -4
+/// or at least `digits`.
 pub(super) fn float(value: impl Display + LowerExp, digits: i32) -> String {
     let scientific = format!("{value:e}");
-    match scientific.split_once('e').map(|(mantissa, exponent)| (mantissa, exponent.parse::<i32>())) {
-        Some((mantissa, Ok(exponent))) if !(-4..digits).contains(&exponent) => format!("{mantissa}e{exponent:+03}"),
+    match scientific
+        .split_once('e')
+        .map(|(mantissa, exponent)| (mantissa, exponent.parse::<i32>()))
+    {
+        Some((mantissa, Ok(exponent))) if !(-4..digits).contains(&exponent) => {
+            format!("{mantissa}e{exponent:+03}")
+        }
         Some(_) => value.to_string(),
         None => scientific.replace("inf", "Infinity"),
     }
@@ -23,19 +29,37 @@ pub(super) fn date(days: i32) -> Option<String> {
 
 /// Writes a time of day or a duration, without trailing zeros in its fraction.
 pub(super) fn time(micros: i64) -> String {
-    let (sign, seconds) = (if micros < 0 { "-" } else { "" }, micros.unsigned_abs() / 1_000_000);
+    let sign = if micros < 0 { "-" } else { "" };
+    let seconds = micros.unsigned_abs() / 1_000_000;
     let fraction = format!(".{:06}", micros.unsigned_abs() % 1_000_000);
     let fraction = fraction.trim_end_matches(['0', '.']);
-    format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+    format!(
+        "{sign}{:02}:{:02}:{:02}{fraction}",
+        seconds / 3_600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }
 
 pub(super) fn timestamp(micros: i64) -> Option<String> {
-    Some(format!("{} {}", date(micros.div_euclid(DAY_MICROS).try_into().ok()?)?, time(micros.rem_euclid(DAY_MICROS))))
+    Some(format!(
+        "{} {}",
+        date(micros.div_euclid(DAY_MICROS).try_into().ok()?)?,
+        time(micros.rem_euclid(DAY_MICROS))
+    ))
 }
 
-/// Writes an interval in the style `postgres`, in which a positive part after a negative one has a sign.
-pub(super) fn interval(IntervalMonthDayNano { months, days, nanoseconds }: IntervalMonthDayNano) -> String {
-    let (mut parts, mut plus) = (Vec::new(), "");
+/// Writes an interval in the style `postgres`, in which a positive part after a negative one has a
+/// sign.
+pub(super) fn interval(
+    IntervalMonthDayNano {
+        months,
+        days,
+        nanoseconds,
+    }: IntervalMonthDayNano,
+) -> String {
+    let mut parts = Vec::new();
+    let mut plus = "";
     for (count, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
         if count != 0 {
             parts.push(format!(
@@ -48,14 +72,19 @@ pub(super) fn interval(IntervalMonthDayNano { months, days, nanoseconds }: Inter
     }
     let micros = nanoseconds / 1_000;
     if micros != 0 || parts.is_empty() {
-        parts.push(format!("{}{}", if micros > 0 { plus } else { "" }, time(micros)));
+        parts.push(format!(
+            "{}{}",
+            if micros > 0 { plus } else { "" },
+            time(micros)
+        ));
     }
     parts.join(" ")
 }
 
 /// Quotes an element of an array if necessary.
 pub(super) fn element(text: &str) -> String {
-    let is_special = |character: char| character.is_ascii_whitespace() || "{},\"\\".contains(character);
+    let is_special =
+        |character: char| character.is_ascii_whitespace() || "{},\"\\".contains(character);
     if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) {
         return format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     }

@@ -15,8 +15,20 @@ pub(crate) struct Definition {
     pub(crate) category: &'static str,
 }
 
-const fn define(scalar: Type, array: Type, sql: &'static str, size: i16, category: &'static str) -> Definition {
-    Definition { scalar, array, sql, size, category }
+const fn define(
+    scalar: Type,
+    array: Type,
+    sql: &'static str,
+    size: i16,
+    category: &'static str,
+) -> Definition {
+    Definition {
+        scalar,
+        array,
+        sql,
+        size,
+        category,
+    }
 }
 
 pub(crate) static ALL: [Definition; 21] = [
@@ -29,7 +41,13 @@ pub(crate) static ALL: [Definition; 21] = [
     define(Type::FLOAT8, Type::FLOAT8_ARRAY, "double precision", 8, "N"),
     define(Type::NUMERIC, Type::NUMERIC_ARRAY, "numeric", -1, "N"),
     define(Type::TEXT, Type::TEXT_ARRAY, "text", -1, "S"),
-    define(Type::VARCHAR, Type::VARCHAR_ARRAY, "character varying", -1, "S"),
+    define(
+        Type::VARCHAR,
+        Type::VARCHAR_ARRAY,
+        "character varying",
+        -1,
+        "S",
+    ),
     define(Type::BPCHAR, Type::BPCHAR_ARRAY, "character", -1, "S"),
     define(Type::NAME, Type::NAME_ARRAY, "name", 250, "S"),
     define(Type::BYTEA, Type::BYTEA_ARRAY, "bytea", -1, "U"),
@@ -37,15 +55,37 @@ pub(crate) static ALL: [Definition; 21] = [
     define(Type::JSONB, Type::JSONB_ARRAY, "jsonb", -1, "U"),
     define(Type::UUID, Type::UUID_ARRAY, "uuid", 16, "U"),
     define(Type::DATE, Type::DATE_ARRAY, "date", 4, "D"),
-    define(Type::TIME, Type::TIME_ARRAY, "time without time zone", 8, "D"),
-    define(Type::TIMESTAMP, Type::TIMESTAMP_ARRAY, "timestamp without time zone", 8, "D"),
-    define(Type::TIMESTAMPTZ, Type::TIMESTAMPTZ_ARRAY, "timestamp with time zone", 8, "D"),
+    define(
+        Type::TIME,
+        Type::TIME_ARRAY,
+        "time without time zone",
+        8,
+        "D",
+    ),
+    define(
+        Type::TIMESTAMP,
+        Type::TIMESTAMP_ARRAY,
+        "timestamp without time zone",
+        8,
+        "D",
+    ),
+    define(
+        Type::TIMESTAMPTZ,
+        Type::TIMESTAMPTZ_ARRAY,
+        "timestamp with time zone",
+        8,
+        "D",
+    ),
     define(Type::INTERVAL, Type::INTERVAL_ARRAY, "interval", 16, "T"),
 ];
 
 pub(crate) fn of_field(field: &Field) -> Type {
     let is_json = field.data_type().is_string() && field.metadata().contains_key(JSON_TEXT);
-    if is_json { Type::JSON } else { of_arrow(field.data_type()) }
+    if is_json {
+        Type::JSON
+    } else {
+        of_arrow(field.data_type())
+    }
 }
 
 /// Lists of plain values are arrays. All other nested values are JSON.
@@ -76,14 +116,18 @@ pub(crate) fn of_arrow(data_type: &DataType) -> Type {
 
 pub(crate) const fn list_item(data_type: &DataType) -> Option<&FieldRef> {
     match data_type {
-        DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => Some(item),
+        DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
+            Some(item)
+        }
         _ => None,
     }
 }
 
 /// Returns the type of the elements of an array type.
 pub(crate) fn element(data_type: &Type) -> Option<&'static Type> {
-    ALL.iter().find(|known| known.array == *data_type).map(|known| &known.scalar)
+    ALL.iter()
+        .find(|known| known.array == *data_type)
+        .map(|known| &known.scalar)
 }
 
 pub(crate) fn size(data_type: &Type) -> i16 {
@@ -93,7 +137,8 @@ pub(crate) fn size(data_type: &Type) -> i16 {
 /// Returns `atttypmod`.
 pub(crate) fn modifier(data_type: &DataType) -> i32 {
     match data_type {
-        DataType::Decimal128(precision, scale @ 0..) | DataType::Decimal256(precision, scale @ 0..) => {
+        DataType::Decimal128(precision, scale @ 0..)
+        | DataType::Decimal256(precision, scale @ 0..) => {
             (i32::from(*precision) << 16) + i32::from(*scale) + 4
         }
         _ => -1,
@@ -107,8 +152,12 @@ pub(crate) fn precision_and_scale(modifier: i32) -> Option<(i32, i32)> {
 pub(crate) fn sql_name(data_type: &Type, modifier: i32) -> String {
     match (element(data_type), precision_and_scale(modifier)) {
         (Some(element), _) => sql_name(element, modifier) + "[]",
-        (None, Some((precision, scale))) if *data_type == Type::NUMERIC => format!("numeric({precision},{scale})"),
-        _ => definition(data_type).map_or(data_type.name(), |known| known.sql).to_owned(),
+        (None, Some((precision, scale))) if *data_type == Type::NUMERIC => {
+            format!("numeric({precision},{scale})")
+        }
+        _ => definition(data_type)
+            .map_or(data_type.name(), |known| known.sql)
+            .to_owned(),
     }
 }
 

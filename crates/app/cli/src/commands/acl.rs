@@ -8,7 +8,15 @@ use clap::{ArgGroup, Args, Subcommand};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-const COLUMNS: [&str; 7] = ["principal", "permission", "operation", "resource_type", "pattern_type", "name", "host"];
+const COLUMNS: [&str; 7] = [
+    "principal",
+    "permission",
+    "operation",
+    "resource_type",
+    "pattern_type",
+    "name",
+    "host",
+];
 const OPERATIONS: [&str; 11] = [
     "all",
     "read",
@@ -34,8 +42,11 @@ pub struct Acl {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create an ACL for each operation and resource. Once any role or ACL exists, the cluster refuses clients without a role or an ACL.
-    #[command(after_help = "Example:\n  millstream acl create billing --operation read --topic orders --group billing")]
+    /// Create an ACL for each operation and resource. Once any role or ACL exists, the cluster
+    /// refuses clients without a role or an ACL.
+    #[command(
+        after_help = "Example:\n  millstream acl create billing --operation read --topic orders --group billing"
+    )]
     Create(Entries),
     /// List the ACLs.
     List,
@@ -77,13 +88,25 @@ struct Entries {
 impl Entries {
     fn to_json(&self) -> Value {
         let pattern = if self.prefixed { "prefixed" } else { "literal" };
-        let named = [("topic", &self.topic), ("group", &self.group), ("transactional-id", &self.transactional_id)];
-        let named =
-            named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, pattern, name.as_str())));
-        let principal = format!("User:{}", self.user.strip_prefix("User:").unwrap_or(&self.user));
+        let named = [
+            ("topic", &self.topic),
+            ("group", &self.group),
+            ("transactional-id", &self.transactional_id),
+        ];
+        let named = named
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |name| (kind, pattern, name.as_str())));
+        let principal = format!(
+            "User:{}",
+            self.user.strip_prefix("User:").unwrap_or(&self.user)
+        );
         let permission = if self.deny { "deny" } else { "allow" };
         let mut acls = Vec::new();
-        for (kind, pattern, name) in named.chain(self.cluster.then_some(("cluster", "literal", "kafka-cluster"))) {
+        for (kind, pattern, name) in named.chain(self.cluster.then_some((
+            "cluster",
+            "literal",
+            "kafka-cluster",
+        ))) {
             acls.extend(self.operation.iter().map(|operation| {
                 json!({"principal": principal, "permission": permission, "operation": operation, "resource_type": kind,
                     "pattern_type": pattern, "name": name, "host": self.host})
@@ -97,9 +120,17 @@ impl Entries {
 pub async fn run(command: Acl) -> Result<(), Error> {
     let client = Client::new(&command.node.http);
     let acls = match command.verb {
-        Verb::Create(entries) => client.call(Method::POST, "/v1/acls", &entries.to_json()).await?,
+        Verb::Create(entries) => {
+            client
+                .call(Method::POST, "/v1/acls", &entries.to_json())
+                .await?
+        }
         Verb::List => client.get("/v1/acls").await?,
-        Verb::Delete(entries) => client.call(Method::POST, "/v1/acls/delete", &entries.to_json()).await?,
+        Verb::Delete(entries) => {
+            client
+                .call(Method::POST, "/v1/acls/delete", &entries.to_json())
+                .await?
+        }
     };
     print(command.node.output, &COLUMNS, &rows(acls))
 }

@@ -1,4 +1,5 @@
-//! The wait after a deployment, until it has processed the records that its inputs already hold and consumers can read the outputs.
+//! The wait after a deployment, until it has processed the records that its inputs already hold and
+//! consumers can read the outputs.
 
 use crate::error::Error;
 use crate::http::{Client, segment};
@@ -22,8 +23,14 @@ pub struct Wait {
     /// Return at once, without waiting for the existing records to be processed.
     #[arg(long)]
     no_wait: bool,
-    /// The longest wait for the existing records. The deployment continues in the background after it.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, conflicts_with = "no_wait")]
+    /// The longest wait for the existing records. The deployment continues in the background after
+    /// it.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 60,
+        conflicts_with = "no_wait"
+    )]
     timeout: u64,
 }
 
@@ -57,8 +64,10 @@ impl Wait {
         if self.no_wait {
             return Ok(());
         }
-        let (name, kind) = (deployed.name, deployed.path.trim_end_matches('s'));
-        let hint = format!("it continues in the background: `millstream {kind} list` shows its state");
+        let name = deployed.name;
+        let kind = deployed.path.trim_end_matches('s');
+        let hint =
+            format!("it continues in the background: `millstream {kind} list` shows its state");
         let mut line = StatusLine::new(name);
         let gave_up = tokio::select! {
             gave_up = self.watch(client, deployed, &mut line) => gave_up?,
@@ -81,7 +90,9 @@ impl Wait {
         let started_at = Instant::now();
         let mut progressed_at = started_at;
         loop {
-            let described = client.get(&format!("/v1/{}/{}", deployed.path, segment(deployed.name))).await?;
+            let described = client
+                .get(&format!("/v1/{}/{}", deployed.path, segment(deployed.name)))
+                .await?;
             let waited = started_at.elapsed();
             let reason = match progress(&described, deployed.generation) {
                 Progress::Done => {
@@ -92,9 +103,14 @@ impl Wait {
                     return Ok(None);
                 }
                 Progress::Failed(error) => {
-                    return Err(Error::Node(format!("{} has stopped: {error}", deployed.name)));
+                    return Err(Error::Node(format!(
+                        "{} has stopped: {error}",
+                        deployed.name
+                    )));
                 }
-                Progress::Retrying(error) if progressed_at.elapsed() >= RETRYING_MAX => return Ok(Some(error)),
+                Progress::Retrying(error) if progressed_at.elapsed() >= RETRYING_MAX => {
+                    return Ok(Some(error));
+                }
                 Progress::Retrying(error) => error,
                 Progress::Working(left) => {
                     progressed_at = Instant::now();
@@ -114,14 +130,32 @@ impl Wait {
 
 /// Returns what the user should know about a deployment that has caught up.
 fn warnings(described: &Value) -> Vec<String> {
-    let failed = described["records_failed"].as_u64().filter(|count| *count > 0).map(|count| {
-        let last = described["last_error"]["message"].as_str().unwrap_or("none was reported");
-        format!("{count} of its records failed; the last error: {last}")
-    });
-    let tasks = described["status"]["tasks"].as_array().into_iter().flatten();
-    let notices = tasks.filter_map(|task| task["notices"].as_array()).flatten();
-    let notices: BTreeSet<&str> = notices.filter_map(|notice| notice["message"].as_str()).collect();
-    described["warning"].as_str().into_iter().chain(notices).map(str::to_owned).chain(failed).collect()
+    let failed = described["records_failed"]
+        .as_u64()
+        .filter(|count| *count > 0)
+        .map(|count| {
+            let last = described["last_error"]["message"]
+                .as_str()
+                .unwrap_or("none was reported");
+            format!("{count} of its records failed; the last error: {last}")
+        });
+    let tasks = described["status"]["tasks"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let notices = tasks
+        .filter_map(|task| task["notices"].as_array())
+        .flatten();
+    let notices: BTreeSet<&str> = notices
+        .filter_map(|notice| notice["message"].as_str())
+        .collect();
+    described["warning"]
+        .as_str()
+        .into_iter()
+        .chain(notices)
+        .map(str::to_owned)
+        .chain(failed)
+        .collect()
 }
 
 /// Derives the progress of generation `generation` from the status that the node reports.
@@ -130,18 +164,28 @@ fn progress(described: &Value, generation: &Value) -> Progress {
     if status["generation"] != *generation {
         return Progress::Working("it has not started yet".to_owned());
     }
-    let error = || status["error"]["message"].as_str().unwrap_or("no reason was reported").to_owned();
-    let has_outputs = status["outputs"].as_array().is_some_and(|outputs| !outputs.is_empty());
+    let error = || {
+        status["error"]["message"]
+            .as_str()
+            .unwrap_or("no reason was reported")
+            .to_owned()
+    };
+    let has_outputs = status["outputs"]
+        .as_array()
+        .is_some_and(|outputs| !outputs.is_empty());
     match status["state"].as_str() {
         Some("paused" | "finished") => Progress::Done,
         Some("failed") => Progress::Failed(error()),
         Some("retrying") => Progress::Retrying(error()),
-        // A deployment without output topics delivers to external systems, whose speed this command does not wait for.
+        // A deployment without output topics delivers to external systems, whose speed this command
+        // does not wait for.
         Some("running") if status["caught_up"] == true || !has_outputs => Progress::Done,
-        _ => Progress::Working(match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
-            (Value::Number(amount), Some(unit)) => format!("{amount} {unit} left"),
-            _ => "it is starting".to_owned(),
-        }),
+        _ => Progress::Working(
+            match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
+                (Value::Number(amount), Some(unit)) => format!("{amount} {unit} left"),
+                _ => "it is starting".to_owned(),
+            },
+        ),
     }
 }
 
@@ -154,12 +198,19 @@ struct StatusLine<'a> {
 
 impl<'a> StatusLine<'a> {
     fn new(name: &'a str) -> Self {
-        Self { name, is_terminal: std::io::stderr().is_terminal(), is_shown: false }
+        Self {
+            name,
+            is_terminal: std::io::stderr().is_terminal(),
+            is_shown: false,
+        }
     }
 
     fn show(&mut self, reason: &str) {
         if self.is_terminal {
-            eprint!("\r\x1b[K{}: waiting, {reason} (Ctrl-C leaves it running)", self.name);
+            eprint!(
+                "\r\x1b[K{}: waiting, {reason} (Ctrl-C leaves it running)",
+                self.name
+            );
         } else if !self.is_shown {
             eprintln!(
                 "{}: waiting until the existing records are processed (--no-wait skips this), {reason}",
@@ -191,21 +242,34 @@ mod tests {
     fn cycles_and_failed_records_are_warnings() {
         assert!(warnings(&json!({"warning": null, "records_failed": 0})).is_empty());
         let described = json!({"warning": "a cycle", "records_failed": 2, "last_error": {"message": "no amount"}});
-        assert_eq!(warnings(&described), ["a cycle", "2 of its records failed; the last error: no amount"]);
+        assert_eq!(
+            warnings(&described),
+            [
+                "a cycle",
+                "2 of its records failed; the last error: no amount"
+            ]
+        );
         let task = json!({"notices": [{"message": "too old"}]});
-        assert_eq!(warnings(&json!({"status": {"tasks": [task, {}, task]}})), ["too old"]);
+        assert_eq!(
+            warnings(&json!({"status": {"tasks": [task, {}, task]}})),
+            ["too old"]
+        );
     }
 
     #[test]
     fn only_the_generation_that_was_deployed_counts() {
-        let status = json!({"generation": 1, "state": "running", "caught_up": true, "outputs": ["o"]});
+        let status =
+            json!({"generation": 1, "state": "running", "caught_up": true, "outputs": ["o"]});
         assert!(matches!(progress_of(&status), Progress::Working(_)));
     }
 
     #[test]
     fn a_deployment_is_done_when_it_has_caught_up() {
         let mut status = json!({"generation": 2, "state": "running", "caught_up": false, "outputs": ["o"], "lag": {"amount": 5, "unit": "records"}});
-        assert_eq!(progress_of(&status), Progress::Working("5 records left".into()));
+        assert_eq!(
+            progress_of(&status),
+            Progress::Working("5 records left".into())
+        );
         status["caught_up"] = json!(true);
         assert_eq!(progress_of(&status), Progress::Done);
     }
@@ -213,9 +277,16 @@ mod tests {
     #[test]
     fn errors_are_reported_and_a_deployment_without_outputs_is_done() {
         let error = json!({"message": "the input is missing"});
-        let status = |state: &str| json!({"generation": 2, "state": state, "outputs": [], "error": error});
-        assert_eq!(progress_of(&status("failed")), Progress::Failed("the input is missing".into()));
-        assert_eq!(progress_of(&status("retrying")), Progress::Retrying("the input is missing".into()));
+        let status =
+            |state: &str| json!({"generation": 2, "state": state, "outputs": [], "error": error});
+        assert_eq!(
+            progress_of(&status("failed")),
+            Progress::Failed("the input is missing".into())
+        );
+        assert_eq!(
+            progress_of(&status("retrying")),
+            Progress::Retrying("the input is missing".into())
+        );
         assert_eq!(progress_of(&status("running")), Progress::Done);
     }
 }

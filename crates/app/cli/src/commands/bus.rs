@@ -55,31 +55,60 @@ enum Verb {
 
 /// Runs the command.
 pub async fn run(command: Bus) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     let at = |name: &str| format!("/v1/buses/{}", segment(name));
     match command.verb {
         Verb::Create { name, partitions } => {
-            let answer =
-                client.call(Method::POST, "/v1/buses", &json!({"name": name, "partitions": partitions})).await?;
-            print_result(node.output, &format!("{name}: created; post CloudEvents to {}/events", at(&name)), &answer)
+            let answer = client
+                .call(
+                    Method::POST,
+                    "/v1/buses",
+                    &json!({"name": name, "partitions": partitions}),
+                )
+                .await?;
+            print_result(
+                node.output,
+                &format!("{name}: created; post CloudEvents to {}/events", at(&name)),
+                &answer,
+            )
         }
-        Verb::List => print(node.output, &["name", "topic", "events", "rules"], &rows(client.get("/v1/buses").await?)),
-        Verb::Describe { name } => {
-            print(node.output, &["name", "topic", "events", "rules"], &rows(client.get(&at(&name)).await?))
-        }
+        Verb::List => print(
+            node.output,
+            &["name", "topic", "events", "rules"],
+            &rows(client.get("/v1/buses").await?),
+        ),
+        Verb::Describe { name } => print(
+            node.output,
+            &["name", "topic", "events", "rules"],
+            &rows(client.get(&at(&name)).await?),
+        ),
         Verb::Put { name, file } => {
             let events = events(file)?;
             let is_batch = events.get().starts_with('[');
-            let content_type =
-                if is_batch { "application/cloudevents-batch+json" } else { "application/cloudevents+json" };
+            let content_type = if is_batch {
+                "application/cloudevents-batch+json"
+            } else {
+                "application/cloudevents+json"
+            };
             let request = client.request(Method::POST, &format!("{}/events", at(&name)));
-            let response =
-                client.send(request.header("content-type", content_type).body(events.get().to_owned())).await?;
-            let answer: Value =
-                response.json().await.map_err(|error| Error::Node(format!("the response is not JSON: {error}")))?;
+            let response = client
+                .send(
+                    request
+                        .header("content-type", content_type)
+                        .body(events.get().to_owned()),
+                )
+                .await?;
+            let answer: Value = response
+                .json()
+                .await
+                .map_err(|error| Error::Node(format!("the response is not JSON: {error}")))?;
             print_result(
                 node.output,
-                &format!("{name}: {} accepted, {} duplicates", answer["accepted"], answer["duplicates"]),
+                &format!(
+                    "{name}: {} accepted, {} duplicates",
+                    answer["accepted"], answer["duplicates"]
+                ),
                 &answer,
             )
         }
@@ -99,10 +128,15 @@ fn events(file: Option<PathBuf>) -> Result<Box<RawValue>, Error> {
         ),
         None => {
             let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).map_err(Error::from)?;
+            std::io::stdin()
+                .read_to_string(&mut text)
+                .map_err(Error::from)?;
             (text, "standard input".to_owned())
         }
     };
-    serde_json::from_str(&text)
-        .map_err(|error| Error::Usage(format!("{name} is not a CloudEvent in JSON, nor an array of them: {error}")))
+    serde_json::from_str(&text).map_err(|error| {
+        Error::Usage(format!(
+            "{name} is not a CloudEvent in JSON, nor an array of them: {error}"
+        ))
+    })
 }

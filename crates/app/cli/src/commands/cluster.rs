@@ -44,27 +44,30 @@ pub struct Cluster {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show the nodes: the home node, which leads the partitions and runs tasks and queries; the controller; replicas that are not in sync;
-    /// and what would be at risk if a node died now.
+    /// Show the nodes: the home node, which leads the partitions and runs tasks and queries; the
+    /// controller; replicas that are not in sync; and what would be at risk if a node died now.
     Status {
-        /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or more, also wait until any single one
-        /// could die without a loss.
+        /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or
+        /// more, also wait until any single one could die without a loss.
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3")]
         wait: Option<usize>,
     },
-    /// Let a node with an empty data folder form a new cluster, before its start or while it waits. This is needed once, if its
-    /// cluster.listener is beyond localhost and it has no --join. Do not use it for a node that has lost its disk.
+    /// Let a node with an empty data folder form a new cluster, before its start or while it waits.
+    /// This is needed once, if its cluster.listener is beyond localhost and it has no --join. Do
+    /// not use it for a node that has lost its disk.
     Init {
         /// The first data folder of the node, on this machine.
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
-    /// Print the token with which nodes on other machines join: `millstream serve --join HOST:PORT --join-token TOKEN`. It is secret.
+    /// Print the token with which nodes on other machines join:
+    /// `millstream serve --join HOST:PORT --join-token TOKEN`. It is secret.
     JoinToken {
         /// Read the token from the data folder of a member instead of asking the node.
         #[arg(long, value_name = "FOLDER")]
         data_dir: Option<PathBuf>,
-        /// Create the token of a new cluster, whose nodes all start with the same --join and --join-token.
+        /// Create the token of a new cluster, whose nodes all start with the same --join and
+        /// --join-token.
         #[arg(long, conflicts_with = "data_dir")]
         new: bool,
     },
@@ -74,38 +77,49 @@ enum Verb {
         #[arg(value_name = "NODE")]
         id: i32,
     },
-    /// Declare that the data folder of a stopped node was restored from a snapshot of its disk or virtual machine. The node then
-    /// neither votes nor serves until its cluster takes it back. A node notices copied files by itself.
+    /// Declare that the data folder of a stopped node was restored from a snapshot of its disk or
+    /// virtual machine. The node then neither votes nor serves until its cluster takes it back. A
+    /// node notices copied files by itself.
     MarkRestored {
         /// The first data folder of the node, on this machine.
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
-    /// Declare that a copied data folder has the newest state of its node: it was moved, is the backup of a single node, or all nodes were
-    /// restored. A node that waits on the folder continues. Accepting an old copy while its cluster has newer data can lose records.
+    /// Declare that a copied data folder has the newest state of its node: it was moved, is the
+    /// backup of a single node, or all nodes were restored. A node that waits on the folder
+    /// continues. Accepting an old copy while its cluster has newer data can lose records.
     AcceptCopy {
         /// The first data folder of the node, on this machine.
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
-    /// Elect the running replica with the longest log for each partition that has no leader. Acknowledged records that this replica lacks
-    /// are lost for good, so first start all nodes that can still run.
+    /// Elect the running replica with the longest log for each partition that has no leader.
+    /// Acknowledged records that this replica lacks are lost for good, so first start all nodes
+    /// that can still run.
     AcceptLoss,
 }
 
-/// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes, until the cluster
-/// would survive the loss of any one. A node that does not answer yet may be starting.
+/// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes,
+/// until the cluster would survive the loss of any one. A node that does not answer yet may be
+/// starting.
 pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>, Error> {
-    let is_in_sync = |node: &&Value| node["answers"] != false && node["fenced"] == false && node["out_of_sync"] == 0;
+    let is_in_sync = |node: &&Value| {
+        node["answers"] != false && node["fenced"] == false && node["out_of_sync"] == 0
+    };
     let is_safe = |nodes: &[Value]| count < 3 || nodes.iter().all(|node| node["at_risk"] == "");
-    let is_complete = |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
+    let is_complete =
+        |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
     let mut reported = Instant::now();
     loop {
         let reason = match client.get_retriable("/v1/cluster").await.map(rows) {
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
             Ok(nodes) => {
-                let (ready, all) = (nodes.iter().filter(is_in_sync).count(), nodes.len().max(count));
-                format!("{ready} of {all} nodes run and are in sync{}", most_urgent_risk(&nodes))
+                let ready = nodes.iter().filter(is_in_sync).count();
+                let all = nodes.len().max(count);
+                format!(
+                    "{ready} of {all} nodes run and are in sync{}",
+                    most_urgent_risk(&nodes)
+                )
             }
             Err(Error::Unavailable(reason)) => reason,
             Err(error) => return Err(error),
@@ -118,40 +132,70 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
     }
 }
 
-/// Describes the most urgent risk: that of a fenced node, else that a node is down, else that of the home node.
+/// Describes the most urgent risk: that of a fenced node, else that a node is down, else that of
+/// the home node.
 fn most_urgent_risk(nodes: &[Value]) -> String {
     let urgency = |node: &&Value| (node["fenced"] != true, node["home"] != true);
-    let node = nodes.iter().filter(|node| node["at_risk"] != "").min_by_key(urgency);
-    let down = nodes.iter().find(|node| node["answers"] == false && node["at_risk"] == "");
+    let node = nodes
+        .iter()
+        .filter(|node| node["at_risk"] != "")
+        .min_by_key(urgency);
+    let down = nodes
+        .iter()
+        .find(|node| node["answers"] == false && node["at_risk"] == "");
     match (node, down) {
         (node, Some(down)) if node.is_none_or(|node| node["fenced"] != true) => {
             format!("; node {} does not answer: start it", down["node"])
         }
-        (Some(node), _) => format!("; node {}: {}", node["node"], node["at_risk"].as_str().unwrap_or_default()),
+        (Some(node), _) => format!(
+            "; node {}: {}",
+            node["node"],
+            node["at_risk"].as_str().unwrap_or_default()
+        ),
         (None, _) => String::new(),
     }
 }
 
 /// Runs the command.
 pub async fn run(command: Cluster) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     match command.verb {
-        Verb::Status { wait: None } => print(node.output, &COLUMNS, &rows(client.get("/v1/cluster").await?)),
-        Verb::Status { wait: Some(count) } => print(node.output, &COLUMNS, &wait_until_safe(&client, count).await?),
+        Verb::Status { wait: None } => print(
+            node.output,
+            &COLUMNS,
+            &rows(client.get("/v1/cluster").await?),
+        ),
+        Verb::Status { wait: Some(count) } => print(
+            node.output,
+            &COLUMNS,
+            &wait_until_safe(&client, count).await?,
+        ),
         Verb::JoinToken { new: true, .. } => {
             let token = millstream_server::new_token().map_err(Error::Local)?.text();
             print_result(node.output, &token, &json!({"token": token}))
         }
-        Verb::JoinToken { data_dir: Some(folder), .. } => {
-            let token = millstream_server::read_token(&folder).map_err(Error::Local)?.text();
+        Verb::JoinToken {
+            data_dir: Some(folder),
+            ..
+        } => {
+            let token = millstream_server::read_token(&folder)
+                .map_err(Error::Local)?
+                .text();
             print_result(node.output, &token, &json!({"token": token}))
         }
         Verb::JoinToken { data_dir: None, .. } => {
             let answer = client.get("/v1/cluster/join-token").await?;
-            print_result(node.output, answer["token"].as_str().unwrap_or_default(), &answer)
+            print_result(
+                node.output,
+                answer["token"].as_str().unwrap_or_default(),
+                &answer,
+            )
         }
         Verb::Init { folder } => {
-            millstream_server::init_cluster(&RealDisk::new(), &folder).await.map_err(Error::Local)?;
+            millstream_server::init_cluster(&RealDisk::new(), &folder)
+                .await
+                .map_err(Error::Local)?;
             print_folder_outcome(node, &folder, "its node may form a new cluster")
         }
         Verb::MarkRestored { folder } => {
@@ -165,7 +209,11 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
             print_folder_outcome(node, &folder, "accepted for one start")
         }
         Verb::AcceptLoss => {
-            let elected = rows(client.call(Method::POST, "/v1/cluster/accept-loss", &json!({})).await?);
+            let elected = rows(
+                client
+                    .call(Method::POST, "/v1/cluster/accept-loss", &json!({}))
+                    .await?,
+            );
             if elected.is_empty() {
                 let text = "no offline partition has a running replica; nothing was changed";
                 return print_result(node.output, text, &Value::Null);
@@ -174,12 +222,20 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
         }
         Verb::Remove { id } => {
             client.delete(&format!("/v1/cluster/nodes/{id}")).await?;
-            print_result(node.output, &format!("node {id}: removed"), &json!({"node": id}))
+            print_result(
+                node.output,
+                &format!("node {id}: removed"),
+                &json!({"node": id}),
+            )
         }
     }
 }
 
 fn print_folder_outcome(node: &Node, folder: &Path, outcome: &str) -> Result<(), Error> {
     let folder = folder.display().to_string();
-    print_result(node.output, &format!("{folder}: {outcome}"), &json!({"folder": folder}))
+    print_result(
+        node.output,
+        &format!("{folder}: {outcome}"),
+        &json!({"folder": folder}),
+    )
 }

@@ -18,6 +18,11 @@ pub struct Completions {
 }
 
 pub fn run(command: &Completions) -> Result<(), Error> {
-    clap_complete::generate(command.shell, &mut Args::command(), "millstream", &mut std::io::stdout());
+    clap_complete::generate(
+        command.shell,
+        &mut Args::command(),
+        "millstream",
+        &mut std::io::stdout(),
+    );
     Ok(())
 }

@@ -19,7 +19,8 @@ enum Scope {
 
 /// Print every option with its default, range and effect.
 ///
-/// Set an option of a node with `millstream serve --set NAME=VALUE`, as the variable MILLSTREAM_NAME, or in a file.
+/// Set an option of a node with `millstream serve --set NAME=VALUE`, as the variable
+/// MILLSTREAM_NAME, or in a file.
 #[derive(Args)]
 pub struct Config {
     /// The options to print.
@@ -40,10 +41,16 @@ pub fn run(command: &Config) -> Result<(), Error> {
         Scope::Node => all_definitions(),
         Scope::Topic => TOPIC_CONFIGS.iter().map(|def| (def.name, def)).collect(),
     };
-    let named = definitions.into_iter().filter(|(name, _)| name.contains(&command.name));
+    let named = definitions
+        .into_iter()
+        .filter(|(name, _)| name.contains(&command.name));
     let rows: Vec<Value> = named.map(|(name, def)| row(name, def)).collect();
     if command.output != Format::Table {
-        return print(command.output, &["name", "type", "default", "min", "max", "one_of", "purpose"], &rows);
+        return print(
+            command.output,
+            &["name", "type", "default", "min", "max", "one_of", "purpose"],
+            &rows,
+        );
     }
     print(command.output, &["name", "default", "purpose"], &rows)
 }

@@ -71,17 +71,20 @@ struct Settings {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// A JSON or TOML file with the whole connector: type, topics, settings. Options override the file.
+    /// A JSON or TOML file with the whole connector: type, topics, settings. Options override the
+    /// file.
     #[arg(long, short)]
     file: Option<PathBuf>,
-    /// A setting, or a field of one (`timestamp.column=at`). Values that are not valid JSON are taken as text. Can be repeated.
+    /// A setting, or a field of one (`timestamp.column=at`). Values that are not valid JSON are
+    /// taken as text. Can be repeated.
     #[arg(long = "set", short, value_name = "NAME=VALUE")]
     set: Vec<String>,
 }
 
 /// Runs the command.
 pub async fn run(command: Connector) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     match command.verb {
         Verb::Types { name: None } => print(
             node.output,
@@ -89,26 +92,51 @@ pub async fn run(command: Connector) -> Result<(), Error> {
             &rows(client.get("/v1/connector-types").await?),
         ),
         Verb::Types { name: Some(name) } => {
-            let schema = client.get(&format!("/v1/connector-types/{}", segment(&name))).await?;
+            let schema = client
+                .get(&format!("/v1/connector-types/{}", segment(&name)))
+                .await?;
             if node.output == Format::Json {
                 return print(node.output, &[], &[schema]);
             }
-            Ok(write!(std::io::stdout(), "{}", settings::text(&name, &schema))?)
+            Ok(write!(
+                std::io::stdout(),
+                "{}",
+                settings::text(&name, &schema)
+            )?)
         }
         Verb::Validate(settings) => {
-            let answer = client.call(Method::POST, "/v1/connectors/validate", &body(&settings)?).await?;
-            print_result(node.output, &format!("{}: the settings are valid", settings.name), &answer)
-        }
-        Verb::Create { settings, replace, wait } => {
-            let mut request = body(&settings)?;
-            request["replace"] = json!(replace);
-            let answer = client.call(Method::POST, "/v1/connectors", &request).await?;
+            let answer = client
+                .call(Method::POST, "/v1/connectors/validate", &body(&settings)?)
+                .await?;
             print_result(
                 node.output,
-                &format!("{}: created, generation {}", settings.name, answer["generation"]),
+                &format!("{}: the settings are valid", settings.name),
+                &answer,
+            )
+        }
+        Verb::Create {
+            settings,
+            replace,
+            wait,
+        } => {
+            let mut request = body(&settings)?;
+            request["replace"] = json!(replace);
+            let answer = client
+                .call(Method::POST, "/v1/connectors", &request)
+                .await?;
+            print_result(
+                node.output,
+                &format!(
+                    "{}: created, generation {}",
+                    settings.name, answer["generation"]
+                ),
                 &answer,
             )?;
-            let deployed = Deployed { path: "connectors", name: &settings.name, generation: &answer["generation"] };
+            let deployed = Deployed {
+                path: "connectors",
+                name: &settings.name,
+                generation: &answer["generation"],
+            };
             wait.run(&client, &deployed).await
         }
         Verb::Shared(verb) => deployments::run(node, "connectors", verb).await,
@@ -116,30 +144,54 @@ pub async fn run(command: Connector) -> Result<(), Error> {
 }
 
 fn body(from: &Settings) -> Result<Value, Error> {
-    let mut spec = from.file.as_deref().map_or_else(|| Ok(Map::new()), read_object)?;
+    let mut spec = from
+        .file
+        .as_deref()
+        .map_or_else(|| Ok(Map::new()), read_object)?;
     if from.on_error.is_some() {
         // The flag also replaces the former name of the field.
         spec.remove("errors");
     }
     let given = [
         ("type", from.kind.as_ref().map(|kind| json!(kind))),
-        ("topics", (!from.topics.is_empty()).then(|| json!(from.topics))),
+        (
+            "topics",
+            (!from.topics.is_empty()).then(|| json!(from.topics)),
+        ),
         ("partitions", from.partitions.map(|count| json!(count))),
-        ("on_error", from.on_error.as_ref().map(|policy| json!(policy))),
-        ("dead_letter_topic", from.dead_letter_topic.as_ref().map(|topic| json!(topic))),
+        (
+            "on_error",
+            from.on_error.as_ref().map(|policy| json!(policy)),
+        ),
+        (
+            "dead_letter_topic",
+            from.dead_letter_topic.as_ref().map(|topic| json!(topic)),
+        ),
         ("name", Some(json!(from.name))),
     ];
-    spec.extend(given.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?))));
+    spec.extend(
+        given
+            .into_iter()
+            .filter_map(|(field, value)| Some((field.to_owned(), value?))),
+    );
     if !from.set.is_empty() {
         let settings = spec.entry("settings").or_insert_with(|| json!({}));
         if !settings.is_object() {
-            return Err(Error::Usage(format!("settings is {settings}: expected an object, which --set can add to")));
+            return Err(Error::Usage(format!(
+                "settings is {settings}: expected an object, which --set can add to"
+            )));
         }
         for text in &from.set {
             let (name, value) = text.split_once('=').ok_or_else(|| {
-                Error::Usage(format!("{text:?} is not a setting: expected NAME=VALUE, for example path=data.csv"))
+                Error::Usage(format!(
+                    "{text:?} is not a setting: expected NAME=VALUE, for example path=data.csv"
+                ))
             })?;
-            set(settings, name, serde_json::from_str(value).unwrap_or_else(|_| json!(value)));
+            set(
+                settings,
+                name,
+                serde_json::from_str(value).unwrap_or_else(|_| json!(value)),
+            );
         }
     }
     Ok(Value::Object(spec))
@@ -160,14 +212,20 @@ fn set(settings: &mut Value, name: &str, value: Value) {
 /// Reads a TOML file (if its name ends in `.toml`) or a JSON file as one object.
 pub fn read_object(path: &Path) -> Result<Map<String, Value>, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| Error::file("read", path, &error))?;
-    let parsed: Result<Value, String> = if path.extension().is_some_and(|extension| extension == "toml") {
+    let parsed: Result<Value, String> = if path
+        .extension()
+        .is_some_and(|extension| extension == "toml")
+    {
         toml::from_str(&text).map_err(|error| millstream_server::toml_problem(&text, &error))
     } else {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     };
     match parsed {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(Error::Usage(format!("{}: expected one object of settings", path.display()))),
+        Ok(_) => Err(Error::Usage(format!(
+            "{}: expected one object of settings",
+            path.display()
+        ))),
         Err(error) => Err(Error::Usage(format!("{}: {error}", path.display()))),
     }
 }

@@ -1,4 +1,5 @@
-//! `millstream demo`: starts a node with real ports and files, and runs every part of the platform on real data.
+//! `millstream demo`: starts a node with real ports and files, and runs every part of the platform
+//! on real data.
 
 mod data;
 mod nodes;
@@ -18,20 +19,23 @@ use std::path::{Path, PathBuf};
 /// Run every part of the platform on real data, in one process.
 ///
 /// A connector reads all departures from New York in 2013, a Wasm function checks and routes them,
-/// a continuous query, a view and a rule process the result, closed segments move to an object store, and SQL queries all of it.
+/// a continuous query, a view and a rule process the result, closed segments move to an object
+/// store, and SQL queries all of it.
 #[derive(Args)]
 pub struct Demo {
     /// Keep the node running afterwards, on the default ports, so that other commands can use it.
     #[arg(long)]
     keep: bool,
-    /// Run on 3 to 5 nodes in processes of their own, and kill the one that does the work in the middle.
+    /// Run on 3 to 5 nodes in processes of their own, and kill the one that does the work in the
+    /// middle.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(3..=5), conflicts_with_all = ["keep", "kafka", "http"])]
     nodes: Option<u8>,
     /// The node's data folder [default: a temporary folder, removed at the end].
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
-    /// A folder with your own airlines.csv.zst, airports.csv.zst, weather.csv.zst and flights.csv.zst. They need the
-    /// columns of the files in examples/flights/data, which are the default.
+    /// A folder with your own airlines.csv.zst, airports.csv.zst, weather.csv.zst and
+    /// flights.csv.zst. They need the columns of the files in examples/flights/data, which are the
+    /// default.
     #[arg(long, value_name = "FOLDER")]
     flights: Option<PathBuf>,
     /// The address of the Kafka listener [default: a free port; with --keep 127.0.0.1:9092].
@@ -44,26 +48,47 @@ pub struct Demo {
 
 /// Runs the command.
 pub async fn run(command: Demo) -> Result<(), Error> {
-    millstream_telemetry::logs::init(millstream_telemetry::logs::Format::Text, Some("warn,openraft=off"))
-        .map_err(|error| Error::Local(error.to_string()))?;
+    millstream_telemetry::logs::init(
+        millstream_telemetry::logs::Format::Text,
+        Some("warn,openraft=off"),
+    )
+    .map_err(|error| Error::Local(error.to_string()))?;
     let files = data::files(command.flights.as_deref())?;
     // Dropping the value removes the folder, also after an error.
     let temporary = tempfile::tempdir().map_err(Error::from)?;
-    let folder = command.data_dir.clone().unwrap_or_else(|| temporary.path().to_owned());
+    let folder = command
+        .data_dir
+        .clone()
+        .unwrap_or_else(|| temporary.path().to_owned());
     let mut report = Report::start();
     if let Some(count) = command.nodes {
-        unless_interrupted(run_on_cluster(usize::from(count), &folder, files, &mut report)).await?;
+        unless_interrupted(run_on_cluster(
+            usize::from(count),
+            &folder,
+            files,
+            &mut report,
+        ))
+        .await?;
         drop(temporary);
         report.end(command.data_dir.as_deref());
         return Ok(());
     }
     let settings = settings(&command, &folder)?;
-    let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
+    let node = Node::start(settings, environment())
+        .await
+        .map_err(|error| Error::Local(error.to_string()))?;
     let bound = node.bound().clone();
-    let kafka = bound.kafka.first().map_or_else(String::new, |(_, address)| address.to_string());
+    let kafka = bound
+        .kafka
+        .first()
+        .map_or_else(String::new, |(_, address)| address.to_string());
     report.step(
         "A node starts",
-        &format!("Kafka's protocol at {kafka}, HTTP at {}, data in {}", bound.http, folder.display()),
+        &format!(
+            "Kafka's protocol at {kafka}, HTTP at {}, data in {}",
+            bound.http,
+            folder.display()
+        ),
     );
     let client = Client::new(&bound.http.to_string());
     let mut demo = steps::DemoRun {
@@ -81,8 +106,10 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     if command.keep && outcome.is_ok() {
         shutdown_signal()?.await;
     }
-    let stopped =
-        node.stop().await.map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")));
+    let stopped = node
+        .stop()
+        .await
+        .map_err(|error| Error::Local(format!("the node did not shut down cleanly: {error}")));
     outcome?;
     stopped?;
     drop(temporary);
@@ -90,7 +117,8 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     Ok(())
 }
 
-/// Ends `work` at Ctrl-C or SIGTERM, so that the nodes are stopped and the temporary folder is removed.
+/// Ends `work` at Ctrl-C or SIGTERM, so that the nodes are stopped and the temporary folder is
+/// removed.
 async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     tokio::select! {
         biased;
@@ -100,16 +128,29 @@ async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Re
 }
 
 /// Runs the same steps on several processes. The home node is killed during the run.
-async fn run_on_cluster(count: usize, folder: &Path, files: Vec<data::File>, report: &mut Report) -> Result<(), Error> {
+async fn run_on_cluster(
+    count: usize,
+    folder: &Path,
+    files: Vec<data::File>,
+    report: &mut Report,
+) -> Result<(), Error> {
     let nodes = nodes::Nodes::start(count, folder).await?;
-    let (kafka, http) = (nodes.kafka(), nodes.http().to_owned());
+    let kafka = nodes.kafka();
+    let http = nodes.http().to_owned();
     report.step(
         &format!("{count} nodes start"),
         &format!("each in its own process, with all data on all of them: {kafka}"),
     );
-    let (client, data) = (nodes.client(), folder.join("node1"));
-    let mut demo =
-        steps::DemoRun { client, data, folder: folder.to_owned(), files, nodes: Some(nodes), view: Default::default() };
+    let client = nodes.client();
+    let data = folder.join("node1");
+    let mut demo = steps::DemoRun {
+        client,
+        data,
+        folder: folder.to_owned(),
+        files,
+        nodes: Some(nodes),
+        view: Default::default(),
+    };
     demo.run(report).await?;
     report.next_steps(&kafka, &http, false);
     Ok(())
@@ -117,13 +158,26 @@ async fn run_on_cluster(count: usize, folder: &Path, files: Vec<data::File>, rep
 
 fn settings(command: &Demo, folder: &Path) -> Result<Settings, Error> {
     let port = |given: &Option<String>, kept: &str| {
-        given.clone().unwrap_or_else(|| if command.keep { kept.to_owned() } else { "127.0.0.1:0".to_owned() })
+        given.clone().unwrap_or_else(|| {
+            if command.keep {
+                kept.to_owned()
+            } else {
+                "127.0.0.1:0".to_owned()
+            }
+        })
     };
     let set = vec![
         format!("data.dir={}", folder.join("data").display()),
         format!("tier.url={}", folder.join("bucket").display()),
-        format!("listeners=PLAINTEXT://{}", port(&command.kafka, "127.0.0.1:9092")),
+        format!(
+            "listeners=PLAINTEXT://{}",
+            port(&command.kafka, "127.0.0.1:9092")
+        ),
         format!("http.listener={}", port(&command.http, "127.0.0.1:9080")),
     ];
-    Settings::load(&Sources { set, ..Sources::default() }).map_err(|error| Error::Usage(error.to_string()))
+    Settings::load(&Sources {
+        set,
+        ..Sources::default()
+    })
+    .map_err(|error| Error::Usage(error.to_string()))
 }

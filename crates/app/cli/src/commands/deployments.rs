@@ -1,4 +1,5 @@
-//! The subcommands that functions, streams, connectors and rules share, because all of them are deployments.
+//! The subcommands that functions, streams, connectors and rules share, because all of them are
+//! deployments.
 
 use crate::args::Node;
 use crate::error::Error;
@@ -10,8 +11,17 @@ use serde_json::{Value, json};
 use std::io::Write;
 
 /// Columns of `list` in a table.
-const COLUMNS: [&str; 9] =
-    ["name", "state", "generation", "tasks", "records_in", "records_out", "records_failed", "lag", "error"];
+const COLUMNS: [&str; 9] = [
+    "name",
+    "state",
+    "generation",
+    "tasks",
+    "records_in",
+    "records_out",
+    "records_failed",
+    "lag",
+    "error",
+];
 
 #[derive(Subcommand)]
 pub enum Verb {
@@ -68,7 +78,8 @@ pub struct Reset {
     to: String,
 }
 
-/// Runs a shared subcommand. `path` is the kind of deployment in the API's paths: `functions`, `streams`, `connectors` or `rules`.
+/// Runs a shared subcommand. `path` is the kind of deployment in the API's paths: `functions`,
+/// `streams`, `connectors` or `rules`.
 pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
     let client = Client::new(&node.http);
     let at = |name: &str| format!("/v1/{path}/{}", segment(name));
@@ -78,24 +89,53 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
             print(node.output, &COLUMNS, &listed)
         }
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
-        Verb::Pause(named) => post_action(&client, node, &named.name, &at(&named.name), "pause").await,
-        Verb::Resume(named) => post_action(&client, node, &named.name, &at(&named.name), "resume").await,
+        Verb::Pause(named) => {
+            post_action(&client, node, &named.name, &at(&named.name), "pause").await
+        }
+        Verb::Resume(named) => {
+            post_action(&client, node, &named.name, &at(&named.name), "resume").await
+        }
         Verb::Restart(Restart { name, failed }) => {
-            post_action(&client, node, &name, &at(&name), if failed { "restart-failed" } else { "restart" }).await
+            post_action(
+                &client,
+                node,
+                &name,
+                &at(&name),
+                if failed { "restart-failed" } else { "restart" },
+            )
+            .await
         }
         Verb::Rollback(rollback) => {
             let body = json!({"generation": rollback.generation});
-            let answer = client.call(Method::POST, &format!("{}/rollback", at(&rollback.name)), &body).await?;
+            let answer = client
+                .call(
+                    Method::POST,
+                    &format!("{}/rollback", at(&rollback.name)),
+                    &body,
+                )
+                .await?;
             print_result(
                 node.output,
-                &format!("{}: rolled back, now generation {}", rollback.name, answer["generation"]),
+                &format!(
+                    "{}: rolled back, now generation {}",
+                    rollback.name, answer["generation"]
+                ),
                 &answer,
             )
         }
         Verb::Reset(reset) => {
-            let answer =
-                client.call(Method::POST, &format!("{}/reset", at(&reset.name)), &json!({"to": reset.to})).await?;
-            print_result(node.output, &format!("{}: progress reset to {}", reset.name, reset.to), &answer)
+            let answer = client
+                .call(
+                    Method::POST,
+                    &format!("{}/reset", at(&reset.name)),
+                    &json!({"to": reset.to}),
+                )
+                .await?;
+            print_result(
+                node.output,
+                &format!("{}: progress reset to {}", reset.name, reset.to),
+                &answer,
+            )
         }
         Verb::Logs(named) => print(
             node.output,
@@ -109,16 +149,29 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
     }
 }
 
-async fn post_action(client: &Client, node: &Node, name: &str, path: &str, verb: &str) -> Result<(), Error> {
-    let answer = client.call(Method::POST, &format!("{path}/{verb}"), &Value::Null).await?;
+async fn post_action(
+    client: &Client,
+    node: &Node,
+    name: &str,
+    path: &str,
+    verb: &str,
+) -> Result<(), Error> {
+    let answer = client
+        .call(Method::POST, &format!("{path}/{verb}"), &Value::Null)
+        .await?;
     print_result(node.output, &format!("{name}: {verb} accepted"), &answer)
 }
 
 fn describe(node: &Node, one: &Value) -> Result<(), Error> {
     if node.output == crate::output::Format::Table {
-        let text = serde_json::to_string_pretty(one).map_err(|error| Error::Local(error.to_string()))?;
+        let text =
+            serde_json::to_string_pretty(one).map_err(|error| Error::Local(error.to_string()))?;
         writeln!(std::io::stdout(), "{text}")?;
         return Ok(());
     }
-    print(node.output, &["name", "state", "generation"], std::slice::from_ref(one))
+    print(
+        node.output,
+        &["name", "state", "generation"],
+        std::slice::from_ref(one),
+    )
 }

@@ -1,4 +1,5 @@
-//! `millstream doctor`: checks this machine for problems that would stop or slow a node, with a remedy for each.
+//! `millstream doctor`: checks this machine for problems that would stop or slow a node, with a
+//! remedy for each.
 
 use crate::args::OUTPUT_HEADING;
 use crate::commands::serve::NodeOptions;
@@ -45,15 +46,30 @@ struct Finding {
 
 impl Finding {
     fn ok(check: &'static str, found: impl Into<String>) -> Self {
-        Self { check, verdict: "ok", found: found.into(), remedy: String::new() }
+        Self {
+            check,
+            verdict: "ok",
+            found: found.into(),
+            remedy: String::new(),
+        }
     }
 
     fn warn(check: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { check, verdict: "warning", found: found.into(), remedy: remedy.into() }
+        Self {
+            check,
+            verdict: "warning",
+            found: found.into(),
+            remedy: remedy.into(),
+        }
     }
 
     fn fail(check: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { check, verdict: "failure", found: found.into(), remedy: remedy.into() }
+        Self {
+            check,
+            verdict: "failure",
+            found: found.into(),
+            remedy: remedy.into(),
+        }
     }
 }
 
@@ -61,8 +77,11 @@ impl Finding {
 pub async fn run(command: Doctor) -> Result<(), Error> {
     let settings = command.options.settings()?;
     let runtime = Runtime::real();
-    let mut findings: Vec<Finding> =
-        settings.listeners.iter().map(|listener| check_port("kafka port", listener.address)).collect();
+    let mut findings: Vec<Finding> = settings
+        .listeners
+        .iter()
+        .map(|listener| check_port("kafka port", listener.address))
+        .collect();
     findings.push(check_port("http port", settings.http));
     findings.push(check_clock(&runtime));
     findings.push(check_open_files());
@@ -73,8 +92,16 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
         .iter()
         .map(|one| json!({"check": one.check, "verdict": one.verdict, "found": one.found, "remedy": one.remedy}))
         .collect();
-    print(command.output, &["check", "verdict", "found", "remedy"], &rows)?;
-    match findings.iter().filter(|one| one.verdict == "failure").count() {
+    print(
+        command.output,
+        &["check", "verdict", "found", "remedy"],
+        &rows,
+    )?;
+    match findings
+        .iter()
+        .filter(|one| one.verdict == "failure")
+        .count()
+    {
         0 => Ok(()),
         failures => Err(Error::Local(format!(
             "{failures} of {} checks found a problem that stops a node from running",
@@ -101,7 +128,8 @@ fn check_port(check: &'static str, address: SocketAddr) -> Finding {
 
 fn check_clock(runtime: &Runtime) -> Finding {
     let now = runtime.clock.now().0;
-    let text = chrono::DateTime::from_timestamp_millis(now).map_or_else(|| now.to_string(), |time| time.to_rfc3339());
+    let text = chrono::DateTime::from_timestamp_millis(now)
+        .map_or_else(|| now.to_string(), |time| time.to_rfc3339());
     if now < CLOCK_MIN_MS {
         return Finding::fail(
             "clock",
@@ -130,9 +158,12 @@ fn check_open_files() -> Finding {
 
 async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
     let mut findings = vec![check_contents(path)];
-    let existing = path.ancestors().find(|folder| folder.is_dir() || folder.as_os_str().is_empty());
-    let existing =
-        existing.filter(|folder| !folder.as_os_str().is_empty()).map_or_else(|| PathBuf::from("."), Path::to_path_buf);
+    let existing = path
+        .ancestors()
+        .find(|folder| folder.is_dir() || folder.as_os_str().is_empty());
+    let existing = existing
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .map_or_else(|| PathBuf::from("."), Path::to_path_buf);
     findings.push(match RealDisk::new().space(&existing).await {
         Ok((free, _)) if free < FULL_BYTES => Finding::fail(
             "free disk",
@@ -144,7 +175,10 @@ async fn check_folder(runtime: &Runtime, path: &Path) -> Vec<Finding> {
             megabytes(free),
             "free some space, choose another --data-dir, or lower retention.bytes",
         ),
-        Ok((free, total)) => Finding::ok("free disk", format!("{} of {}", megabytes(free), megabytes(total))),
+        Ok((free, total)) => Finding::ok(
+            "free disk",
+            format!("{} of {}", megabytes(free), megabytes(total)),
+        ),
         Err(error) => Finding::fail(
             "free disk",
             format!("{}: {error}", existing.display()),
@@ -180,15 +214,26 @@ fn check_contents(path: &Path) -> Finding {
             "choose a folder that this user can read and write",
         ),
         Ok(entries) => {
-            let names: Vec<String> =
-                entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+            let names: Vec<String> = entries
+                .flatten()
+                .filter_map(|entry| entry.file_name().into_string().ok())
+                .collect();
             let has = |name: &str| names.iter().any(|known| known == name);
-            match (names.is_empty(), has("meta.properties"), has(".kafka_cleanshutdown")) {
+            match (
+                names.is_empty(),
+                has("meta.properties"),
+                has(".kafka_cleanshutdown"),
+            ) {
                 (true, _, _) => Finding::ok(check, format!("{} is empty", path.display())),
-                (false, true, true) => Finding::ok(check, format!("{}: shut down cleanly", path.display())),
+                (false, true, true) => {
+                    Finding::ok(check, format!("{}: shut down cleanly", path.display()))
+                }
                 (false, true, false) => Finding::warn(
                     check,
-                    format!("{}: a node is running, or did not shut down cleanly", path.display()),
+                    format!(
+                        "{}: a node is running, or did not shut down cleanly",
+                        path.display()
+                    ),
                     "none needed: if no node is running, the next start checks the logs",
                 ),
                 (false, false, _) => Finding::warn(
@@ -207,7 +252,8 @@ async fn sync_time(runtime: &Runtime, folder: &Path) -> io::Result<Duration> {
     let file = disk.open(&path, OpenMode::CreateNew).await?;
     let start = runtime.clock.elapsed();
     let outcome = async {
-        file.append(&[bytes::Bytes::from_static(&[0; 4096])]).await?;
+        file.append(&[bytes::Bytes::from_static(&[0; 4096])])
+            .await?;
         file.sync().await
     }
     .await;

@@ -102,10 +102,12 @@ struct Deploy {
     /// The topic for records that cannot be processed, with `--on-error dead-letter`.
     #[arg(long)]
     dead_letter_topic: Option<String>,
-    /// Use at-least-once processing: consumers see outputs before the next commit, and may see some of them twice after a crash.
+    /// Use at-least-once processing: consumers see outputs before the next commit, and may see some
+    /// of them twice after a crash.
     #[arg(long)]
     at_least_once: bool,
-    /// Milliseconds between commits of outputs and offsets [default: the node's task.commit.interval.ms].
+    /// Milliseconds between commits of outputs and offsets [default: the node's
+    /// task.commit.interval.ms].
     #[arg(long, value_name = "MS")]
     commit_interval_ms: Option<u64>,
     /// CPU time limit for one batch, in milliseconds [default: 2000].
@@ -114,7 +116,8 @@ struct Deploy {
     /// Memory limit in bytes [default: 64 MiB].
     #[arg(long, value_name = "BYTES")]
     memory_bytes: Option<u64>,
-    /// Start with the latest records instead of the earliest, if the function has no committed offsets.
+    /// Start with the latest records instead of the earliest, if the function has no committed
+    /// offsets.
     #[arg(long)]
     from_latest: bool,
     #[command(flatten)]
@@ -127,7 +130,11 @@ pub async fn run(command: Function) -> Result<(), Error> {
     match command.verb {
         Verb::New { folder, language } => project::new(&folder, language),
         Verb::Build { folder } => project::build(&folder),
-        Verb::Test { component, input, settings } => project::test(&component, input.as_deref(), &settings).await,
+        Verb::Test {
+            component,
+            input,
+            settings,
+        } => project::test(&component, input.as_deref(), &settings).await,
         Verb::Deploy(deploy) => self::deploy(node, deploy).await,
         Verb::Shared(verb) => deployments::run(node, "functions", verb).await,
     }
@@ -138,8 +145,10 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
     let settings: Value = serde_json::from_str(&deploy.settings)
         .map_err(|error| Error::Usage(format!("--settings is not JSON: {error}")))?;
     let component = read(&deploy.component)?;
-    let request =
-        client.request(Method::PUT, "/v1/components").header("content-type", "application/wasm").body(component);
+    let request = client
+        .request(Method::PUT, "/v1/components")
+        .header("content-type", "application/wasm")
+        .body(component);
     let refused = |error: Error| match error {
         Error::Node(reason) => Error::Node(format!("{}: {reason}", deploy.component.display())),
         other => other,
@@ -163,13 +172,33 @@ async fn deploy(node: &Node, deploy: Deploy) -> Result<(), Error> {
         "commit_interval_ms": deploy.commit_interval_ms,
         "from": if deploy.from_latest { "latest" } else { "earliest" },
     });
-    let limits = [("cpu_ms", deploy.cpu_ms), ("memory_bytes", deploy.memory_bytes)];
+    let limits = [
+        ("cpu_ms", deploy.cpu_ms),
+        ("memory_bytes", deploy.memory_bytes),
+    ];
     for (name, limit) in limits.into_iter().filter(|(_, limit)| limit.is_some()) {
         spec["limits"][name] = json!(limit);
     }
-    let answer = client.call(Method::POST, "/v1/functions", &json!({"name": deploy.name, "spec": spec})).await?;
-    print_result(node.output, &format!("{}: deployed, generation {}", deploy.name, answer["generation"]), &answer)?;
-    let deployed = Deployed { path: "functions", name: &deploy.name, generation: &answer["generation"] };
+    let answer = client
+        .call(
+            Method::POST,
+            "/v1/functions",
+            &json!({"name": deploy.name, "spec": spec}),
+        )
+        .await?;
+    print_result(
+        node.output,
+        &format!(
+            "{}: deployed, generation {}",
+            deploy.name, answer["generation"]
+        ),
+        &answer,
+    )?;
+    let deployed = Deployed {
+        path: "functions",
+        name: &deploy.name,
+        generation: &answer["generation"],
+    };
     deploy.wait.run(&client, &deployed).await
 }
 

@@ -74,7 +74,8 @@ struct Topics {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct Position {
-    /// `earliest`, `latest`, `current`, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z.
+    /// `earliest`, `latest`, `current`, an offset, an age such as 1h, or a time such as
+    /// 2026-01-31T12:00:00Z.
     #[arg(long, value_name = "POSITION")]
     to: Option<String>,
     /// Move by this many offsets; a negative number moves back.
@@ -84,11 +85,23 @@ struct Position {
 
 /// Runs the command.
 pub async fn run(command: Group) -> Result<(), Error> {
-    let (node, backend) = (&command.target.node, command.target.connect().await?);
+    let node = &command.target.node;
+    let backend = command.target.connect().await?;
     match command.verb {
         Verb::List => {
             let groups = backend.groups().await?;
-            print(node.output, &["group", "state", "protocol_type", "group_type", "members", "lag"], &groups)?;
+            print(
+                node.output,
+                &[
+                    "group",
+                    "state",
+                    "protocol_type",
+                    "group_type",
+                    "members",
+                    "lag",
+                ],
+                &groups,
+            )?;
             warn_of_damaged_partitions(&backend).await;
             Ok(())
         }
@@ -102,11 +115,17 @@ pub async fn run(command: Group) -> Result<(), Error> {
                     "{name}  {}  {}  {} members",
                     text(&group["state"]),
                     text(&group["group_type"]),
-                    group["members"].as_u64().map_or_else(|| "unknown".to_owned(), |count| count.to_string())
+                    group["members"]
+                        .as_u64()
+                        .map_or_else(|| "unknown".to_owned(), |count| count.to_string())
                 );
             }
             let offsets = group["offsets"].as_array().map_or(&[][..], Vec::as_slice);
-            print(node.output, &["topic", "partition", "offset", "high_watermark", "lag"], offsets)
+            print(
+                node.output,
+                &["topic", "partition", "offset", "high_watermark", "lag"],
+                offsets,
+            )
         }
         Verb::Reset(reset) => move_offsets(node, &backend, &reset).await,
         Verb::Delete { name } => {
@@ -119,7 +138,9 @@ pub async fn run(command: Group) -> Result<(), Error> {
 /// Names the damaged partitions of the offsets topic, whose groups are not listed.
 async fn warn_of_damaged_partitions(backend: &Backend) {
     // Without the offsets topic there are no groups.
-    let Ok(topic) = backend.topic("__consumer_offsets").await else { return };
+    let Ok(topic) = backend.topic("__consumer_offsets").await else {
+        return;
+    };
     for partition in topic["partition_details"].as_array().into_iter().flatten() {
         if let Some(problem) = partition["problem"].as_str() {
             eprintln!(
@@ -143,13 +164,28 @@ async fn move_offsets(node: &Node, backend: &Backend, reset: &Reset) -> Result<(
         async move { backend.reset_group(&reset.name, &body).await }
     };
     let answer = ask(!reset.yes).await?;
-    let moves = answer["partitions"].as_array().map_or(&[][..], Vec::as_slice);
-    print(node.output, &["topic", "partition", "old_offset", "new_offset", "read_again", "skipped"], moves)?;
+    let moves = answer["partitions"]
+        .as_array()
+        .map_or(&[][..], Vec::as_slice);
+    print(
+        node.output,
+        &[
+            "topic",
+            "partition",
+            "old_offset",
+            "new_offset",
+            "read_again",
+            "skipped",
+        ],
+        moves,
+    )?;
     if reset.dry_run || reset.yes {
         return Ok(());
     }
     if !std::io::stdin().is_terminal() {
-        return Err(Error::Usage("nothing was changed: add --yes to move the offsets".to_owned()));
+        return Err(Error::Usage(
+            "nothing was changed: add --yes to move the offsets".to_owned(),
+        ));
     }
     eprint!("Move the offsets of {} like this? [y/N] ", reset.name);
     let mut said = String::new();
@@ -158,7 +194,11 @@ async fn move_offsets(node: &Node, backend: &Backend, reset: &Reset) -> Result<(
         return Err(Error::Local("nothing was changed".to_owned()));
     }
     ask(false).await?;
-    print_result(node.output, &format!("{}: offsets moved", reset.name), &Value::Null)
+    print_result(
+        node.output,
+        &format!("{}: offsets moved", reset.name),
+        &Value::Null,
+    )
 }
 
 fn text(value: &Value) -> &str {

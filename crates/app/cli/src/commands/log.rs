@@ -1,4 +1,5 @@
-//! `millstream log`: checks and repairs the logs and the metadata of a data folder while no node runs in it.
+//! `millstream log`: checks and repairs the logs and the metadata of a data folder while no node
+//! runs in it.
 
 mod metadata;
 
@@ -26,14 +27,15 @@ pub struct Log {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// List damaged and missing batches, and damaged metadata. The command changes nothing and can run beside a node. Exits with 1 if it finds damage.
+    /// List damaged and missing batches, and damaged metadata. The command changes nothing and can
+    /// run beside a node. Exits with 1 if it finds damage.
     Check {
         /// A partition's folder, such as data/orders-0, or a data folder with all its partitions.
         folder: PathBuf,
     },
-    /// Remove damaged batches, so that the other records can be read again. Stop the node first. The offsets of other records do not change, and
-    /// the damaged bytes are saved to a .damaged file in the same folder. A repair of
-    /// the metadata keeps every readable entry.
+    /// Remove damaged batches, so that the other records can be read again. Stop the node first.
+    /// The offsets of other records do not change, and the damaged bytes are saved to a .damaged
+    /// file in the same folder. A repair of the metadata keeps every readable entry.
     Repair {
         /// A partition's folder, such as data/orders-0, or a data folder with all its partitions.
         folder: PathBuf,
@@ -52,14 +54,23 @@ pub async fn run(command: Log) -> Result<(), Error> {
             if found.is_empty() {
                 return Ok(());
             }
-            let advice = format!("stop the node and run `millstream log repair {} --yes`", folder.display());
-            Err(Error::Local(format!("{}; to repair this, {advice}", found.summary())))
+            let advice = format!(
+                "stop the node and run `millstream log repair {} --yes`",
+                folder.display()
+            );
+            Err(Error::Local(format!(
+                "{}; to repair this, {advice}",
+                found.summary()
+            )))
         }
         Verb::Repair { folder, yes } => {
             let _locks = lock(&runtime, &folder).await?;
             let found = check_all(&runtime, &folder, command.output).await?;
             if !yes && !found.is_empty() {
-                return Err(Error::Local(format!("{}; nothing was changed: add --yes to repair", found.summary())));
+                return Err(Error::Local(format!(
+                    "{}; nothing was changed: add --yes to repair",
+                    found.summary()
+                )));
             }
             if let Some(metadata) = &found.metadata {
                 metadata.repair(&runtime, command.output).await?;
@@ -83,24 +94,46 @@ impl FolderDamage {
     }
 
     fn summary(&self) -> String {
-        let ranges: usize = self.partitions.iter().map(|(_, damages)| damages.len()).sum();
-        let metadata = if self.metadata.is_some() { "the metadata are damaged; " } else { "" };
-        format!("{metadata}damaged ranges: {ranges}, in partitions: {}", self.partitions.len())
+        let ranges: usize = self
+            .partitions
+            .iter()
+            .map(|(_, damages)| damages.len())
+            .sum();
+        let metadata = if self.metadata.is_some() {
+            "the metadata are damaged; "
+        } else {
+            ""
+        };
+        format!(
+            "{metadata}damaged ranges: {ranges}, in partitions: {}",
+            self.partitions.len()
+        )
     }
 }
 
-async fn check_all(runtime: &Runtime, folder: &Path, output: Format) -> Result<FolderDamage, Error> {
+async fn check_all(
+    runtime: &Runtime,
+    folder: &Path,
+    output: Format,
+) -> Result<FolderDamage, Error> {
     if let Some(data) = metadata::data_folder(folder) {
-        return Ok(FolderDamage { metadata: metadata::check(runtime, data, output).await?, partitions: Vec::new() });
+        return Ok(FolderDamage {
+            metadata: metadata::check(runtime, data, output).await?,
+            partitions: Vec::new(),
+        });
     }
     let metadata = metadata::check(runtime, folder, output).await?;
-    Ok(FolderDamage { metadata, partitions: check(runtime, folder, output).await? })
+    Ok(FolderDamage {
+        metadata,
+        partitions: check(runtime, folder, output).await?,
+    })
 }
 
 /// Prints and returns the damage of each damaged partition.
 async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDamage, Error> {
     let partitions = partitions(runtime, folder).await?;
-    let (mut found, mut rows) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut rows = Vec::new();
     for path in &partitions {
         let damages = find_damage(runtime, path).await?;
         rows.extend(damages.iter().map(|damage| row(path, damage)));
@@ -110,16 +143,34 @@ async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDa
     }
     if found.is_empty() {
         let answer = json!({"partitions": partitions.len(), "damaged": 0});
-        print_result(output, &format!("no damage in {} partitions", partitions.len()), &answer)?;
+        print_result(
+            output,
+            &format!("no damage in {} partitions", partitions.len()),
+            &answer,
+        )?;
     } else {
-        print(output, &["partition", "first_offset", "last_offset", "bytes", "file", "position", "problem"], &rows)?;
+        print(
+            output,
+            &[
+                "partition",
+                "first_offset",
+                "last_offset",
+                "bytes",
+                "file",
+                "position",
+                "problem",
+            ],
+            &rows,
+        )?;
     }
     Ok(found)
 }
 
 async fn find_damage(runtime: &Runtime, path: &Path) -> Result<Vec<Damage>, Error> {
     let checked = async { ClosedPartition::open(runtime, path).await?.damages().await };
-    checked.await.map_err(|error| Error::Local(error.to_string()))
+    checked
+        .await
+        .map_err(|error| Error::Local(error.to_string()))
 }
 
 fn row(partition: &Path, damage: &Damage) -> Value {
@@ -133,18 +184,34 @@ fn row(partition: &Path, damage: &Damage) -> Value {
 
 async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(), Error> {
     for (path, damages) in found {
-        let repaired = async { ClosedPartition::open(runtime, &path).await?.repair(&damages).await };
-        let repaired = repaired.await.map_err(|error| Error::Local(error.to_string()))?;
+        let repaired = async {
+            ClosedPartition::open(runtime, &path)
+                .await?
+                .repair(&damages)
+                .await
+        };
+        let repaired = repaired
+            .await
+            .map_err(|error| Error::Local(error.to_string()))?;
         for one in repaired {
-            let (first, last) = (one.damage.offsets.start, one.damage.offsets.end.0 - 1);
-            let outcome = if one.keeps_records { "repaired, and their records are kept" } else { "removed" };
+            let first = one.damage.offsets.start;
+            let last = one.damage.offsets.end.0 - 1;
+            let outcome = if one.keeps_records {
+                "repaired, and their records are kept"
+            } else {
+                "removed"
+            };
             let place = path.display();
             let sentence = match &one.copy {
                 Some(copy) => {
                     let copy = copy.display();
-                    format!("{place}: offsets {first} to {last} were {outcome}; the damaged bytes are in {copy}")
+                    format!(
+                        "{place}: offsets {first} to {last} were {outcome}; the damaged bytes are in {copy}"
+                    )
                 }
-                None => format!("{place}: offsets {first} to {last} are missing; consumers skip them from now on"),
+                None => format!(
+                    "{place}: offsets {first} to {last} are missing; consumers skip them from now on"
+                ),
             };
             if one.damage.may_be_marker() && !one.keeps_records {
                 eprintln!(
@@ -162,19 +229,33 @@ async fn repair(runtime: &Runtime, found: LogDamage, output: Format) -> Result<(
 
 /// Returns `folder` if it is a partition's folder, otherwise the partition folders in it.
 async fn partitions(runtime: &Runtime, folder: &Path) -> Result<Vec<PathBuf>, Error> {
-    let entries = runtime.disk.read_dir(folder).await.map_err(|error| Error::file("list", folder, &error))?;
-    if entries.iter().any(|(name, kind)| *kind == EntryKind::File && name.ends_with(".log")) {
+    let entries = runtime
+        .disk
+        .read_dir(folder)
+        .await
+        .map_err(|error| Error::file("list", folder, &error))?;
+    if entries
+        .iter()
+        .any(|(name, kind)| *kind == EntryKind::File && name.ends_with(".log"))
+    {
         return Ok(vec![folder.to_owned()]);
     }
-    let is_partition =
-        |(name, kind): &(String, EntryKind)| *kind == EntryKind::Directory && parse_folder_name(name).is_some();
-    let found: Vec<PathBuf> =
-        entries.iter().filter(|entry| is_partition(entry)).map(|(name, _)| folder.join(name)).collect();
+    let is_partition = |(name, kind): &(String, EntryKind)| {
+        *kind == EntryKind::Directory && parse_folder_name(name).is_some()
+    };
+    let found: Vec<PathBuf> = entries
+        .iter()
+        .filter(|entry| is_partition(entry))
+        .map(|(name, _)| folder.join(name))
+        .collect();
     // A new data folder has metadata, but no partition yet.
     let has_metadata = entries.iter().any(|(name, _)| name == FolderIdentity::FILE);
     if found.is_empty() && !has_metadata {
         let expected = "expected a partition's folder, such as data/orders-0, or a data folder";
-        return Err(Error::Usage(format!("there is no log in {}; {expected}", folder.display())));
+        return Err(Error::Usage(format!(
+            "there is no log in {}; {expected}",
+            folder.display()
+        )));
     }
     Ok(found)
 }
@@ -183,10 +264,20 @@ async fn partitions(runtime: &Runtime, folder: &Path) -> Result<Vec<PathBuf>, Er
 async fn lock(runtime: &Runtime, folder: &Path) -> Result<Vec<Arc<dyn DiskFile>>, Error> {
     let absolute = std::path::absolute(folder)?;
     let mut locks = Vec::new();
-    for data in absolute.ancestors().take(2).filter(|data| data.join(FolderIdentity::FILE).is_file()) {
-        let lock = lock_folder(&*runtime.disk, data).await.map_err(|error| Error::file("lock", data, &error))?;
-        let in_use =
-            || Error::Local(format!("a node is running in {}: stop it, then run this command again", data.display()));
+    for data in absolute
+        .ancestors()
+        .take(2)
+        .filter(|data| data.join(FolderIdentity::FILE).is_file())
+    {
+        let lock = lock_folder(&*runtime.disk, data)
+            .await
+            .map_err(|error| Error::file("lock", data, &error))?;
+        let in_use = || {
+            Error::Local(format!(
+                "a node is running in {}: stop it, then run this command again",
+                data.display()
+            ))
+        };
         locks.push(lock.ok_or_else(in_use)?);
     }
     Ok(locks)

@@ -31,7 +31,8 @@ pub struct Profile {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Log in to a node and use it for later commands. The profile stores a session of 30 days, not the password.
+    /// Log in to a node and use it for later commands. The profile stores a session of 30 days, not
+    /// the password.
     #[command(after_help = LOGIN_EXAMPLES)]
     Login(Login),
     /// List the profiles.
@@ -70,10 +71,20 @@ struct Login {
 pub async fn run(command: Profile) -> Result<(), Error> {
     let mut stored = Profiles::load()?;
     let (name, done) = match command.verb {
-        Verb::List => return print(command.output, &["name", "url", "user", "in_use"], &rows(&stored)),
+        Verb::List => {
+            return print(
+                command.output,
+                &["name", "url", "user", "in_use"],
+                &rows(&stored),
+            );
+        }
         Verb::Login(options) => {
             let profile = login(&options).await?;
-            let done = format!("logged in to {} as {}", profile.url, profile.user.as_deref().unwrap_or_default());
+            let done = format!(
+                "logged in to {} as {}",
+                profile.url,
+                profile.user.as_deref().unwrap_or_default()
+            );
             stored.profiles.insert(options.name.clone(), profile);
             stored.current = Some(options.name.clone());
             (options.name, done)
@@ -86,7 +97,11 @@ pub async fn run(command: Profile) -> Result<(), Error> {
         Verb::Logout { name } => (logout(&mut stored, name).await?, "deleted".to_owned()),
     };
     stored.save()?;
-    print_result(command.output, &format!("{name}: {done}"), &json!({"name": name}))
+    print_result(
+        command.output,
+        &format!("{name}: {done}"),
+        &json!({"name": name}),
+    )
 }
 
 fn rows(stored: &Profiles) -> Vec<Value> {
@@ -100,27 +115,43 @@ fn rows(stored: &Profiles) -> Vec<Value> {
 async fn login(options: &Login) -> Result<profiles::Profile, Error> {
     let mut profile = profiles::Profile {
         url: profiles::url(&options.url),
-        ca_file: options.ca_file.as_ref().map(std::path::absolute).transpose()?,
-        certificate: options.certificate.as_ref().map(std::path::absolute).transpose()?,
+        ca_file: options
+            .ca_file
+            .as_ref()
+            .map(std::path::absolute)
+            .transpose()?,
+        certificate: options
+            .certificate
+            .as_ref()
+            .map(std::path::absolute)
+            .transpose()?,
         ..profiles::Profile::default()
     };
     let client = Client::with_profile(profile.clone())?;
-    profile.user = client.get("/v1/session").await?["user"]["name"].as_str().map(str::to_owned);
+    profile.user = client.get("/v1/session").await?["user"]["name"]
+        .as_str()
+        .map(str::to_owned);
     if let Some(user) = &options.user {
         let body = json!({"user": user, "password": prompt::secret(&format!("password of {user}"))?, "bearer": true});
-        profile.token = client.call(Method::POST, "/v1/session", &body).await?["token"].as_str().map(str::to_owned);
+        profile.token = client.call(Method::POST, "/v1/session", &body).await?["token"]
+            .as_str()
+            .map(str::to_owned);
         profile.user = Some(user.clone());
     }
     match profile.user {
         Some(_) => Ok(profile),
-        None => Err(Error::Usage(format!("{} needs a login: add --user NAME", profile.url))),
+        None => Err(Error::Usage(format!(
+            "{} needs a login: add --user NAME",
+            profile.url
+        ))),
     }
 }
 
 /// Deletes the profile even if its node is gone. Returns its name.
 async fn logout(stored: &mut Profiles, name: Option<String>) -> Result<String, Error> {
     let name = name.or_else(|| stored.current.clone());
-    let name = name.ok_or_else(|| Error::Usage("no profile is in use; name the one to delete".to_owned()))?;
+    let name = name
+        .ok_or_else(|| Error::Usage("no profile is in use; name the one to delete".to_owned()))?;
     let profile = stored.get(&name)?.clone();
     if let Err(error) = async { Client::with_profile(profile)?.delete("/v1/session").await }.await {
         eprintln!("warning: the node did not end the session: {error}");

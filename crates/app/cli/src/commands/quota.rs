@@ -28,7 +28,9 @@ pub struct Quota {
 #[derive(Subcommand)]
 enum Verb {
     /// Set a quota.
-    #[command(after_help = "Example:\n  millstream quota set producer_byte_rate 1048576 --user billing")]
+    #[command(
+        after_help = "Example:\n  millstream quota set producer_byte_rate 1048576 --user billing"
+    )]
     Set {
         /// The name of the quota.
         #[arg(value_parser = QUOTAS)]
@@ -66,15 +68,32 @@ struct Entity {
 
 /// Runs the command.
 pub async fn run(command: Quota) -> Result<(), Error> {
-    let (output, client) = (command.node.output, Client::new(&command.node.http));
+    let output = command.node.output;
+    let client = Client::new(&command.node.http);
     let (quota, limit, entity, done) = match command.verb {
-        Verb::List => return print(output, &["entity", "limits"], &rows(client.get("/v1/quotas").await?)),
-        Verb::Set { quota, limit, entity } => (quota, Some(limit), entity, "set"),
+        Verb::List => {
+            return print(
+                output,
+                &["entity", "limits"],
+                &rows(client.get("/v1/quotas").await?),
+            );
+        }
+        Verb::Set {
+            quota,
+            limit,
+            entity,
+        } => (quota, Some(limit), entity, "set"),
         Verb::Delete { quota, entity } => (quota, None, entity, "deleted"),
     };
-    let parts = [("user", entity.user), ("client-id", entity.client_id), ("ip", entity.ip)].into_iter();
-    let entity: Value =
-        parts.filter_map(|(kind, name)| name.map(|name| (kind, (name != "*").then_some(name)))).collect();
+    let parts = [
+        ("user", entity.user),
+        ("client-id", entity.client_id),
+        ("ip", entity.ip),
+    ]
+    .into_iter();
+    let entity: Value = parts
+        .filter_map(|(kind, name)| name.map(|name| (kind, (name != "*").then_some(name))))
+        .collect();
     let change = json!({"entity": entity, "limits": {&quota: limit}});
     client.call(Method::PATCH, "/v1/quotas", &change).await?;
     print_result(output, &format!("{quota}: {done}"), &change)

@@ -27,7 +27,8 @@ pub struct Rule {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a rule, which forwards the events that match a pattern to a topic or an HTTP endpoint.
+    /// Create a rule, which forwards the events that match a pattern to a topic or an HTTP
+    /// endpoint.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(Create),
     /// Show which rules match an event.
@@ -76,24 +77,41 @@ struct Create {
 
 /// Runs the command.
 pub async fn run(command: Rule) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     match command.verb {
         Verb::Create(create) => {
-            let body = json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
+            let body =
+                json!({"name": create.name, "spec": spec(&create)?, "replace": create.replace});
             let answer = client.call(Method::POST, "/v1/rules", &body).await?;
             print_result(
                 node.output,
-                &format!("{}: created, generation {}", create.name, answer["generation"]),
+                &format!(
+                    "{}: created, generation {}",
+                    create.name, answer["generation"]
+                ),
                 &answer,
             )?;
-            let deployed = Deployed { path: "rules", name: &create.name, generation: &answer["generation"] };
+            let deployed = Deployed {
+                path: "rules",
+                name: &create.name,
+                generation: &answer["generation"],
+            };
             create.wait.run(&client, &deployed).await
         }
         Verb::Test { event, rule } => {
-            let text = std::fs::read_to_string(&event).map_err(|error| Error::file("read", &event, &error))?;
-            let event: Value = serde_json::from_str(&text)
-                .map_err(|error| Error::Usage(format!("{} is not JSON: {error}", event.display())))?;
-            let matched = client.call(Method::POST, "/v1/rules/test", &json!({"event": event, "rule": rule})).await?;
+            let text = std::fs::read_to_string(&event)
+                .map_err(|error| Error::file("read", &event, &error))?;
+            let event: Value = serde_json::from_str(&text).map_err(|error| {
+                Error::Usage(format!("{} is not JSON: {error}", event.display()))
+            })?;
+            let matched = client
+                .call(
+                    Method::POST,
+                    "/v1/rules/test",
+                    &json!({"event": event, "rule": rule}),
+                )
+                .await?;
             print(node.output, &["rule", "matches", "target"], &rows(matched))
         }
         Verb::Shared(verb) => deployments::run(node, "rules", verb).await,
@@ -101,7 +119,10 @@ pub async fn run(command: Rule) -> Result<(), Error> {
 }
 
 fn spec(create: &Create) -> Result<Map<String, Value>, Error> {
-    let mut spec = create.file.as_deref().map_or_else(|| Ok(Map::new()), read_object)?;
+    let mut spec = create
+        .file
+        .as_deref()
+        .map_or_else(|| Ok(Map::new()), read_object)?;
     if let Some(bus) = &create.bus {
         spec.insert("input".into(), json!({"bus": bus}));
     }

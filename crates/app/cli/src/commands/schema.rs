@@ -72,58 +72,113 @@ struct SchemaFile {
 
 /// Runs the command.
 pub async fn run(command: Schema) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     match command.verb {
         Verb::Register(schema) => {
             let path = format!("/subjects/{}/versions", segment(&schema.subject));
-            let answer = client.call(Method::POST, &path, &body(&schema.file, schema.kind)?).await?;
-            print_result(node.output, &format!("{}: registered under id {}", schema.subject, answer["id"]), &answer)
+            let answer = client
+                .call(Method::POST, &path, &body(&schema.file, schema.kind)?)
+                .await?;
+            print_result(
+                node.output,
+                &format!("{}: registered under id {}", schema.subject, answer["id"]),
+                &answer,
+            )
         }
         Verb::List => list(node, &client).await,
         Verb::Show { subject, version } => {
-            let found = client.get(&format!("/subjects/{}/versions/{}", segment(&subject), segment(&version))).await?;
+            let found = client
+                .get(&format!(
+                    "/subjects/{}/versions/{}",
+                    segment(&subject),
+                    segment(&version)
+                ))
+                .await?;
             if node.output == Format::Table {
                 println!("{}", found["schema"].as_str().unwrap_or("").trim_end());
                 return Ok(());
             }
-            print(node.output, &["subject", "version", "id", "schemaType", "schema"], &[found])
+            print(
+                node.output,
+                &["subject", "version", "id", "schemaType", "schema"],
+                &[found],
+            )
         }
         Verb::Check(schema) => check(node, &client, &schema).await,
-        Verb::Delete { subject, version, permanent } => {
-            let version = version.map_or(String::new(), |version| format!("/versions/{}", segment(&version)));
-            let answer =
-                client.delete(&format!("/subjects/{}{version}?permanent={permanent}", segment(&subject))).await?;
+        Verb::Delete {
+            subject,
+            version,
+            permanent,
+        } => {
+            let version = version.map_or(String::new(), |version| {
+                format!("/versions/{}", segment(&version))
+            });
+            let answer = client
+                .delete(&format!(
+                    "/subjects/{}{version}?permanent={permanent}",
+                    segment(&subject)
+                ))
+                .await?;
             print_result(node.output, &format!("{subject}: deleted"), &answer)
         }
     }
 }
 
 async fn check(node: &Node, client: &Client, schema: &SchemaFile) -> Result<(), Error> {
-    let path = format!("/compatibility/subjects/{}/versions/latest?verbose=true", segment(&schema.subject));
-    let answer = client.call(Method::POST, &path, &body(&schema.file, schema.kind)?).await?;
+    let path = format!(
+        "/compatibility/subjects/{}/versions/latest?verbose=true",
+        segment(&schema.subject)
+    );
+    let answer = client
+        .call(Method::POST, &path, &body(&schema.file, schema.kind)?)
+        .await?;
     let compatible = answer["is_compatible"] == json!(true);
     if compatible {
-        return print_result(node.output, &format!("{}: compatible with the latest version", schema.subject), &answer);
+        return print_result(
+            node.output,
+            &format!("{}: compatible with the latest version", schema.subject),
+            &answer,
+        );
     }
-    let reasons: Vec<&str> = answer["messages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    Err(Error::Node(format!("{}: not compatible with the latest version: {}", schema.subject, reasons.join("; "))))
+    let reasons: Vec<&str> = answer["messages"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
+    Err(Error::Node(format!(
+        "{}: not compatible with the latest version: {}",
+        schema.subject,
+        reasons.join("; ")
+    )))
 }
 
 async fn list(node: &Node, client: &Client) -> Result<(), Error> {
     let mut listed = Vec::new();
     for subject in rows(client.get("/subjects").await?) {
-        let Some(subject) = subject.as_str() else { continue };
-        let latest = client.get(&format!("/subjects/{}/versions/latest", segment(subject))).await?;
-        listed.push(json!({"subject": subject, "version": latest["version"], "id": latest["id"],
-            "type": latest.get("schemaType").cloned().unwrap_or_else(|| json!("AVRO"))}));
+        let Some(subject) = subject.as_str() else {
+            continue;
+        };
+        let latest = client
+            .get(&format!("/subjects/{}/versions/latest", segment(subject)))
+            .await?;
+        listed.push(
+            json!({"subject": subject, "version": latest["version"], "id": latest["id"],
+            "type": latest.get("schemaType").cloned().unwrap_or_else(|| json!("AVRO"))}),
+        );
     }
     print(node.output, &["subject", "version", "id", "type"], &listed)
 }
 
 fn body(file: &Path, kind: Option<Kind>) -> Result<Value, Error> {
     let text = std::fs::read_to_string(file).map_err(|error| Error::file("read", file, &error))?;
-    let is_avro = file.extension().is_some_and(|extension| extension == "avsc");
-    if kind.is_none() && !is_avro && serde_json::from_str::<Value>(&text).is_ok_and(|schema| schema["type"] == "record")
+    let is_avro = file
+        .extension()
+        .is_some_and(|extension| extension == "avsc");
+    if kind.is_none()
+        && !is_avro
+        && serde_json::from_str::<Value>(&text).is_ok_and(|schema| schema["type"] == "record")
     {
         let name = file.display();
         return Err(Error::Usage(format!(

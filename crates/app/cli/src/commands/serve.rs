@@ -24,13 +24,15 @@ enum LogFormat {
 
 /// Run a node.
 ///
-/// No file is needed: `millstream config` lists the options that --set, MILLSTREAM_* and --config take.
+/// No file is needed: `millstream config` lists the options that --set, MILLSTREAM_* and --config
+/// take.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Serve {
     #[command(flatten)]
     pub options: NodeOptions,
-    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if that one is in use].
+    /// The address for PostgreSQL's clients, or `off` [default: 127.0.0.1:5432, or a free port if
+    /// that one is in use].
     #[arg(long, value_name = "HOST:PORT")]
     postgres: Option<String>,
     #[arg(long, value_name = "HOST:PORT", help = option_help("cluster.join"))]
@@ -48,12 +50,12 @@ pub struct Serve {
 /// The options of a node, for the commands that run or check one.
 #[derive(Args)]
 pub struct NodeOptions {
-    /// The data folder [default: ./millstream-data]. Can be repeated: the other folders hold further partitions, on disks of their own
-    /// (log.dirs).
+    /// The data folder [default: ./millstream-data]. Can be repeated: the other folders hold
+    /// further partitions, on disks of their own (log.dirs).
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: Vec<PathBuf>,
-    /// The address of the Kafka listener [default: 127.0.0.1:9092]. Beyond localhost it uses SASL_SSL if the node has users and
-    /// ssl.keystore.location.
+    /// The address of the Kafka listener [default: 127.0.0.1:9092]. Beyond localhost it uses
+    /// SASL_SSL if the node has users and ssl.keystore.location.
     #[arg(long, value_name = "HOST:PORT")]
     pub kafka: Option<String>,
     /// The address of the HTTP listener [default: 127.0.0.1:9080].
@@ -81,17 +83,37 @@ impl NodeOptions {
         set.extend(self.set.iter().cloned());
         if let Some((first, others)) = self.data_dir.split_first() {
             set.push(format!("data.dir={}", first.display()));
-            let others: Vec<String> = others.iter().map(|folder| folder.display().to_string()).collect();
+            let others: Vec<String> = others
+                .iter()
+                .map(|folder| folder.display().to_string())
+                .collect();
             set.extend((!others.is_empty()).then(|| format!("log.dirs={}", others.join(","))));
         }
-        set.extend(self.http.as_ref().map(|address| format!("http.listener={}", with_port(address, 9080))));
+        set.extend(
+            self.http
+                .as_ref()
+                .map(|address| format!("http.listener={}", with_port(address, 9080))),
+        );
         set.extend(self.node_id.map(|id| format!("node.id={id}")));
-        let variables = std::env::vars().filter(|(name, _)| name.starts_with("MILLSTREAM_")).collect();
+        let variables = std::env::vars()
+            .filter(|(name, _)| name.starts_with("MILLSTREAM_"))
+            .collect();
         let kafka = self.kafka.as_ref().map(|address| with_port(address, 9092));
-        let sources = Sources { kafka, set, variables, file: self.config.clone() };
+        let sources = Sources {
+            kafka,
+            set,
+            variables,
+            file: self.config.clone(),
+        };
         let settings = Settings::load(&sources).map_err(|error| Error::Usage(error.to_string()))?;
-        if self.kafka.is_some() && self.set.iter().any(|option| option.starts_with("listeners=")) {
-            let message = "--kafka and --set listeners both name the Kafka listeners: use one of them";
+        if self.kafka.is_some()
+            && self
+                .set
+                .iter()
+                .any(|option| option.starts_with("listeners="))
+        {
+            let message =
+                "--kafka and --set listeners both name the Kafka listeners: use one of them";
             return Err(Error::Usage(message.to_owned()));
         }
         Ok(settings)
@@ -100,12 +122,18 @@ impl NodeOptions {
 
 /// Adds the default port to a bare IP address.
 fn with_port(address: &str, port: u16) -> String {
-    address.parse().map_or_else(|_| address.to_owned(), |ip| std::net::SocketAddr::new(ip, port).to_string())
+    address.parse().map_or_else(
+        |_| address.to_owned(),
+        |ip| std::net::SocketAddr::new(ip, port).to_string(),
+    )
 }
 
 /// Returns the description of an option from its definition.
 fn option_help(option: &str) -> &'static str {
-    all_definitions().into_iter().find(|(name, _)| *name == option).map_or("", |(_, definition)| definition.doc)
+    all_definitions()
+        .into_iter()
+        .find(|(name, _)| *name == option)
+        .map_or("", |(_, definition)| definition.doc)
 }
 
 /// Looks up secrets for connector settings in this process's environment.
@@ -121,13 +149,22 @@ pub async fn run(command: Serve) -> Result<(), Error> {
     };
     millstream_telemetry::logs::init(format, command.log.as_deref())
         .map_err(|error| Error::Usage(error.to_string()))?;
-    let join = (!command.join.is_empty()).then(|| format!("cluster.join={}", command.join.join(",")));
-    let token = command.join_token.map(|token| format!("cluster.join.token={token}"));
-    let postgres = command.postgres.map(|address| format!("postgres.listener={address}"));
-    let settings = command.options.settings_with(join.into_iter().chain(token).chain(postgres).collect())?;
+    let join =
+        (!command.join.is_empty()).then(|| format!("cluster.join={}", command.join.join(",")));
+    let token = command
+        .join_token
+        .map(|token| format!("cluster.join.token={token}"));
+    let postgres = command
+        .postgres
+        .map(|address| format!("postgres.listener={address}"));
+    let settings = command
+        .options
+        .settings_with(join.into_iter().chain(token).chain(postgres).collect())?;
     raise_file_limit();
     let data_dir = settings.data_dir.clone();
-    let node = Node::start(settings, environment()).await.map_err(|error| Error::Local(error.to_string()))?;
+    let node = Node::start(settings, environment())
+        .await
+        .map_err(|error| Error::Local(error.to_string()))?;
     // A script can send SIGTERM as soon as it has read the addresses.
     let interrupted = shutdown_signal()?;
     let mut out = std::io::stdout();
@@ -148,18 +185,28 @@ pub async fn run(command: Serve) -> Result<(), Error> {
         failure = node.failure() => Some(failure.to_string()),
     };
     tracing::info!("stopping");
-    let unclean = node.stop().await.err().map(|error| format!("the node did not shut down cleanly: {error}"));
-    failure.or(unclean).map_or(Ok(()), |error| Err(Error::Local(error)))
+    let unclean = node
+        .stop()
+        .await
+        .err()
+        .map(|error| format!("the node did not shut down cleanly: {error}"));
+    failure
+        .or(unclean)
+        .map_or(Ok(()), |error| Err(Error::Local(error)))
 }
 
-/// Raises the soft limit of open files to the hard limit, because the default soft limit is too low for a broker.
+/// Raises the soft limit of open files to the hard limit, because the default soft limit is too low
+/// for a broker.
 fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {
         return;
     }
-    let all = Rlimit { current: limit.maximum, ..limit };
+    let all = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
         tracing::warn!(%error, files = limit.current, "could not raise the limit of open files, which bounds the number of connections and partitions");
     }
@@ -167,7 +214,8 @@ fn raise_file_limit() {
 
 /// Handles Ctrl-C and SIGTERM from here on. The future returns at the first of them.
 pub fn shutdown_signal() -> Result<impl Future<Output = ()>, Error> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     Ok(async move {
         tokio::select! {
             biased;

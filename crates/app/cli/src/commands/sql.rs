@@ -32,8 +32,9 @@ pub struct Sql {
     /// Run the statements in this file and exit.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Print the rows of the query and then every change as JSON lines, until Ctrl-C. The query selects from one
-    /// materialized view or topic: `--follow -c 'SELECT * FROM revenue WHERE amount > 100'`.
+    /// Print the rows of the query and then every change as JSON lines, until Ctrl-C. The query
+    /// selects from one materialized view or topic:
+    /// `--follow -c 'SELECT * FROM revenue WHERE amount > 100'`.
     #[arg(long, requires = "command")]
     follow: bool,
 }
@@ -53,12 +54,15 @@ pub async fn run(command: Sql) -> Result<(), Error> {
         return execute(&client, format, query).await;
     }
     if let Some(path) = &command.file {
-        let text = std::fs::read_to_string(path).map_err(|error| Error::file("read", path, &error))?;
+        let text =
+            std::fs::read_to_string(path).map_err(|error| Error::file("read", path, &error))?;
         return execute(&client, format, &text).await;
     }
     if !std::io::stdin().is_terminal() {
         let mut text = String::new();
-        std::io::stdin().read_to_string(&mut text).map_err(Error::from)?;
+        std::io::stdin()
+            .read_to_string(&mut text)
+            .map_err(Error::from)?;
         return execute(&client, format, &text).await;
     }
     prompt(&client, format).await
@@ -67,15 +71,21 @@ pub async fn run(command: Sql) -> Result<(), Error> {
 /// Sends the statements and streams the response to standard output.
 async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error> {
     let body = json!({"query": sql, "format": format.api_name()});
-    let request = client.request(Method::POST, "/v1/sql").header("te", "trailers").json(&body);
-    let (head, mut body) = http::Response::<reqwest::Body>::from(client.send(request).await?).into_parts();
+    let request = client
+        .request(Method::POST, "/v1/sql")
+        .header("te", "trailers")
+        .json(&body);
+    let (head, mut body) =
+        http::Response::<reqwest::Body>::from(client.send(request).await?).into_parts();
     let mut fields = head.headers;
     let mut out = std::io::stdout();
     // The last line is held back, because it is the error message if the query fails midway.
     let mut last: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Error::Node(format!("the query failed while it returned rows ({error}); the node's log has the cause"))
+            Error::Node(format!(
+                "the query failed while it returned rows ({error}); the node's log has the cause"
+            ))
         })?;
         let piece = match frame.into_data() {
             Ok(piece) => piece,
@@ -85,8 +95,10 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
             }
         };
         last.extend_from_slice(&piece);
-        let before =
-            last[..last.len().saturating_sub(1)].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let before = last[..last.len().saturating_sub(1)]
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |at| at + 1);
         out.write_all(&last[..before])?;
         last.drain(..before);
     }
@@ -95,35 +107,60 @@ async fn execute(client: &Client, format: Format, sql: &str) -> Result<(), Error
         out.write_all(&last)?;
     }
     out.flush()?;
-    skipped_records(&fields).iter().for_each(|sentence| eprintln!("{sentence}"));
+    skipped_records(&fields)
+        .iter()
+        .for_each(|sentence| eprintln!("{sentence}"));
     cause.map_or(Ok(()), |cause| Err(Error::Node(cause)))
 }
 
 /// Prints changes until the node ends the response with an error.
 async fn follow(client: &Client, query: &str) -> Result<(), Error> {
-    let mut response =
-        client.send(client.request(Method::POST, "/v1/sql/follow").json(&json!({"query": query}))).await?;
+    let mut response = client
+        .send(
+            client
+                .request(Method::POST, "/v1/sql/follow")
+                .json(&json!({"query": query})),
+        )
+        .await?;
     let mut pending = Vec::new();
     while let Ok(Some(chunk)) = response.chunk().await {
         pending.extend_from_slice(&chunk);
-        let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let whole = pending
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |at| at + 1);
         for line in pending[..whole].split_inclusive(|byte| *byte == b'\n') {
             trailing_error(Format::Json, line).map_or(Ok(()), |cause| Err(Error::Node(cause)))?;
             std::io::stdout().write_all(line)?;
         }
         pending.drain(..whole);
     }
-    Err(Error::Node("the connection to the node was lost; run the command again for the current rows".to_owned()))
+    Err(Error::Node(
+        "the connection to the node was lost; run the command again for the current rows"
+            .to_owned(),
+    ))
 }
 
-/// Returns a sentence for each topic with records that the query skipped. The header's form is `orders=6, payments=1`.
+/// Returns a sentence for each topic with records that the query skipped. The header's form is
+/// `orders=6, payments=1`.
 fn skipped_records(fields: &HeaderMap) -> Vec<String> {
-    let counts = fields.get("millstream-quarantined").and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let counts = fields
+        .get("millstream-quarantined")
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     let sentence = |(topic, records): (&str, &str)| {
-        let (what, does) = if records == "1" { ("record", "does") } else { ("records", "do") };
+        let (what, does) = if records == "1" {
+            ("record", "does")
+        } else {
+            ("records", "do")
+        };
         format!("{records} {what} {does} not fit the schema: see \"{topic}$quarantine\"")
     };
-    counts.split(", ").filter_map(|one| one.split_once('=')).map(sentence).collect()
+    counts
+        .split(", ")
+        .filter_map(|one| one.split_once('='))
+        .map(sentence)
+        .collect()
 }
 
 /// Returns the error message in the response's last line, if the query failed midway.
@@ -152,7 +189,11 @@ async fn prompt(client: &Client, format: Format) -> Result<(), Error> {
     println!("SQL over topics. End a statement with `;`. SHOW TABLES lists the topics, \\q quits.");
     let mut statement = String::new();
     loop {
-        let line = match editor.readline(if statement.is_empty() { "sql> " } else { "  -> " }) {
+        let line = match editor.readline(if statement.is_empty() {
+            "sql> "
+        } else {
+            "  -> "
+        }) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => {
                 statement.clear();

@@ -42,10 +42,24 @@ pub async fn run(command: Stream) -> Result<(), Error> {
     match command.verb {
         Verb::Create { sql, wait } => {
             let client = Client::new(&node.http);
-            let answer = client.call(Method::POST, "/v1/streams", &json!({"sql": sql})).await?;
+            let answer = client
+                .call(Method::POST, "/v1/streams", &json!({"sql": sql}))
+                .await?;
             let name = answer["name"].as_str().unwrap_or("");
-            print_result(node.output, &format!("{name}: created, generation {}", answer["generation"]), &answer)?;
-            wait.run(&client, &Deployed { path: "streams", name, generation: &answer["generation"] }).await
+            print_result(
+                node.output,
+                &format!("{name}: created, generation {}", answer["generation"]),
+                &answer,
+            )?;
+            wait.run(
+                &client,
+                &Deployed {
+                    path: "streams",
+                    name,
+                    generation: &answer["generation"],
+                },
+            )
+            .await
         }
         Verb::Shared(verb) => deployments::run(node, "streams", verb).await,
     }

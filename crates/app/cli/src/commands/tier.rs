@@ -35,11 +35,13 @@ enum Verb {
         /// Also delete the local copies of these segments.
         #[arg(long)]
         drop_local: bool,
-        /// First give up the records that are neither local nor in the object store. Readers skip them from then on.
+        /// First give up the records that are neither local nor in the object store. Readers skip
+        /// them from then on.
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Create a topic again from the object store, after the loss of its node. Deleting a topic also deletes it there.
+    /// Create a topic again from the object store, after the loss of its node. Deleting a topic
+    /// also deletes it there.
     Recover {
         /// The name that the topic had.
         topic: String,
@@ -48,7 +50,8 @@ enum Verb {
 
 /// Runs the command.
 pub async fn run(command: Tier) -> Result<(), Error> {
-    let (node, client) = (&command.node, Client::new(&command.node.http));
+    let node = &command.node;
+    let client = Client::new(&command.node.http);
     match command.verb {
         Verb::Status { topic } => {
             let mut partitions = rows(client.get("/v1/tier").await?);
@@ -66,9 +69,16 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             ];
             print(node.output, &columns, &partitions)
         }
-        Verb::Offload { topic, drop_local, accept_loss } => {
-            let request = json!({"topic": topic, "drop_local": drop_local, "accept_loss": accept_loss});
-            let answer = client.call(Method::POST, "/v1/tier/offload", &request).await?;
+        Verb::Offload {
+            topic,
+            drop_local,
+            accept_loss,
+        } => {
+            let request =
+                json!({"topic": topic, "drop_local": drop_local, "accept_loss": accept_loss});
+            let answer = client
+                .call(Method::POST, "/v1/tier/offload", &request)
+                .await?;
             let mut sentence = format!(
                 "{topic}: {} segments copied, {} bytes; {} bytes dropped locally",
                 answer["segments"], answer["bytes"], answer["dropped_bytes"]
@@ -79,8 +89,14 @@ pub async fn run(command: Tier) -> Result<(), Error> {
             print_result(node.output, &sentence, &answer)
         }
         Verb::Recover { topic } => {
-            let answer = client.call(Method::POST, "/v1/tier/recover", &json!({"topic": topic})).await?;
-            print_result(node.output, &format!("{topic}: recovered {} partitions", answer["partitions"]), &answer)
+            let answer = client
+                .call(Method::POST, "/v1/tier/recover", &json!({"topic": topic}))
+                .await?;
+            print_result(
+                node.output,
+                &format!("{topic}: recovered {} partitions", answer["partitions"]),
+                &answer,
+            )
         }
     }
 }

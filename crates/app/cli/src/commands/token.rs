@@ -19,7 +19,8 @@ pub struct Token {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a token and print it once. Use it in MILLSTREAM_TOKEN, or in the header `Authorization: Bearer TOKEN`.
+    /// Create a token and print it once. Use it in MILLSTREAM_TOKEN, or in the header
+    /// `Authorization: Bearer TOKEN`.
     Create {
         /// The name of the token.
         name: String,
@@ -41,16 +42,28 @@ enum Verb {
 
 /// Runs the command.
 pub async fn run(command: Token) -> Result<(), Error> {
-    let (output, client) = (command.node.output, Client::new(&command.node.http));
+    let output = command.node.output;
+    let client = Client::new(&command.node.http);
     match command.verb {
         Verb::Create { name, user, days } => {
-            let token =
-                client.call(Method::POST, "/v1/tokens", &json!({"name": name, "user": user, "days": days})).await?;
+            let token = client
+                .call(
+                    Method::POST,
+                    "/v1/tokens",
+                    &json!({"name": name, "user": user, "days": days}),
+                )
+                .await?;
             print_result(output, token["token"].as_str().unwrap_or_default(), &token)
         }
-        Verb::List => print(output, &["name", "user", "created", "expires"], &rows(client.get("/v1/tokens").await?)),
+        Verb::List => print(
+            output,
+            &["name", "user", "created", "expires"],
+            &rows(client.get("/v1/tokens").await?),
+        ),
         Verb::Delete { name } => {
-            client.delete(&format!("/v1/tokens/{}", segment(&name))).await?;
+            client
+                .delete(&format!("/v1/tokens/{}", segment(&name)))
+                .await?;
             print_result(output, &format!("{name}: deleted"), &json!({"name": name}))
         }
     }

@@ -85,15 +85,20 @@ struct Alter {
 
 /// Runs the command.
 pub async fn run(command: Topic) -> Result<(), Error> {
-    let (node, backend) = (&command.target.node, command.target.connect().await?);
+    let node = &command.target.node;
+    let backend = command.target.connect().await?;
     match command.verb {
         Verb::Create(create) => {
             let configs = pairs(&create.configs)?;
-            let body = json!({"name": create.name, "partitions": create.partitions, "configs": configs});
+            let body =
+                json!({"name": create.name, "partitions": create.partitions, "configs": configs});
             let answer = backend.create_topic(&body).await?;
             print_result(
                 node.output,
-                &format!("{}: created with {} partitions", create.name, answer["partitions"]),
+                &format!(
+                    "{}: created with {} partitions",
+                    create.name, answer["partitions"]
+                ),
                 &answer,
             )
         }
@@ -101,11 +106,25 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             let mut topics = backend.topics().await?;
             topics.retain(|topic| internal || topic["internal"] != json!(true));
             for topic in &topics {
-                if let (Some(name), Some(problem)) = (topic["name"].as_str(), topic["problem"].as_str()) {
+                if let (Some(name), Some(problem)) =
+                    (topic["name"].as_str(), topic["problem"].as_str())
+                {
                     eprintln!("note: the records of {name} are not counted: {problem}");
                 }
             }
-            print(node.output, &["name", "partitions", "records", "bytes", "cleanup_policy", "cold", "id"], &topics)
+            print(
+                node.output,
+                &[
+                    "name",
+                    "partitions",
+                    "records",
+                    "bytes",
+                    "cleanup_policy",
+                    "cold",
+                    "id",
+                ],
+                &topics,
+            )
         }
         Verb::Describe { name } => describe(node, &backend.topic(&name).await?),
         Verb::Alter(alter) => {
@@ -148,9 +167,20 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
         for (name, value) in topic["configs"].as_object().into_iter().flatten() {
             println!("  {name} = {}", value.as_str().unwrap_or(""));
         }
-        let partitions = topic["partition_details"].as_array().map_or(&[][..], Vec::as_slice);
-        let columns =
-            ["partition", "leader", "leader_epoch", "replicas", "isr", "elr", "log_start", "high_watermark", "bytes"];
+        let partitions = topic["partition_details"]
+            .as_array()
+            .map_or(&[][..], Vec::as_slice);
+        let columns = [
+            "partition",
+            "leader",
+            "leader_epoch",
+            "replicas",
+            "isr",
+            "elr",
+            "log_start",
+            "high_watermark",
+            "bytes",
+        ];
         print(node.output, &columns, partitions)?;
         for partition in partitions {
             if let Some(problem) = partition["problem"].as_str() {
@@ -159,5 +189,9 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
         }
         return Ok(());
     }
-    print(node.output, &["name", "partitions", "id"], std::slice::from_ref(topic))
+    print(
+        node.output,
+        &["name", "partitions", "id"],
+        std::slice::from_ref(topic),
+    )
 }

@@ -38,7 +38,8 @@ enum Verb {
     Alter {
         #[command(flatten)]
         user: UserWithRole,
-        /// Read a new password from the terminal or from standard input. It ends the user's sessions.
+        /// Read a new password from the terminal or from standard input. It ends the user's
+        /// sessions.
         #[arg(long, required_unless_present = "role")]
         password: bool,
     },
@@ -53,14 +54,16 @@ enum Verb {
 struct UserWithRole {
     /// The name of the user.
     name: String,
-    /// The role. With none, the rights come from ACLs. After the cluster's first role or ACL, clients that have neither are refused.
+    /// The role. With none, the rights come from ACLs. After the cluster's first role or ACL,
+    /// clients that have neither are refused.
     #[arg(long, value_parser = ["read-only", "write", "admin", "none"])]
     role: Option<String>,
 }
 
 /// Runs the command.
 pub async fn run(command: User) -> Result<(), Error> {
-    let (output, client) = (command.node.output, Client::new(&command.node.http));
+    let output = command.node.output;
+    let client = Client::new(&command.node.http);
     let path = |name: &str| format!("/v1/users/{}", segment(name));
     let (method, done, UserWithRole { name, role }, has_password) = match command.verb {
         Verb::Create { user, no_password } => (Method::POST, "created", user, !no_password),
@@ -77,7 +80,22 @@ pub async fn run(command: User) -> Result<(), Error> {
             return print_result(output, &format!("{name}: deleted"), &json!({"name": name}));
         }
     };
-    let password = has_password.then(|| prompt::secret(&format!("new password of {name}"))).transpose()?;
-    let user = client.call(method, &path(&name), &json!({"password": password, "role": role})).await?;
-    print_result(output, &format!("{name}: {done}, role {}", user["role"].as_str().unwrap_or("none")), &user)
+    let password = has_password
+        .then(|| prompt::secret(&format!("new password of {name}")))
+        .transpose()?;
+    let user = client
+        .call(
+            method,
+            &path(&name),
+            &json!({"password": password, "role": role}),
+        )
+        .await?;
+    print_result(
+        output,
+        &format!(
+            "{name}: {done}, role {}",
+            user["role"].as_str().unwrap_or("none")
+        ),
+        &user,
+    )
 }

@@ -17,13 +17,19 @@ pub fn page() -> Page {
     for command in &all_commands()[1..] {
         describe(&mut page, command);
         for heading in headings(command) {
-            let options = command.get_arguments().filter(|option| option.get_help_heading() == Some(heading));
-            shared.entry(heading.to_owned()).or_insert_with(|| options.cloned().collect::<Vec<_>>());
+            let options = command
+                .get_arguments()
+                .filter(|option| option.get_help_heading() == Some(heading));
+            shared
+                .entry(heading.to_owned())
+                .or_insert_with(|| options.cloned().collect::<Vec<_>>());
         }
     }
     for (heading, options) in shared {
         page.section(&heading, "shared options.");
-        options.iter().for_each(|option| argument(&mut page, option));
+        options
+            .iter()
+            .for_each(|option| argument(&mut page, option));
     }
     page
 }
@@ -36,17 +42,42 @@ fn describe(page: &mut Page, command: &Command) {
     } else {
         page.subsection(name);
     }
-    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
-    about.split("\n\n").for_each(|paragraph| page.paragraph(&prose(paragraph)));
+    let about = command
+        .get_long_about()
+        .or(command.get_about())
+        .unwrap()
+        .to_string();
+    about
+        .split("\n\n")
+        .for_each(|paragraph| page.paragraph(&prose(paragraph)));
     if command.has_subcommands() {
-        let subcommands = command.get_subcommands().filter(|one| one.get_name() != "help");
-        page.paragraph(&subcommands.map(|one| link(path(one))).collect::<Vec<_>>().join(" | "));
+        let subcommands = command
+            .get_subcommands()
+            .filter(|one| one.get_name() != "help");
+        page.paragraph(
+            &subcommands
+                .map(|one| link(path(one)))
+                .collect::<Vec<_>>()
+                .join(" | "),
+        );
     } else {
-        page.code("text", command.clone().render_usage().to_string().trim_start_matches("Usage: "));
+        page.code(
+            "text",
+            command
+                .clone()
+                .render_usage()
+                .to_string()
+                .trim_start_matches("Usage: "),
+        );
     }
-    let own = command.get_arguments().filter(|one| one.get_help_heading().is_none() && one.get_id() != "help");
+    let own = command
+        .get_arguments()
+        .filter(|one| one.get_help_heading().is_none() && one.get_id() != "help");
     let (positional, options): (Vec<&Arg>, Vec<&Arg>) = own.partition(|one| one.is_positional());
-    positional.into_iter().chain(options).for_each(|one| argument(page, one));
+    positional
+        .into_iter()
+        .chain(options)
+        .for_each(|one| argument(page, one));
     let shared: Vec<String> = headings(command).into_iter().map(link).collect();
     if is_top_level && !shared.is_empty() {
         page.paragraph(&format!("Shared options: {}.", shared.join(", ")));
@@ -61,34 +92,62 @@ fn describe(page: &mut Page, command: &Command) {
 
 /// Returns the words of a command after `millstream`.
 fn path(command: &Command) -> &str {
-    command.get_bin_name().unwrap().trim_start_matches("millstream ")
+    command
+        .get_bin_name()
+        .unwrap()
+        .trim_start_matches("millstream ")
 }
 
 fn headings(command: &Command) -> BTreeSet<&str> {
-    command.get_arguments().filter_map(Arg::get_help_heading).collect()
+    command
+        .get_arguments()
+        .filter_map(Arg::get_help_heading)
+        .collect()
 }
 
 fn argument(page: &mut Page, argument: &Arg) {
-    let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+    let short = argument
+        .get_short()
+        .map(|short| format!("-{short}, "))
+        .unwrap_or_default();
     let variable = argument.get_env().map(|name| name.to_string_lossy());
     let takes_value = argument.get_action().takes_values();
-    let values = if takes_value { argument.get_possible_values() } else { Vec::new() };
+    let values = if takes_value {
+        argument.get_possible_values()
+    } else {
+        Vec::new()
+    };
     let default = match argument.get_default_values().first() {
         // The actual default comes from the profile of the user who runs the test.
         Some(_) if variable.as_deref() == Some("MILLSTREAM_HTTP") => Some(DEFAULT_ADDRESS.into()),
-        default => default.map(|value| value.to_string_lossy()).filter(|value| takes_value && !value.is_empty()),
+        default => default
+            .map(|value| value.to_string_lossy())
+            .filter(|value| takes_value && !value.is_empty()),
     };
     let properties = [
         (argument.is_required_set() && !argument.is_positional()).then(|| "required".to_owned()),
-        (!values.is_empty()).then(|| format!("values {}", code_list(values.iter().map(|value| value.get_name())))),
+        (!values.is_empty()).then(|| {
+            format!(
+                "values {}",
+                code_list(values.iter().map(|value| value.get_name()))
+            )
+        }),
         default.map(|value| format!("default `{value}`")),
         variable.map(|name| format!("variable `{name}`")),
     ];
     let properties: Vec<String> = properties.into_iter().flatten().collect();
-    let help = argument.get_long_help().or(argument.get_help()).unwrap().to_string();
-    let meanings = values
-        .iter()
-        .filter_map(|value| Some(format!(" `{}`: {}", value.get_name(), prose(&value.get_help()?.to_string()))));
+    let help = argument
+        .get_long_help()
+        .or(argument.get_help())
+        .unwrap()
+        .to_string();
+    let meanings = values.iter().filter_map(|value| {
+        Some(format!(
+            " `{}`: {}",
+            value.get_name(),
+            prose(&value.get_help()?.to_string())
+        ))
+    });
     let description = prose(&help) + &meanings.collect::<String>();
     page.definition(0, &format!("{short}{argument}"), &properties, &description);
 }

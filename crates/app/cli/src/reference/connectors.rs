@@ -24,8 +24,18 @@ pub fn page() -> Page {
     for kind in millstream_server::connector_types(Arc::new(MemorySchemas::new())).list() {
         let summary = prose(&kind.summary);
         let direction = kind.direction.as_str();
-        page.section(&kind.name, &format!("{direction}. {}", summary.split_inclusive(". ").next().unwrap()));
-        let permission = if kind.needs_admin { " Only administrators can deploy it." } else { "" };
+        page.section(
+            &kind.name,
+            &format!(
+                "{direction}. {}",
+                summary.split_inclusive(". ").next().unwrap()
+            ),
+        );
+        let permission = if kind.needs_admin {
+            " Only administrators can deploy it."
+        } else {
+            ""
+        };
         page.paragraph(&format!("A {direction}. {summary}{permission}"));
         Schema(&kind.settings).list_members(&mut page, 0, &kind.settings);
     }
@@ -45,14 +55,24 @@ impl<'a> Schema<'a> {
         for variant in schema["oneOf"].as_array().into_iter().flatten() {
             let name = match variant["const"].as_str() {
                 Some(name) => name.to_owned(),
-                None => format!("type={}", variant["properties"]["type"]["const"].as_str().unwrap()),
+                None => format!(
+                    "type={}",
+                    variant["properties"]["type"]["const"].as_str().unwrap()
+                ),
             };
             page.definition(depth, &name, &[], &description(variant));
             self.list_members(page, depth + 1, variant);
         }
-        let is_required =
-            |name: &str| schema["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
-        let mut fields: Vec<_> = schema["properties"].as_object().into_iter().flatten().collect();
+        let is_required = |name: &str| {
+            schema["required"]
+                .as_array()
+                .is_some_and(|all| all.iter().any(|one| one == name))
+        };
+        let mut fields: Vec<_> = schema["properties"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .collect();
         // A constant field is the tag of its variant.
         fields.retain(|(_, field)| field.get("const").is_none());
         fields.sort_by_key(|(name, _)| (!is_required(name), *name));
@@ -78,7 +98,11 @@ impl<'a> Schema<'a> {
         }
         let typed = schema["oneOf"].get(0).unwrap_or(schema);
         // An optional value has the types `[T, "null"]`.
-        let name = typed["type"].get(0).unwrap_or(&typed["type"]).as_str().unwrap_or("JSON value");
+        let name = typed["type"]
+            .get(0)
+            .unwrap_or(&typed["type"])
+            .as_str()
+            .unwrap_or("JSON value");
         match element(schema) {
             Some(element) if name == "array" => format!("list of {}s", self.type_name(element)),
             Some(element) => format!("{}s by name", self.type_name(element)),
@@ -89,14 +113,18 @@ impl<'a> Schema<'a> {
     /// Follows references, also the one of an optional value.
     fn resolve(&self, schema: &'a Value) -> &'a Value {
         let schema = schema["anyOf"].get(0).unwrap_or(schema);
-        let target = schema["$ref"].as_str().and_then(|path| self.0.pointer(path.trim_start_matches('#')));
+        let target = schema["$ref"]
+            .as_str()
+            .and_then(|path| self.0.pointer(path.trim_start_matches('#')));
         target.unwrap_or(schema)
     }
 }
 
 /// Returns the schema of the elements of a list or map.
 fn element(schema: &Value) -> Option<&Value> {
-    schema.get("items").or(schema.get("additionalProperties").filter(|values| values.is_object()))
+    schema.get("items").or(schema
+        .get("additionalProperties")
+        .filter(|values| values.is_object()))
 }
 
 fn description(schema: &Value) -> String {

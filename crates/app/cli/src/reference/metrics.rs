@@ -47,5 +47,8 @@ fn properties(metric: &Definition) -> Vec<String> {
     };
     let unit = (metric.unit != Unit::Count).then(|| format!("{:?}", metric.unit).to_lowercase());
     let labels = (!metric.labels.is_empty()).then(|| format!("by {}", code_list(metric.labels)));
-    [Some(kind.to_owned()), unit, labels].into_iter().flatten().collect()
+    [Some(kind.to_owned()), unit, labels]
+        .into_iter()
+        .flatten()
+        .collect()
 }

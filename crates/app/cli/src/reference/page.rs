@@ -18,16 +18,24 @@ impl Page {
     /// Starts a page. `source` names the definitions that a contributor must edit to change it.
     pub fn new(title: &str, source: &str) -> Self {
         let note = format!("Generated from {source}. To update this page, run `{REGENERATE}`.");
-        Self { opening: vec![format!("# {title}"), wrap(&note, "> ", "> ")], ..Self::default() }
+        Self {
+            opening: vec![format!("# {title}"), wrap(&note, "> ", "> ")],
+            ..Self::default()
+        }
     }
 
-    /// Adds a heading that the contents list. Everything before the first section is the introduction.
+    /// Adds a heading that the contents list. Everything before the first section is the
+    /// introduction.
     pub fn section(&mut self, title: &str, summary: &str) {
         if self.contents.is_empty() {
             self.opening.append(&mut self.blocks);
         }
         let separator = if summary.is_empty() { "" } else { ": " };
-        self.contents.push(wrap(&format!("{}{separator}{summary}", link(title)), "- ", "  "));
+        self.contents.push(wrap(
+            &format!("{}{separator}{summary}", link(title)),
+            "- ",
+            "  ",
+        ));
         self.blocks.push(format!("## {title}"));
     }
 
@@ -48,22 +56,48 @@ impl Page {
         self.blocks.push(markdown);
     }
 
-    /// Adds a list item with a name and its properties in the first line, and the description below.
-    pub fn definition(&mut self, depth: usize, name: &str, properties: &[String], description: &str) {
-        let properties = if properties.is_empty() { String::new() } else { format!(" ({})", properties.join("; ")) };
+    /// Adds a list item with a name and its properties in the first line, and the description
+    /// below.
+    pub fn definition(
+        &mut self,
+        depth: usize,
+        name: &str,
+        properties: &[String],
+        description: &str,
+    ) {
+        let properties = if properties.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", properties.join("; "))
+        };
         let indent = "  ".repeat(depth + 1);
         let line_break = if description.is_empty() { "" } else { "<br>" };
-        let term = wrap(&format!("**`{name}`**{properties}{line_break}"), &format!("{}- ", &indent[2..]), &indent);
-        self.blocks.push(format!("{term}\n{}", wrap(description, &indent, &indent)).trim_end().to_owned());
+        let term = wrap(
+            &format!("**`{name}`**{properties}{line_break}"),
+            &format!("{}- ", &indent[2..]),
+            &indent,
+        );
+        self.blocks.push(
+            format!("{term}\n{}", wrap(description, &indent, &indent))
+                .trim_end()
+                .to_owned(),
+        );
     }
 
     pub fn render(&self) -> String {
-        [self.opening.join("\n\n"), self.contents.join("\n"), self.blocks.join("\n\n")].join("\n\n") + "\n"
+        [
+            self.opening.join("\n\n"),
+            self.contents.join("\n"),
+            self.blocks.join("\n\n"),
+        ]
+        .join("\n\n")
+            + "\n"
     }
 }
 
-/// Distributes items over titled groups. An item belongs to the first group with one of `prefixes` (separated by spaces)
-/// at the start of its name. Items without a group form the last one, "Other".
+/// Distributes items over titled groups. An item belongs to the first group with one of `prefixes`
+/// (separated by spaces) at the start of its name. Items without a group form the last one,
+/// "Other".
 pub fn grouped<T>(
     mut items: Vec<T>,
     name: impl Fn(&T) -> &str,
@@ -71,9 +105,11 @@ pub fn grouped<T>(
 ) -> Vec<(&'static str, Vec<T>)> {
     let mut result = Vec::new();
     for (title, prefixes) in groups {
-        let (members, rest) = items
-            .into_iter()
-            .partition(|item| prefixes.split_whitespace().any(|prefix| name(item).starts_with(prefix)));
+        let (members, rest) = items.into_iter().partition(|item| {
+            prefixes
+                .split_whitespace()
+                .any(|prefix| name(item).starts_with(prefix))
+        });
         result.push((*title, members));
         items = rest;
     }
@@ -85,12 +121,22 @@ pub fn grouped<T>(
 /// Links to a heading of the same page, with GitHub's anchor.
 pub fn link(title: &str) -> String {
     let anchor = title.to_lowercase().replace(' ', "-");
-    format!("[{title}](#{})", anchor.replace(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter), ""))
+    format!(
+        "[{title}](#{})",
+        anchor.replace(
+            |letter: char| !letter.is_alphanumeric() && !"-_".contains(letter),
+            ""
+        )
+    )
 }
 
 /// Formats values as code, separated by commas.
 pub fn code_list(values: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
-    values.into_iter().map(|value| format!("`{value}`")).collect::<Vec<_>>().join(", ")
+    values
+        .into_iter()
+        .map(|value| format!("`{value}`"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Describes an inclusive range.
@@ -103,20 +149,28 @@ pub fn range<T: std::fmt::Display>(min: Option<T>, max: Option<T>) -> Option<Str
     }
 }
 
-/// Converts a description for the terminal to one line of Markdown. Names of options, flags and paths become code, and so
-/// do words that Markdown would interpret.
+/// Converts a description for the terminal to one line of Markdown. Names of options, flags and
+/// paths become code, and so do words that Markdown would interpret.
 pub fn prose(text: &str) -> String {
     let words: Vec<String> = words(text).iter().map(|word| mark_code(word)).collect();
     let text = words.join(" ");
     // clap removes the final period.
-    if text.is_empty() || text.ends_with('.') { text } else { text + "." }
+    if text.is_empty() || text.ends_with('.') {
+        text
+    } else {
+        text + "."
+    }
 }
 
 fn mark_code(word: &str) -> String {
-    let core = word.trim_start_matches(['(', '[']).trim_end_matches([')', ']', '.', ',', ';', ':']);
-    let is_dotted_name = core.contains('.') && core.contains(|letter: char| letter.is_ascii_lowercase());
+    let core = word
+        .trim_start_matches(['(', '['])
+        .trim_end_matches([')', ']', '.', ',', ';', ':']);
+    let is_dotted_name =
+        core.contains('.') && core.contains(|letter: char| letter.is_ascii_lowercase());
     let is_flag = core.starts_with('-') && !core.ends_with(|letter: char| letter.is_ascii_digit());
-    let has_symbol = core.contains(['_', '*', '<', '\\', '{', '$', '=', '~']) || core.contains("://");
+    let has_symbol =
+        core.contains(['_', '*', '<', '\\', '{', '$', '=', '~']) || core.contains("://");
     if (is_dotted_name || is_flag || has_symbol) && !word.contains('`') {
         word.replacen(core, &format!("`{core}`"), 1)
     } else {
@@ -142,7 +196,9 @@ fn wrap(text: &str, first_prefix: &str, prefix: &str) -> String {
         // These words would start a list or a quote at the start of a line.
         let is_marker = ["-", "+", ">", "1.", "1)"].contains(&word.as_str());
         match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= WIDTH || is_marker => *line = format!("{line} {word}"),
+            Some(line) if line.len() + 1 + word.len() <= WIDTH || is_marker => {
+                *line = format!("{line} {word}")
+            }
             Some(_) => lines.push(format!("{prefix}{word}")),
             None => lines.push(format!("{first_prefix}{word}")),
         }

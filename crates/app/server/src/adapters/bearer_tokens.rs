@@ -25,22 +25,34 @@ pub struct BearerTokens {
 }
 
 impl BearerTokens {
-    /// Loads the keys. An unusable file stops the start. An unreachable provider does not: other logins still work.
+    /// Loads the keys. An unusable file stops the start. An unreachable provider does not: other
+    /// logins still work.
     pub async fn start(
         runtime: &Runtime,
         settings: Option<&ProviderSettings>,
     ) -> Result<Option<Arc<dyn Verifier>>, Error> {
-        let Some(settings) = settings.cloned() else { return Ok(None) };
-        let this =
-            Arc::new(Self { runtime: runtime.clone(), settings, keys: ArcSwap::default(), unknown_key: Notify::new() });
+        let Some(settings) = settings.cloned() else {
+            return Ok(None);
+        };
+        let this = Arc::new(Self {
+            runtime: runtime.clone(),
+            settings,
+            keys: ArcSwap::default(),
+            unknown_key: Notify::new(),
+        });
         if let Err(error) = this.load().await {
             if this.settings.keys.scheme() == "file" {
                 let reason = format!("{}: {error}", this.settings.keys);
-                return Err(Error::Part { what: "sasl.oauthbearer.jwks.endpoint.url", reason });
+                return Err(Error::Part {
+                    what: "sasl.oauthbearer.jwks.endpoint.url",
+                    reason,
+                });
             }
             this.unknown_key.notify_one();
         }
-        runtime.tasks.spawn_until_stopped("keys of the identity provider", this.clone().refresh());
+        runtime
+            .tasks
+            .spawn_until_stopped("keys of the identity provider", this.clone().refresh());
         Ok(Some(this))
     }
 
@@ -52,7 +64,10 @@ impl BearerTokens {
                 () = self.unknown_key.notified() => {}
             }
             while let Err(error) = self.load().await {
-                tracing::warn!(?error, "could not load sasl.oauthbearer.jwks.endpoint.url; the known keys stay valid");
+                tracing::warn!(
+                    ?error,
+                    "could not load sasl.oauthbearer.jwks.endpoint.url; the known keys stay valid"
+                );
                 clock.sleep(REFRESH_PAUSE).await;
             }
             clock.sleep(REFRESH_PAUSE).await;
@@ -62,9 +77,12 @@ impl BearerTokens {
     async fn load(&self) -> Result<(), LoadError> {
         let url = &self.settings.keys;
         let json = match url.scheme() {
-            "file" => {
-                self.runtime.disk.read(&url.to_file_path().map_err(|()| "expected file:///PATH")?).await?.to_vec()
-            }
+            "file" => self
+                .runtime
+                .disk
+                .read(&url.to_file_path().map_err(|()| "expected file:///PATH")?)
+                .await?
+                .to_vec(),
             _ => self.download().await?,
         };
         self.keys.store(Arc::new(KeySet::parse(&json)?));
@@ -73,9 +91,15 @@ impl BearerTokens {
 
     async fn download(&self) -> Result<Vec<u8>, LoadError> {
         let url = self.settings.keys.clone();
-        let client = Client::builder().timeout(LOAD_TIMEOUT).redirect(redirect::Policy::none());
+        let client = Client::builder()
+            .timeout(LOAD_TIMEOUT)
+            .redirect(redirect::Policy::none());
         // Plain HTTP must not leave this machine.
-        let client = if url.scheme() == "http" { client.no_proxy() } else { client };
+        let client = if url.scheme() == "http" {
+            client.no_proxy()
+        } else {
+            client
+        };
         let mut response = client.build()?.get(url).send().await?.error_for_status()?;
         let mut json = Vec::new();
         while let Some(chunk) = response.chunk().await? {
@@ -90,7 +114,10 @@ impl BearerTokens {
 
 impl Verifier for BearerTokens {
     fn verify(&self, token: &str) -> Result<Claims, jwt::Error> {
-        let claims = self.settings.validator.validate(token, &self.keys.load(), self.runtime.clock.now().0);
+        let claims =
+            self.settings
+                .validator
+                .validate(token, &self.keys.load(), self.runtime.clock.now().0);
         if claims == Err(jwt::Error::UnknownKey) {
             self.unknown_key.notify_one();
         }

@@ -11,7 +11,8 @@ use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource}
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::topics::{Delete, TopicRef};
 use millstream_operations::{
-    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow, UncleanElection,
+    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
+    UncleanElection,
 };
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
@@ -41,10 +42,9 @@ pub struct QuorumCluster {
 }
 
 fn offline_problem(state: &millstream_metadata::Partition) -> Option<String> {
-    state
-        .offline
-        .first()
-        .map(|node| format!("the replica on node {node} takes no writes; see `millstream cluster status`"))
+    state.offline.first().map(|node| {
+        format!("the replica on node {node} takes no writes; see `millstream cluster status`")
+    })
 }
 
 fn quorum_error(error: &QuorumError) -> Error {
@@ -52,22 +52,43 @@ fn quorum_error(error: &QuorumError) -> Error {
 }
 
 impl QuorumCluster {
-    /// `host` runs the deployments of this node, and `peers` has the credentials for the other nodes.
-    pub fn new(log: LogTopics, host: Host, settings: &Settings, peers: Identity) -> Result<Self, SettingsError> {
-        let (startup, default_partitions) = (Startup::new(host, &log), settings.broker_number("num.partitions")?);
-        Ok(Self { log, default_partitions, peers, is_http_public: !settings.http.ip().is_loopback(), startup })
+    /// `host` runs the deployments of this node, and `peers` has the credentials for the other
+    /// nodes.
+    pub fn new(
+        log: LogTopics,
+        host: Host,
+        settings: &Settings,
+        peers: Identity,
+    ) -> Result<Self, SettingsError> {
+        let startup = Startup::new(host, &log);
+        let default_partitions = settings.broker_number("num.partitions")?;
+        Ok(Self {
+            log,
+            default_partitions,
+            peers,
+            is_http_public: !settings.http.ip().is_loopback(),
+            startup,
+        })
     }
 
     fn row(&self, topic: &Topic) -> TopicRow {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for (index, _) in topic.partitions() {
-            if let Ok(handle) = self.log.partitions.get(TopicPartition::new(topic.id, index)) {
+            if let Ok(handle) = self
+                .log
+                .partitions
+                .get(TopicPartition::new(topic.id, index))
+            {
                 let bounds = handle.bounds();
                 records += bounds.high_watermark - bounds.log_start;
                 bytes += handle.size();
             }
         }
-        let policy = [(topic.config.delete, "delete"), (topic.config.compact, "compact")];
+        let policy = [
+            (topic.config.delete, "delete"),
+            (topic.config.compact, "compact"),
+        ];
         TopicRow {
             name: topic.name.to_string(),
             id: topic.id.to_string(),
@@ -75,11 +96,17 @@ impl QuorumCluster {
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             records,
             bytes,
-            cleanup_policy: policy.iter().filter(|(set, _)| *set).map(|(_, word)| *word).collect::<Vec<_>>().join(","),
+            cleanup_policy: policy
+                .iter()
+                .filter(|(set, _)| *set)
+                .map(|(_, word)| *word)
+                .collect::<Vec<_>>()
+                .join(","),
             cold: topic.config.remote_storage_enable,
-            problem: topic
-                .partitions()
-                .find_map(|(index, _)| self.log.describe_remote_partition(TopicPartition::new(topic.id, index))),
+            problem: topic.partitions().find_map(|(index, _)| {
+                self.log
+                    .describe_remote_partition(TopicPartition::new(topic.id, index))
+            }),
         }
     }
 
@@ -87,7 +114,9 @@ impl QuorumCluster {
         let partition = |(index, state): (PartitionIndex, &millstream_metadata::Partition)| {
             let id = TopicPartition::new(topic.id, index);
             let handle = self.log.partitions.get(id).ok();
-            let bounds = handle.as_ref().map(millstream_partition::PartitionHandle::bounds);
+            let bounds = handle
+                .as_ref()
+                .map(millstream_partition::PartitionHandle::bounds);
             PartitionDetail {
                 partition: index.0,
                 leader: state.leader.0,
@@ -115,8 +144,8 @@ impl QuorumCluster {
 }
 
 impl QuorumCluster {
-    /// Waits until the partitions on this node use the topic's new options, so that the client's next request sees
-    /// them. A timeout is not an error, because the change is already committed.
+    /// Waits until the partitions on this node use the topic's new options, so that the client's
+    /// next request sees them. A timeout is not an error, because the change is already committed.
     async fn wait_for_config(&self, name: &str) {
         let clock = &self.log.runtime.clock;
         let deadline = clock.elapsed() + CONFIG_APPLY_TIMEOUT;
@@ -127,16 +156,24 @@ impl QuorumCluster {
 
     fn is_config_applied(&self, name: &str) -> bool {
         let image = self.log.quorum.image();
-        let Some(topic) = image.topic_named(name) else { return true };
-        let here = topic.partitions().map(|(index, _)| TopicPartition::new(topic.id, index));
-        here.filter_map(|id| self.log.partitions.get(id).ok()).all(|handle| *handle.config() == *topic.config)
+        let Some(topic) = image.topic_named(name) else {
+            return true;
+        };
+        let here = topic
+            .partitions()
+            .map(|(index, _)| TopicPartition::new(topic.id, index));
+        here.filter_map(|id| self.log.partitions.get(id).ok())
+            .all(|handle| *handle.config() == *topic.config)
     }
 }
 
 #[async_trait]
 impl Cluster for QuorumCluster {
     fn ready(&self) -> Result<(), String> {
-        self.log.quorum.health().map_err(|error| error.to_string())?;
+        self.log
+            .quorum
+            .health()
+            .map_err(|error| error.to_string())?;
         if self.log.quorum.broker_epoch().is_none() {
             return Err("the broker is not registered with a controller yet".to_owned());
         }
@@ -144,23 +181,38 @@ impl Cluster for QuorumCluster {
         for folder in self.log.partitions.folders() {
             if let Some(cause) = folder.refusal {
                 let folder = folder.path.display();
-                return Err(format!("the disk of {folder} refuses writes ({cause}); records can still be read"));
+                return Err(format!(
+                    "the disk of {folder} refuses writes ({cause}); records can still be read"
+                ));
             }
         }
         self.startup.check(&self.log)
     }
 
     fn data_folders(&self) -> Vec<PathBuf> {
-        self.log.partitions.folders().into_iter().map(|folder| folder.path).collect()
+        self.log
+            .partitions
+            .folders()
+            .into_iter()
+            .map(|folder| folder.path)
+            .collect()
     }
 
     fn problems(&self) -> Vec<String> {
         let problems = self.log.partitions.problems(PROBLEMS_MAX).into_iter();
-        problems.map(|(partition, problem)| format!("partition {partition}: {problem}")).collect()
+        problems
+            .map(|(partition, problem)| format!("partition {partition}: {problem}"))
+            .collect()
     }
 
     fn topics(&self) -> Vec<TopicRow> {
-        let mut rows: Vec<TopicRow> = self.log.quorum.image().topics().map(|topic| self.row(topic)).collect();
+        let mut rows: Vec<TopicRow> = self
+            .log
+            .quorum
+            .image()
+            .topics()
+            .map(|topic| self.row(topic))
+            .collect();
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         rows
     }
@@ -177,7 +229,13 @@ impl Cluster for QuorumCluster {
     }
 
     async fn create_topic(&self, topic: NewTopic) -> Result<TopicDetail, Error> {
-        self.log.create(&topic.name, topic.partitions.unwrap_or(self.default_partitions), &topic.configs).await?;
+        self.log
+            .create(
+                &topic.name,
+                topic.partitions.unwrap_or(self.default_partitions),
+                &topic.configs,
+            )
+            .await?;
         self.topic(&topic.name).await
     }
 
@@ -186,8 +244,16 @@ impl Cluster for QuorumCluster {
         if !change.configs.is_empty() {
             let changes: Vec<Alter> = alterations(change.configs);
             let resource = Resource::Topic(topic_ref.clone());
-            let alter = IncrementalAlter { resource, changes, validate_only: false };
-            self.log.quorum.ask(alter).await.map_err(|error| quorum_error(&error))?;
+            let alter = IncrementalAlter {
+                resource,
+                changes,
+                validate_only: false,
+            };
+            self.log
+                .quorum
+                .ask(alter)
+                .await
+                .map_err(|error| quorum_error(&error))?;
         }
         if let Some(count) = change.partitions {
             let grow = Grow {
@@ -197,7 +263,11 @@ impl Cluster for QuorumCluster {
                 draw: self.log.runtime.random.next_u64(),
                 validate_only: false,
             };
-            self.log.quorum.ask(grow).await.map_err(|error| quorum_error(&error))?;
+            self.log
+                .quorum
+                .ask(grow)
+                .await
+                .map_err(|error| quorum_error(&error))?;
         }
         self.wait_for_config(name).await;
         self.topic(name).await
@@ -205,7 +275,11 @@ impl Cluster for QuorumCluster {
 
     async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         let topic_ref = TopicRef::Name(name.to_owned());
-        self.log.quorum.ask(Delete { topic: topic_ref }).await.map_err(|error| quorum_error(&error))?;
+        self.log
+            .quorum
+            .ask(Delete { topic: topic_ref })
+            .await
+            .map_err(|error| quorum_error(&error))?;
         Ok(())
     }
 
@@ -225,17 +299,24 @@ impl Cluster for QuorumCluster {
     async fn remove_node(&self, node: i32) -> Result<(), Error> {
         let broker = BrokerId(node);
         if self.log.quorum.image().broker(broker).is_none() {
-            let message = format!("the cluster has no node {node}; `millstream cluster status` shows all nodes");
+            let message = format!(
+                "the cluster has no node {node}; `millstream cluster status` shows all nodes"
+            );
             return Err(Error::new(ErrorKind::NotFound, message));
         }
-        // Without a majority a dead node is not fenced, and the controller would call it a running one.
+        // Without a majority a dead node is not fenced, and the controller would call it a running
+        // one.
         if !self.log.quorum.reaches_majority() {
             let message = format!(
                 "node {node} can't be removed while less than a majority of the voters answers; start more of them first"
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
-        self.log.quorum.ask(Unregister { broker }).await.map_err(|error| quorum_error(&error))
+        self.log
+            .quorum
+            .ask(Unregister { broker })
+            .await
+            .map_err(|error| quorum_error(&error))
     }
 
     fn join_token(&self) -> Result<String, Error> {
@@ -244,7 +325,12 @@ impl Cluster for QuorumCluster {
             return Err(Error::new(ErrorKind::Unauthorized, message));
         }
         let token = self.peers.token().map(|token| token.text());
-        token.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the node has not joined a cluster yet"))
+        token.ok_or_else(|| {
+            Error::new(
+                ErrorKind::Unavailable,
+                "the node has not joined a cluster yet",
+            )
+        })
     }
 }
 

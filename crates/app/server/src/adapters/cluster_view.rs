@@ -1,4 +1,5 @@
-//! Topics, brokers and options for the group coordinator, from the metadata that this node has applied.
+//! Topics, brokers and options for the group coordinator, from the metadata that this node has
+//! applied.
 
 use millstream_coordinator::group::{Cluster, ClusterWatch, GroupOverrides, Topic};
 use millstream_metadata::Image;
@@ -28,7 +29,10 @@ impl ClusterView {
     pub fn new(quorum: &Quorum) -> Self {
         let mut metadata = quorum.watch();
         let image = metadata.borrow_and_update().clone();
-        Self(Mutex::new(CachedCluster { metadata, latest: Arc::new(Snapshot { image, version: 0 }) }))
+        Self(Mutex::new(CachedCluster {
+            metadata,
+            latest: Arc::new(Snapshot { image, version: 0 }),
+        }))
     }
 }
 
@@ -39,7 +43,10 @@ impl ClusterWatch for ClusterView {
         // `has_changed` fails after the quorum has stopped; the metadata then no longer changes.
         if cached.metadata.has_changed().unwrap_or(false) {
             let image = cached.metadata.borrow_and_update().clone();
-            cached.latest = Arc::new(Snapshot { image, version: cached.latest.version + 1 });
+            cached.latest = Arc::new(Snapshot {
+                image,
+                version: cached.latest.version + 1,
+            });
         }
         cached.latest.clone()
     }
@@ -52,7 +59,10 @@ impl Cluster for Snapshot {
 
     fn topic(&self, name: &str) -> Option<Topic> {
         let topic = self.image.topic_named(name)?;
-        Some(Topic { id: topic.id, partitions: i32::try_from(topic.partitions.len()).ok()? })
+        Some(Topic {
+            id: topic.id,
+            partitions: i32::try_from(topic.partitions.len()).ok()?,
+        })
     }
 
     fn name_of(&self, id: TopicId) -> Option<String> {
@@ -60,13 +70,30 @@ impl Cluster for Snapshot {
     }
 
     fn names(&self) -> Vec<String> {
-        self.image.topics().map(|topic| topic.name.to_string()).collect()
+        self.image
+            .topics()
+            .map(|topic| topic.name.to_string())
+            .collect()
     }
 
     fn overrides_of(&self, group: &str) -> GroupOverrides {
-        let group_option = |name: &str| self.image.group_config(group)?.get(name)?.trim().parse().ok();
-        // The assignment intervals are the only group options of the broker that can change at runtime.
-        let broker_option = |name: &str| self.image.broker_option(self.image.node()?, name)?.trim().parse().ok();
+        let group_option = |name: &str| {
+            self.image
+                .group_config(group)?
+                .get(name)?
+                .trim()
+                .parse()
+                .ok()
+        };
+        // The assignment intervals are the only group options of the broker that can change at
+        // runtime.
+        let broker_option = |name: &str| {
+            self.image
+                .broker_option(self.image.node()?, name)?
+                .trim()
+                .parse()
+                .ok()
+        };
         let interval = |kind: &str| {
             group_option(&format!("{kind}.assignment.interval.ms"))
                 .or_else(|| broker_option(&format!("group.{kind}.assignment.interval.ms")))

@@ -1,10 +1,10 @@
-//! Implements the coordinator's port to the controller, and tells the coordinator when this node gains or loses
-//! leadership of its partitions.
+//! Implements the coordinator's port to the controller, and tells the coordinator when this node
+//! gains or loses leadership of its partitions.
 
 use async_trait::async_trait;
 use millstream_coordinator::{
-    Controller, ControllerError, CoordinatorLog, Handle as Coordinator, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
-    TRANSACTIONS_TOPIC,
+    Controller, ControllerError, CoordinatorLog, Handle as Coordinator, OFFSETS_TOPIC,
+    SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
 };
 use millstream_metadata::AUTOMATIC;
 use millstream_metadata::producer_ids::AllocateBlock;
@@ -39,8 +39,8 @@ pub fn new_topic_id(runtime: &Runtime) -> TopicId {
     TopicId(Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid())
 }
 
-/// Options for a new internal topic, the same as in Kafka. The share coordinator deletes old records of its topic
-/// itself.
+/// Options for a new internal topic, the same as in Kafka. The share coordinator deletes old
+/// records of its topic itself.
 fn internal_options(topic: &str) -> &'static [(&'static str, &'static str)] {
     match topic {
         SHARE_STATE_TOPIC => &[
@@ -55,11 +55,16 @@ fn internal_options(topic: &str) -> &'static [(&'static str, &'static str)] {
             INTERNAL_SEGMENT_BYTES,
             ("unclean.leader.election.enable", "false"),
         ],
-        _ => &[("cleanup.policy", "compact"), ("compression.type", "producer"), INTERNAL_SEGMENT_BYTES],
+        _ => &[
+            ("cleanup.policy", "compact"),
+            ("compression.type", "producer"),
+            INTERNAL_SEGMENT_BYTES,
+        ],
     }
 }
 
-/// Options for a topic that a metadata repair recreates. Internal topics need their special options.
+/// Options for a topic that a metadata repair recreates. Internal topics need their special
+/// options.
 #[must_use]
 pub fn options_of_lost_topic(topic: &str) -> &'static [(&'static str, &'static str)] {
     match topic {
@@ -69,13 +74,20 @@ pub fn options_of_lost_topic(topic: &str) -> &'static [(&'static str, &'static s
 }
 
 fn controller_error(what: &'static str, error: &QuorumError) -> ControllerError {
-    ControllerError { what, why: error.to_string(), kind: error.kind() }
+    ControllerError {
+        what,
+        why: error.to_string(),
+        kind: error.kind(),
+    }
 }
 
 #[async_trait]
 impl Controller for QuorumController {
     fn internal_topic(&self, name: &str) -> Option<i32> {
-        self.quorum.image().topic_named(name).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
+        self.quorum
+            .image()
+            .topic_named(name)
+            .and_then(|topic| i32::try_from(topic.partitions.len()).ok())
     }
 
     async fn ensure_internal_topic(&self, name: &str) -> Result<i32, ControllerError> {
@@ -95,26 +107,36 @@ impl Controller for QuorumController {
                 replication_factor: AUTOMATIC,
                 draw: self.runtime.random.next_u64(),
             },
-            configs: set.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect(),
+            configs: set
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned())))
+                .collect(),
             validate_only: false,
         };
-        // Concurrent calls are possible: the second call waits until the first has created the topic.
+        // Concurrent calls are possible: the second call waits until the first has created the
+        // topic.
         let created = self.quorum.ask(Ensure(create)).await;
-        created.map(|created| created.partitions).map_err(|error| controller_error("create an internal topic", &error))
+        created
+            .map(|created| created.partitions)
+            .map_err(|error| controller_error("create an internal topic", &error))
     }
 
     async fn allocate_producer_ids(&self) -> Result<Range<i64>, ControllerError> {
-        let (broker, epoch) = (self.quorum.node_id(), self.quorum.broker_epoch().unwrap_or(BrokerEpoch::NONE));
+        let broker = self.quorum.node_id();
+        let epoch = self.quorum.broker_epoch().unwrap_or(BrokerEpoch::NONE);
         let block = self.quorum.ask(AllocateBlock { broker, epoch }).await;
         block.map_err(|error| controller_error("allocate producer ids", &error))
     }
 }
 
-/// Tells the coordinator which partitions of its topics this node leads and which topics were deleted, until the node
-/// stops.
+/// Tells the coordinator which partitions of its topics this node leads and which topics were
+/// deleted, until the node stops.
 pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinator: Coordinator) {
-    let (mut images, mut changes) = (quorum.watch(), partitions.changes());
-    let (mut led, mut led_txn, mut led_shares) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut images = quorum.watch();
+    let mut changes = partitions.changes();
+    let mut led = BTreeMap::new();
+    let mut led_txn = BTreeMap::new();
+    let mut led_shares = BTreeMap::new();
     let mut names: BTreeMap<TopicId, Arc<str>> = BTreeMap::new();
     loop {
         let image = images.borrow_and_update().clone();
@@ -128,15 +150,27 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
             elected: &|index, log| coordinator.txn_elected(index, log),
             resigned: &|index| coordinator.txn_resigned(index),
         };
-        transactions.notify_changes(led_partitions(&partitions, TRANSACTIONS_TOPIC), &mut led_txn);
+        transactions.notify_changes(
+            led_partitions(&partitions, TRANSACTIONS_TOPIC),
+            &mut led_txn,
+        );
         let shares = LeadershipCallbacks {
             elected: &|index, log| coordinator.share_elected(index, log),
             resigned: &|index| coordinator.share_resigned(index),
         };
-        shares.notify_changes(led_partitions(&partitions, SHARE_STATE_TOPIC), &mut led_shares);
-        let current: BTreeMap<TopicId, Arc<str>> = image.topics().map(|topic| (topic.id, topic.name.clone())).collect();
-        let removed = names.iter().filter(|(id, name)| !current.contains_key(id) && name.as_ref() != OFFSETS_TOPIC);
-        let deleted: Arc<BTreeSet<Arc<str>>> = Arc::new(removed.map(|(_, name)| name.clone()).collect());
+        shares.notify_changes(
+            led_partitions(&partitions, SHARE_STATE_TOPIC),
+            &mut led_shares,
+        );
+        let current: BTreeMap<TopicId, Arc<str>> = image
+            .topics()
+            .map(|topic| (topic.id, topic.name.clone()))
+            .collect();
+        let removed = names
+            .iter()
+            .filter(|(id, name)| !current.contains_key(id) && name.as_ref() != OFFSETS_TOPIC);
+        let deleted: Arc<BTreeSet<Arc<str>>> =
+            Arc::new(removed.map(|(_, name)| name.clone()).collect());
         names = current;
         // A new topic with the same name must not inherit the committed offsets of the deleted one.
         if !deleted.is_empty()
@@ -155,8 +189,8 @@ pub async fn track_leadership(quorum: Quorum, partitions: Partitions, coordinato
     }
 }
 
-/// A led partition, and the epoch in which this node leads it. A node that lost and regained a partition has another
-/// epoch, and its log may have records that another leader wrote in between.
+/// A led partition, and the epoch in which this node leads it. A node that lost and regained a
+/// partition has another epoch, and its log may have records that another leader wrote in between.
 type LedPartition = (PartitionHandle, LeaderEpoch);
 
 /// Callbacks for gained and lost leadership.
@@ -166,14 +200,22 @@ struct LeadershipCallbacks<'a> {
 }
 
 impl LeadershipCallbacks<'_> {
-    fn notify_changes(&self, now: Vec<LedPartition>, led: &mut BTreeMap<PartitionIndex, LedPartition>) {
-        let now: BTreeMap<PartitionIndex, LedPartition> =
-            now.into_iter().map(|led| (led.0.id().partition, led)).collect();
+    fn notify_changes(
+        &self,
+        now: Vec<LedPartition>,
+        led: &mut BTreeMap<PartitionIndex, LedPartition>,
+    ) {
+        let now: BTreeMap<PartitionIndex, LedPartition> = now
+            .into_iter()
+            .map(|led| (led.0.id().partition, led))
+            .collect();
         // A partition that was closed and opened again counts as a different one.
-        let contains =
-            |of: &BTreeMap<PartitionIndex, LedPartition>, index: &PartitionIndex, (one, epoch): &LedPartition| {
-                of.get(index).is_some_and(|(other, before)| other.is_same(one) && before == epoch)
-            };
+        let contains = |of: &BTreeMap<PartitionIndex, LedPartition>,
+                        index: &PartitionIndex,
+                        (one, epoch): &LedPartition| {
+            of.get(index)
+                .is_some_and(|(other, before)| other.is_same(one) && before == epoch)
+        };
         led.iter()
             .filter(|(index, before)| !contains(&now, index, before))
             .for_each(|(index, _)| (self.resigned)(*index));
@@ -189,5 +231,10 @@ fn led_partitions(partitions: &Partitions, topic: &str) -> Vec<LedPartition> {
         let bounds = handle.bounds();
         bounds.is_leader.then_some((handle, bounds.leader_epoch))
     };
-    partitions.all().into_iter().filter(|handle| handle.topic() == topic).filter_map(led).collect()
+    partitions
+        .all()
+        .into_iter()
+        .filter(|handle| handle.topic() == topic)
+        .filter_map(led)
+        .collect()
 }

@@ -19,7 +19,8 @@ impl QuorumDeployments {
     /// Follows the metadata of `quorum` until `tasks` are stopped.
     pub fn follow(quorum: Quorum, tasks: &Tasks) -> Self {
         let current = watch::Sender::new(stored_deployments(&quorum.image()));
-        let (sender, mut images) = (current.clone(), quorum.watch());
+        let sender = current.clone();
+        let mut images = quorum.watch();
         tasks.spawn_until_stopped("deployments follow the image", async move {
             while images.changed().await.is_ok() {
                 let now = stored_deployments(&images.borrow_and_update());
@@ -62,23 +63,34 @@ impl DeploymentStore for QuorumDeployments {
     }
 
     async fn put(&self, deployment: Deployment) -> Result<(), Error> {
-        let value =
-            serde_json::to_value(&deployment).map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        let value = serde_json::to_value(&deployment)
+            .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
         let record = DeploymentRecord {
             kind: deployment.key.kind.as_str().to_owned(),
             name: deployment.key.name.clone(),
             generation: deployment.generation,
             value,
         };
-        self.quorum.ask(Put(record)).await.map_err(|error| quorum_error(&error))?;
-        self.current.send_replace(stored_deployments(&self.quorum.image()));
+        self.quorum
+            .ask(Put(record))
+            .await
+            .map_err(|error| quorum_error(&error))?;
+        self.current
+            .send_replace(stored_deployments(&self.quorum.image()));
         Ok(())
     }
 
     async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        let delete = Delete { kind: key.kind.as_str().to_owned(), name: key.name.clone() };
-        self.quorum.ask(delete).await.map_err(|error| quorum_error(&error))?;
-        self.current.send_replace(stored_deployments(&self.quorum.image()));
+        let delete = Delete {
+            kind: key.kind.as_str().to_owned(),
+            name: key.name.clone(),
+        };
+        self.quorum
+            .ask(delete)
+            .await
+            .map_err(|error| quorum_error(&error))?;
+        self.current
+            .send_replace(stored_deployments(&self.quorum.image()));
         Ok(())
     }
 }

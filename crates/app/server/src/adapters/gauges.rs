@@ -1,4 +1,5 @@
-//! Gauges that are computed when `/metrics` is read: consumer groups and their lag, and the controller's counts.
+//! Gauges that are computed when `/metrics` is read: consumer groups and their lag, and the
+//! controller's counts.
 
 use super::groups::CoordinatorGroups;
 use super::topics::LogTopics;
@@ -17,26 +18,33 @@ type Series = (&'static str, Vec<String>);
 pub struct NodeGauges {
     log: LogTopics,
     metrics: Metrics,
-    /// The series that the last refresh exported. Series that a refresh no longer produces are removed. The lock is held for a whole
-    /// refresh, so that two concurrent ones do not mix.
+    /// The series that the last refresh exported. Series that a refresh no longer produces are
+    /// removed. The lock is held for a whole refresh, so that two concurrent ones do not mix.
     exported: Mutex<BTreeMap<Series, &'static GaugeDef>>,
 }
 
 impl NodeGauges {
     /// Creates the gauges of the node behind `log` and records its start time.
     pub fn new(log: LogTopics, metrics: Metrics) -> Self {
-        metrics.gauge(&catalogue::START_TIME, &[]).set(log.runtime.clock.now().0 / 1000);
+        metrics
+            .gauge(&catalogue::START_TIME, &[])
+            .set(log.runtime.clock.now().0 / 1000);
         // A rate would miss the first change of a series that begins with it.
         metrics.counter(&catalogue::ISR_SHRINKS, &[]).add(0);
         metrics.counter(&catalogue::ISR_EXPANDS, &[]).add(0);
-        Self { log, metrics, exported: Mutex::default() }
+        Self {
+            log,
+            metrics,
+            exported: Mutex::default(),
+        }
     }
 
     fn set(&self, gauge: &GaugeDef, value: usize) {
         self.metrics.gauge(gauge, &[]).set(count(value));
     }
 
-    /// Counts the metadata image. Only the active controller reports the counts of the cluster, as in Kafka.
+    /// Counts the metadata image. Only the active controller reports the counts of the cluster, as
+    /// in Kafka.
     fn refresh_controller(&self) {
         let image = self.log.quorum.image();
         let active = self.log.quorum.controller() == Some(self.log.quorum.node_id());
@@ -44,11 +52,22 @@ impl NodeGauges {
         self.set(&catalogue::EXPORTER_BROKERS, image.brokers().count());
         let partitions = || image.topics().flat_map(|topic| topic.partitions.iter());
         let counts = [
-            (&catalogue::ACTIVE_BROKERS, image.brokers().filter(|broker| !broker.fenced).count()),
-            (&catalogue::FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count()),
+            (
+                &catalogue::ACTIVE_BROKERS,
+                image.brokers().filter(|broker| !broker.fenced).count(),
+            ),
+            (
+                &catalogue::FENCED_BROKERS,
+                image.brokers().filter(|broker| broker.fenced).count(),
+            ),
             (&catalogue::GLOBAL_TOPICS, image.topic_count()),
             (&catalogue::GLOBAL_PARTITIONS, partitions().count()),
-            (&catalogue::OFFLINE_PARTITIONS, partitions().filter(|one| one.leader == BrokerId::NONE).count()),
+            (
+                &catalogue::OFFLINE_PARTITIONS,
+                partitions()
+                    .filter(|one| one.leader == BrokerId::NONE)
+                    .count(),
+            ),
         ];
         for (gauge, count) in counts {
             self.set(gauge, if active { count } else { 0 });
@@ -58,23 +77,40 @@ impl NodeGauges {
     async fn refresh_free_bytes(&self) {
         for folder in self.log.partitions.folders() {
             // A disk that is gone has no free bytes.
-            let free = self.log.runtime.disk.space(&folder.path).await.map_or(0, |(free, _)| free);
+            let free = self
+                .log
+                .runtime
+                .disk
+                .space(&folder.path)
+                .await
+                .map_or(0, |(free, _)| free);
             let folder = folder.path.display().to_string();
-            let gauge = self.metrics.gauge(&catalogue::FOLDER_FREE_BYTES, &[&folder]);
+            let gauge = self
+                .metrics
+                .gauge(&catalogue::FOLDER_FREE_BYTES, &[&folder]);
             gauge.set(i64::try_from(free).unwrap_or(i64::MAX));
         }
     }
 
-    /// Exports what each group and topic has now, and removes the series of groups and topics that are gone.
+    /// Exports what each group and topic has now, and removes the series of groups and topics that
+    /// are gone.
     async fn refresh_groups_and_topics(&self) {
         let groups = CoordinatorGroups(self.log.clone());
         // While a partition of the offsets topic is loading, the last exported values stay.
-        let Ok(listed) = self.log.coordinator.list(&ListFilter::default()) else { return };
+        let Ok(listed) = self.log.coordinator.list(&ListFilter::default()) else {
+            return;
+        };
         let mut exported = self.exported.lock().await;
         let mut now = BTreeMap::new();
         let mut export = |gauge: &'static GaugeDef, labels: &[&str], value: i64| {
             self.metrics.gauge(gauge, labels).set(value);
-            now.insert((gauge.definition().name, labels.iter().map(ToString::to_string).collect()), gauge);
+            now.insert(
+                (
+                    gauge.definition().name,
+                    labels.iter().map(ToString::to_string).collect(),
+                ),
+                gauge,
+            );
         };
         for group in listed {
             if let Ok(detail) = groups.detail(&group.group).await {
@@ -82,11 +118,18 @@ impl NodeGauges {
             }
         }
         for topic in self.log.quorum.image().topics() {
-            export(&catalogue::EXPORTER_TOPIC_PARTITIONS, &[&topic.name], count(topic.partitions.len()));
+            export(
+                &catalogue::EXPORTER_TOPIC_PARTITIONS,
+                &[&topic.name],
+                count(topic.partitions.len()),
+            );
         }
         for ((name, labels), gauge) in exported.iter() {
             if !now.contains_key(&(*name, labels.clone())) {
-                self.metrics.forget(gauge.definition(), &labels.iter().map(String::as_str).collect::<Vec<_>>());
+                self.metrics.forget(
+                    gauge.definition(),
+                    &labels.iter().map(String::as_str).collect::<Vec<_>>(),
+                );
             }
         }
         *exported = now;
@@ -99,7 +142,11 @@ fn count(value: usize) -> i64 {
 
 fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef, &[&str], i64)) {
     let group = detail.row.group.as_str();
-    export(&catalogue::EXPORTER_GROUP_MEMBERS, &[group], count(detail.row.members));
+    export(
+        &catalogue::EXPORTER_GROUP_MEMBERS,
+        &[group],
+        count(detail.row.members),
+    );
     for one in &detail.offsets {
         let labels = [group, &one.topic, &one.partition.to_string()];
         export(&catalogue::EXPORTER_GROUP_OFFSET, &labels, one.offset);

@@ -4,7 +4,9 @@ use super::topics::{LogTopics, coordinator_error};
 use async_trait::async_trait;
 use millstream_coordinator::Error as CoordinatorError;
 use millstream_coordinator::group::subscription::read_assignment;
-use millstream_coordinator::group::{DescribedConsumer, Error as GroupError, GroupType, ListFilter};
+use millstream_coordinator::group::{
+    DescribedConsumer, Error as GroupError, GroupType, ListFilter,
+};
 use millstream_operations::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
 use millstream_task::Error;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -14,17 +16,24 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct CoordinatorGroups(pub LogTopics);
 
 fn no_group(group: &str) -> Error {
-    Error::new(ErrorKind::NotFound, format!("group {group:?} does not exist; `millstream group list` shows all groups"))
+    Error::new(
+        ErrorKind::NotFound,
+        format!("group {group:?} does not exist; `millstream group list` shows all groups"),
+    )
 }
 
 fn assign(offsets: &mut [GroupOffset], member: &str, (topic, partitions): (&str, &BTreeSet<i32>)) {
-    let assigned = offsets.iter_mut().filter(|one| one.topic == topic && partitions.contains(&one.partition));
+    let assigned = offsets
+        .iter_mut()
+        .filter(|one| one.topic == topic && partitions.contains(&one.partition));
     assigned.for_each(|one| one.member = Some(member.to_owned()));
 }
 
 fn lag_by_topic(offsets: &[GroupOffset]) -> BTreeMap<String, i64> {
     let mut topics = BTreeMap::new();
-    offsets.iter().for_each(|one| *topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0));
+    offsets
+        .iter()
+        .for_each(|one| *topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0));
     topics
 }
 
@@ -33,13 +42,24 @@ impl CoordinatorGroups {
     pub async fn offsets(&self, group: &str) -> Result<Vec<GroupOffset>, Error> {
         let log = &self.0;
         let image = log.quorum.image();
-        let fetched = log.coordinator.fetch_as_admin(group, None).await.map_err(|error| coordinator_error(&error))?;
+        let fetched = log
+            .coordinator
+            .fetch_as_admin(group, None)
+            .await
+            .map_err(|error| coordinator_error(&error))?;
         let mut rows = Vec::new();
         for topic in fetched {
             let id = image.topic_named(&topic.topic).map(|known| known.id);
-            for one in topic.partitions.iter().filter(|one| one.offset >= Offset::ZERO) {
-                let handle =
-                    id.and_then(|id| log.partitions.get(TopicPartition::new(id, PartitionIndex(one.partition))).ok());
+            for one in topic
+                .partitions
+                .iter()
+                .filter(|one| one.offset >= Offset::ZERO)
+            {
+                let handle = id.and_then(|id| {
+                    log.partitions
+                        .get(TopicPartition::new(id, PartitionIndex(one.partition)))
+                        .ok()
+                });
                 let end = handle.map(|handle| handle.bounds().high_watermark.0);
                 rows.push(GroupOffset {
                     topic: topic.topic.clone(),
@@ -57,7 +77,9 @@ impl CoordinatorGroups {
     /// Describes the group with its members and committed offsets.
     pub async fn detail(&self, group: &str) -> Result<GroupDetail, Error> {
         let described = match self.0.coordinator.describe(group) {
-            Err(CoordinatorError::Group(GroupError::OtherProtocol { .. })) => return self.consumer_detail(group).await,
+            Err(CoordinatorError::Group(GroupError::OtherProtocol { .. })) => {
+                return self.consumer_detail(group).await;
+            }
             described => described.map_err(|error| coordinator_error(&error))?,
         };
         let mut offsets = self.offsets(group).await?;
@@ -93,13 +115,19 @@ impl CoordinatorGroups {
             Ok(described) => (GroupType::Share, described),
             Err(_) => (
                 GroupType::Consumer,
-                self.0.coordinator.describe_consumer(group).map_err(|error| coordinator_error(&error))?,
+                self.0
+                    .coordinator
+                    .describe_consumer(group)
+                    .map_err(|error| coordinator_error(&error))?,
             ),
         };
-        let (mut offsets, image) = (self.offsets(group).await?, self.0.quorum.image());
+        let mut offsets = self.offsets(group).await?;
+        let image = self.0.quorum.image();
         for one in &described.members {
-            for (topic, partitions) in
-                one.assignment.iter().filter_map(|(id, partitions)| Some((image.topic(*id)?, partitions)))
+            for (topic, partitions) in one
+                .assignment
+                .iter()
+                .filter_map(|(id, partitions)| Some((image.topic(*id)?, partitions)))
             {
                 assign(&mut offsets, &one.member, (&topic.name, partitions));
             }
@@ -150,7 +178,8 @@ impl Groups for CoordinatorGroups {
     async fn describe(&self, group: &str) -> Result<GroupDetail, Error> {
         match self.0.coordinator.describe(group) {
             Err(
-                CoordinatorError::NoOffsetsTopic { .. } | CoordinatorError::Group(GroupError::GroupIdNotFound { .. }),
+                CoordinatorError::NoOffsetsTopic { .. }
+                | CoordinatorError::Group(GroupError::GroupIdNotFound { .. }),
             ) => Err(no_group(group)),
             Err(CoordinatorError::NotCoordinator { partition, .. }) => {
                 let message = format!(

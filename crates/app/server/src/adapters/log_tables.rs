@@ -26,14 +26,25 @@ impl LogTables for NodeLogTables {
         let mut rows = Vec::new();
         for topic in self.cluster.topics() {
             let image = self.log.quorum.image();
-            let Some(known) = image.topic_named(&topic.name) else { continue };
-            for (detail, state) in
-                self.cluster.topic(&topic.name).await?.partition_details.into_iter().zip(&known.partitions)
+            let Some(known) = image.topic_named(&topic.name) else {
+                continue;
+            };
+            for (detail, state) in self
+                .cluster
+                .topic(&topic.name)
+                .await?
+                .partition_details
+                .into_iter()
+                .zip(&known.partitions)
             {
                 let partition = TopicPartition::new(known.id, PartitionIndex(detail.partition));
-                let remote_bytes = self.tier.manifest(partition).map_or(0, |manifest| manifest.bytes());
-                let ids =
-                    |brokers: &[millstream_types::BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
+                let remote_bytes = self
+                    .tier
+                    .manifest(partition)
+                    .map_or(0, |manifest| manifest.bytes());
+                let ids = |brokers: &[millstream_types::BrokerId]| {
+                    brokers.iter().map(|broker| broker.0).collect::<Vec<_>>()
+                };
                 rows.push(PartitionRow {
                     topic: topic.name.clone(),
                     partition: detail.partition,
@@ -57,10 +68,15 @@ impl LogTables for NodeLogTables {
         let mut rows = Vec::new();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
-                let handle = self.log.partitions.get(TopicPartition::new(topic.id, index));
+                let handle = self
+                    .log
+                    .partitions
+                    .get(TopicPartition::new(topic.id, index));
                 let followers = handle.map(|handle| handle.followers()).unwrap_or_default();
                 rows.extend(partition.replicas.iter().map(|node| {
-                    let follower = followers.iter().find(|one| one.broker == *node && one.log_end != Offset::NONE);
+                    let follower = followers
+                        .iter()
+                        .find(|one| one.broker == *node && one.log_end != Offset::NONE);
                     ReplicaRow {
                         topic: topic.name.to_string(),
                         partition: index.0,
@@ -70,7 +86,9 @@ impl LogTables for NodeLogTables {
                         alive: image.is_alive(*node),
                         lag_records: follower.map(|follower| follower.lag_records),
                         lag_bytes: follower.map(|follower| follower.lag_bytes),
-                        lag_seconds: follower.and_then(|follower| follower.lag).map(|lag| lag.as_secs_f64()),
+                        lag_seconds: follower
+                            .and_then(|follower| follower.lag)
+                            .map(|lag| lag.as_secs_f64()),
                     }
                 }));
             }
@@ -84,16 +102,22 @@ impl LogTables for NodeLogTables {
             let local = handle.log().local_segments().await;
             let local = local.map_err(|error| Error::new(error.kind(), error.to_string()))?;
             let manifest = self.tier.manifest(handle.id());
-            let cold = manifest.as_ref().map_or(&[][..], |manifest| &manifest.segments);
-            rows.extend(segments::merge(&local, cold).into_iter().map(|segment| SegmentRow {
-                topic: handle.topic().to_owned(),
-                partition: handle.id().partition.0,
-                base_offset: segment.base.0,
-                next_offset: segment.next.0,
-                bytes: segment.bytes,
-                state: segment.state.text().to_owned(),
-                max_timestamp: segment.max_timestamp,
-                object: segment.cold.and_then(|cold| self.tier.log_object(handle.id(), cold)),
+            let cold = manifest
+                .as_ref()
+                .map_or(&[][..], |manifest| &manifest.segments);
+            rows.extend(segments::merge(&local, cold).into_iter().map(|segment| {
+                SegmentRow {
+                    topic: handle.topic().to_owned(),
+                    partition: handle.id().partition.0,
+                    base_offset: segment.base.0,
+                    next_offset: segment.next.0,
+                    bytes: segment.bytes,
+                    state: segment.state.text().to_owned(),
+                    max_timestamp: segment.max_timestamp,
+                    object: segment
+                        .cold
+                        .and_then(|cold| self.tier.log_object(handle.id(), cold)),
+                }
             }));
         }
         Ok(rows)

@@ -12,14 +12,20 @@ use std::sync::Arc;
 
 /// Number of elections that wait for the controller together.
 const CONCURRENT_ELECTIONS_MAX: usize = 64;
-const NO_MAJORITY: &str = "less than a majority of the voters answers: writes wait until more nodes run";
+const NO_MAJORITY: &str =
+    "less than a majority of the voters answers: writes wait until more nodes run";
 
 /// Describes every registered node.
 pub fn rows(quorum: &Quorum) -> Vec<BrokerRow> {
-    let (image, state) = (quorum.image(), quorum.state());
-    let mut rows: Vec<BrokerRow> = image.brokers().map(|broker| row(&image, &state, broker)).collect();
+    let image = quorum.image();
+    let state = quorum.state();
+    let mut rows: Vec<BrokerRow> = image
+        .brokers()
+        .map(|broker| row(&image, &state, broker))
+        .collect();
     if !quorum.reaches_majority() {
-        rows.iter_mut().for_each(|row| NO_MAJORITY.clone_into(&mut row.at_risk));
+        rows.iter_mut()
+            .for_each(|row| NO_MAJORITY.clone_into(&mut row.at_risk));
     }
     rows
 }
@@ -31,40 +37,75 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
         let answers = health.is_some();
         let NodeHealth { disks } = health.unwrap_or_default();
         if answers && row.fenced && ![NO_MAJORITY, ""].contains(&row.at_risk.as_str()) {
-            "some partitions are offline until this node has finished its start".clone_into(&mut row.at_risk);
+            "some partitions are offline until this node has finished its start"
+                .clone_into(&mut row.at_risk);
         }
         row.at_risk = disks.problem.unwrap_or(row.at_risk);
-        let cluster_address = cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
-        NodeStatus { row, cluster_address, answers }
+        let cluster_address =
+            cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
+        NodeStatus {
+            row,
+            cluster_address,
+            answers,
+        }
     };
     join_all(rows(quorum).into_iter().map(status)).await
 }
 
 /// Holds an unclean election for each partition that has no leader.
 pub async fn accept_loss(quorum: &Quorum) -> Result<Vec<UncleanElection>, QuorumError> {
-    let (image, mut offline) = (quorum.image(), Vec::new());
+    let image = quorum.image();
+    let mut offline = Vec::new();
     for topic in image.topics() {
-        let without_leader = topic.partitions().filter(|(_, state)| state.leader == BrokerId::NONE);
-        offline.extend(without_leader.map(|(index, _)| (topic.name.to_string(), TopicPartition::new(topic.id, index))));
+        let without_leader = topic
+            .partitions()
+            .filter(|(_, state)| state.leader == BrokerId::NONE);
+        offline.extend(
+            without_leader
+                .map(|(index, _)| (topic.name.to_string(), TopicPartition::new(topic.id, index))),
+        );
     }
     let elect = |(topic, partition): (String, TopicPartition)| async move {
-        match quorum.ask(Elect { partition, unclean: true }).await {
+        match quorum
+            .ask(Elect {
+                partition,
+                unclean: true,
+            })
+            .await
+        {
             // The controller refuses if no replica runs.
             Ok(()) | Err(QuorumError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
-        let leader = quorum.image().partition(partition).map(|state| state.leader).filter(|id| *id != BrokerId::NONE);
+        let leader = quorum
+            .image()
+            .partition(partition)
+            .map(|state| state.leader)
+            .filter(|id| *id != BrokerId::NONE);
         if let Some(leader) = leader {
             tracing::warn!(topic, partition = partition.partition.0, %leader, "an operator has accepted the loss of records that the new leader lacks");
         }
-        Ok(UncleanElection { topic, partition: partition.partition.0, leader: leader.map(|id| id.0) })
+        Ok(UncleanElection {
+            topic,
+            partition: partition.partition.0,
+            leader: leader.map(|id| id.0),
+        })
     };
-    futures::stream::iter(offline).map(elect).buffered(CONCURRENT_ELECTIONS_MAX).try_collect().await
+    futures::stream::iter(offline)
+        .map(elect)
+        .buffered(CONCURRENT_ELECTIONS_MAX)
+        .try_collect()
+        .await
 }
 
-/// Describes the partitions that have no leader because their last in-sync replica has lost records.
+/// Describes the partitions that have no leader because their last in-sync replica has lost
+/// records.
 pub fn describe_leaderless(image: &Image) -> Option<String> {
-    let count = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.isr.is_empty()).count();
+    let count = image
+        .topics()
+        .flat_map(|topic| &topic.partitions)
+        .filter(|one| one.isr.is_empty())
+        .count();
     (count > 0).then(|| format!(
         "{count} partitions are offline now, because their last in-sync replica has lost records or its disk: start all nodes, then accept a possible loss with `millstream cluster accept-loss`"
     ))
@@ -74,7 +115,10 @@ fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
     let id = broker.id;
     let partitions = || image.topics().flat_map(|topic| topic.partitions.iter());
     let replicas = || partitions().filter(|one| one.replicas.contains(&id));
-    let listener = broker.listeners.iter().find(|listener| listener.name != CLUSTER_LISTENER);
+    let listener = broker
+        .listeners
+        .iter()
+        .find(|listener| listener.name != CLUSTER_LISTENER);
     BrokerRow {
         node: id.0,
         address: listener.map_or_else(String::new, |one| format!("{}:{}", one.host, one.port)),
@@ -86,27 +130,43 @@ fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
         topics: image.topics().count(),
         partitions: partitions().filter(|one| one.leader == id).count(),
         replicas: replicas().count(),
-        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count() + pending_replicas(image, id),
-        at_risk: if broker.fenced { fenced_risk(image, broker) } else { at_risk(image, quorum, id) },
+        out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count()
+            + pending_replicas(image, id),
+        at_risk: if broker.fenced {
+            fenced_risk(image, broker)
+        } else {
+            at_risk(image, quorum, id)
+        },
     }
 }
 
-/// Counts the replicas that the controller is about to add to a new node, if every node gets a replica of each partition.
+/// Counts the replicas that the controller is about to add to a new node, if every node gets a
+/// replica of each partition.
 fn pending_replicas(image: &Image, node: BrokerId) -> usize {
     if automatic_factor(image) < image.brokers().count() {
         return 0;
     }
-    let partitions = image.topics().filter(|topic| !topic.fixed_replication).flat_map(|topic| topic.partitions.iter());
-    partitions.filter(|one| !one.replicas.contains(&node)).count()
+    let partitions = image
+        .topics()
+        .filter(|topic| !topic.fixed_replication)
+        .flat_map(|topic| topic.partitions.iter());
+    partitions
+        .filter(|one| !one.replicas.contains(&node))
+        .count()
 }
 
-/// Describes the partitions that have no leader until this fenced node returns, or else the node that has replaced it.
+/// Describes the partitions that have no leader until this fenced node returns, or else the node
+/// that has replaced it.
 fn fenced_risk(image: &Image, broker: &Broker) -> String {
-    let (node, address) = (broker.id, cluster_address(image, broker.id));
-    let has_replaced =
-        |other: &&Arc<Broker>| !other.fenced && address.is_some() && cluster_address(image, other.id) == address;
+    let node = broker.id;
+    let address = cluster_address(image, broker.id);
+    let has_replaced = |other: &&Arc<Broker>| {
+        !other.fenced && address.is_some() && cluster_address(image, other.id) == address
+    };
     let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-    let offline: Vec<_> = partitions.filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node)).collect();
+    let offline: Vec<_> = partitions
+        .filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node))
+        .collect();
     match offline.len() {
         0 => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
             let successor = successor.id;
@@ -126,14 +186,29 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
     if let Some(offline) = describe_leaderless(image).filter(|_| node == image.home()) {
         return offline;
     }
-    let offline = image.topics().flat_map(|topic| &topic.partitions).filter(|one| one.offline.contains(&node)).count();
+    let offline = image
+        .topics()
+        .flat_map(|topic| &topic.partitions)
+        .filter(|one| one.offline.contains(&node))
+        .count();
     if offline > 0 {
         return format!("{offline} of its replicas take no writes; its log names the errors");
     }
-    let others = |partition: &Partition| partition.isr.iter().filter(|id| **id != node && image.is_alive(**id)).count();
-    let (mut offline, mut read_only) = (0, 0);
+    let others = |partition: &Partition| {
+        partition
+            .isr
+            .iter()
+            .filter(|id| **id != node && image.is_alive(**id))
+            .count()
+    };
+    let mut offline = 0;
+    let mut read_only = 0;
     for topic in image.topics() {
-        for partition in topic.partitions.iter().filter(|one| one.isr.contains(&node)) {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|one| one.isr.contains(&node))
+        {
             match others(partition) {
                 0 => offline += 1,
                 left if left < topic.min_isr(partition) => read_only += 1,
@@ -142,7 +217,9 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         }
     }
     let voters = quorum.voters.iter();
-    let alive = voters.filter(|id| **id != node && image.is_alive(**id)).count();
+    let alive = voters
+        .filter(|id| **id != node && image.is_alive(**id))
+        .count();
     let loses_majority = quorum.voters.contains(&node) && alive * 2 <= quorum.voters.len();
     let mut risks = Vec::new();
     if offline > 0 {
@@ -152,9 +229,16 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         risks.push(format!("{read_only} partitions refuse acks=all"));
     }
     if loses_majority {
-        let risk =
-            if image.has_several_brokers() { "the others would have no majority" } else { "there is no other node" };
+        let risk = if image.has_several_brokers() {
+            "the others would have no majority"
+        } else {
+            "there is no other node"
+        };
         risks.push(format!("{risk}, so none could take over"));
     }
-    if risks.is_empty() { String::new() } else { format!("without it: {}", risks.join("; ")) }
+    if risks.is_empty() {
+        String::new()
+    } else {
+        format!("without it: {}", risks.join("; "))
+    }
 }

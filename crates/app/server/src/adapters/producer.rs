@@ -1,4 +1,5 @@
-//! A transactional producer inside the node. It follows the same rules as a client's producer, without the network.
+//! A transactional producer inside the node. It follows the same rules as a client's producer,
+//! without the network.
 
 use super::topics::{LogTopics, coordinator_error, partition_error};
 use async_trait::async_trait;
@@ -7,14 +8,17 @@ use millstream_coordinator::group::CommitRequest;
 use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{BatchBuilder, Codec, Columns};
 use millstream_task::{CommittedOffset, Error, Producer};
-use millstream_txn::{Identity, Partition, VerificationRequest, Version, last_sequence, next_sequence};
+use millstream_txn::{
+    Identity, Partition, VerificationRequest, Version, last_sequence, next_sequence,
+};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Owner of a transactional id. Every transaction ends with a new producer epoch, so each one starts at sequence 0.
+/// Owner of a transactional id. Every transaction ends with a new producer epoch, so each one
+/// starts at sequence 0.
 pub struct LogProducer {
     log: LogTopics,
     id: String,
@@ -26,16 +30,27 @@ struct ProducerState {
     sequences: BTreeMap<TopicPartition, Sequence>,
 }
 
-/// Next sequence number of a partition. The lock is held during an append, so that batches arrive in sequence order.
+/// Next sequence number of a partition. The lock is held during an append, so that batches arrive
+/// in sequence order.
 type Sequence = Arc<tokio::sync::Mutex<i32>>;
 
 impl LogProducer {
     /// Fences the previous owner of the id and aborts its open transaction.
     pub async fn take_over(log: LogTopics, id: String, timeout: Duration) -> Result<Self, Error> {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        let identity =
-            log.coordinator.init_as_admin(&id, timeout_ms).await.map_err(|error| coordinator_error(&error))?;
-        Ok(Self { log, id, current: Mutex::new(ProducerState { identity, sequences: BTreeMap::new() }) })
+        let identity = log
+            .coordinator
+            .init_as_admin(&id, timeout_ms)
+            .await
+            .map_err(|error| coordinator_error(&error))?;
+        Ok(Self {
+            log,
+            id,
+            current: Mutex::new(ProducerState {
+                identity,
+                sequences: BTreeMap::new(),
+            }),
+        })
     }
 
     fn transactional_producer(&self) -> TransactionalProducer {
@@ -47,7 +62,12 @@ impl LogProducer {
     }
 
     fn sequence_of(&self, partition: TopicPartition) -> Sequence {
-        self.current.lock().sequences.entry(partition).or_default().clone()
+        self.current
+            .lock()
+            .sequences
+            .entry(partition)
+            .or_default()
+            .clone()
     }
 }
 
@@ -60,30 +80,62 @@ impl Producer for LogProducer {
         let transactional_producer = self.transactional_producer();
         let Identity { producer, epoch } = transactional_producer.identity;
         // Batches of tasks must pass the same checks as those of a producer.
-        let invalid = |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
-        let mut builder = BatchBuilder::new(Codec::None).producer(producer, epoch, *sequence).transactional();
+        let invalid =
+            |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
+        let mut builder = BatchBuilder::new(Codec::None)
+            .producer(producer, epoch, *sequence)
+            .transactional();
         builder.push_columns(records, 0..records.len());
-        let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE).map_err(invalid)?;
+        let batch = builder
+            .build(Offset::ZERO, LeaderEpoch::NONE)
+            .map_err(invalid)?;
         let count = batch.last_offset_delta().saturating_add(1);
-        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules()).map_err(invalid)?;
-        let guard = handle.verify(&VerificationRequest { producer, epoch, first_sequence: *sequence, bumps: true });
+        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules())
+            .map_err(invalid)?;
+        let guard = handle.verify(&VerificationRequest {
+            producer,
+            epoch,
+            first_sequence: *sequence,
+            bumps: true,
+        });
         let guard = guard.map_err(|error| coordinator_error(&error.into()))?;
         if guard.is_some() {
-            let joined = Partition { topic: handle.topic().to_owned(), index: partition.partition.0 };
-            let joined = self.log.coordinator.join_as_admin(&transactional_producer, &BTreeSet::from([joined])).await;
+            let joined = Partition {
+                topic: handle.topic().to_owned(),
+                index: partition.partition.0,
+            };
+            let joined = self
+                .log
+                .coordinator
+                .join_as_admin(&transactional_producer, &BTreeSet::from([joined]))
+                .await;
             joined.map_err(|error| coordinator_error(&error))?;
         }
-        let options = AppendOptions { guard, version: Version::EpochBump, ..AppendOptions::new(Origin::Internal) };
-        let appended = handle.append(batches, options).await.map_err(|error| partition_error(&error))?;
+        let options = AppendOptions {
+            guard,
+            version: Version::EpochBump,
+            ..AppendOptions::new(Origin::Internal)
+        };
+        let appended = handle
+            .append(batches, options)
+            .await
+            .map_err(|error| partition_error(&error))?;
         *sequence = next_sequence(last_sequence(*sequence, count));
         Ok(appended.base_offset)
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
         let request = CommitRequest::without_member(group, self.log.by_topic(offsets)?);
-        let committed = self.log.coordinator.commit_transaction_as_admin(&self.transactional_producer(), request).await;
+        let committed = self
+            .log
+            .coordinator
+            .commit_transaction_as_admin(&self.transactional_producer(), request)
+            .await;
         let identity = committed.map_err(|error| coordinator_error(&error))?;
-        *self.current.lock() = ProducerState { identity, sequences: BTreeMap::new() };
+        *self.current.lock() = ProducerState {
+            identity,
+            sequences: BTreeMap::new(),
+        };
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
-//! Readiness of a node after its start: it leads its partitions, its coordinators have loaded their state, and its
-//! deployments run or have an error. After that, readiness depends only on the disks and the quorum.
+//! Readiness of a node after its start: it leads its partitions, its coordinators have loaded their
+//! state, and its deployments run or have an error. After that, readiness depends only on the disks
+//! and the quorum.
 
 use super::topics::LogTopics;
 use millstream_partition::Error as PartitionError;
@@ -22,7 +23,11 @@ pub struct Startup {
 impl Startup {
     /// Begins to observe the start of a node with these deployments.
     pub fn new(host: Host, log: &LogTopics) -> Self {
-        Self { host, started_at: log.runtime.clock.elapsed(), is_complete: AtomicBool::new(false) }
+        Self {
+            host,
+            started_at: log.runtime.clock.elapsed(),
+            is_complete: AtomicBool::new(false),
+        }
     }
 
     /// Returns success if the start is complete, otherwise what it waits for.
@@ -39,32 +44,48 @@ impl Startup {
 
     fn check_deployments(&self, log: &LogTopics) -> Result<(), String> {
         let is_home = log.quorum.image().home() == log.quorum.node_id();
-        if !is_home || log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT {
+        if !is_home
+            || log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT
+        {
             return Ok(());
         }
-        match self.host.status().into_iter().find(|status| status.state == State::Starting) {
-            Some(status) => Err(format!("the {} {:?} is still starting", status.key.kind.as_str(), status.key.name)),
+        match self
+            .host
+            .status()
+            .into_iter()
+            .find(|status| status.state == State::Starting)
+        {
+            Some(status) => Err(format!(
+                "the {} {:?} is still starting",
+                status.key.kind.as_str(),
+                status.key.name
+            )),
             None => Ok(()),
         }
     }
 }
 
-/// Returns an error for a partition that this node is about to open or lead. A partition whose log can't be opened does
-/// not count, because waiting does not help it.
+/// Returns an error for a partition that this node is about to open or lead. A partition whose log
+/// can't be opened does not count, because waiting does not help it.
 fn check_partitions(log: &LogTopics) -> Result<(), String> {
-    let (image, local) = (log.quorum.image(), log.quorum.node_id());
+    let image = log.quorum.image();
+    let local = log.quorum.node_id();
     if image.broker(local).is_none_or(|broker| broker.fenced) {
         return Err("the controller has not admitted the broker yet".to_owned());
     }
     for topic in image.topics() {
         for (index, state) in topic.partitions() {
-            let is_elected = state.leader == local || state.leader == BrokerId::NONE && state.isr.contains(&local);
+            let is_elected = state.leader == local
+                || state.leader == BrokerId::NONE && state.isr.contains(&local);
             if !is_elected {
                 continue;
             }
             let is_waiting = match log.partitions.get(TopicPartition::new(topic.id, index)) {
                 Ok(handle) => !handle.bounds().is_leader,
-                Err(error) => matches!(error, PartitionError::NotOpen { .. } | PartitionError::NotHere { .. }),
+                Err(error) => matches!(
+                    error,
+                    PartitionError::NotOpen { .. } | PartitionError::NotHere { .. }
+                ),
             };
             if is_waiting {
                 return Err(format!("{}-{index} is not open or not led yet", topic.name));
@@ -76,21 +97,39 @@ fn check_partitions(log: &LogTopics) -> Result<(), String> {
 
 /// Returns an error while a coordinator has not loaded its part of an internal topic.
 fn check_coordinators(log: &LogTopics) -> Result<(), String> {
-    let (image, local, coordinator) = (log.quorum.image(), log.quorum.node_id(), &log.coordinator);
+    let image = log.quorum.image();
+    let local = log.quorum.node_id();
+    let coordinator = &log.coordinator;
     let coordinates: [(&str, &dyn Fn(PartitionIndex) -> bool); 3] = [
-        ("__consumer_offsets", &|index| coordinator.coordinates(index)),
-        ("__transaction_state", &|index| coordinator.txn_coordinates(index)),
-        ("__share_group_state", &|index| coordinator.share_coordinates(index)),
+        ("__consumer_offsets", &|index| {
+            coordinator.coordinates(index)
+        }),
+        ("__transaction_state", &|index| {
+            coordinator.txn_coordinates(index)
+        }),
+        ("__share_group_state", &|index| {
+            coordinator.share_coordinates(index)
+        }),
     ];
-    let is_open = |topic: TopicId, index| log.partitions.get(TopicPartition::new(topic, index)).is_ok();
+    let is_open = |topic: TopicId, index| {
+        log.partitions
+            .get(TopicPartition::new(topic, index))
+            .is_ok()
+    };
     let waiting = coordinates.iter().find(|(name, coordinates)| {
         let topic = image.topic_named(name);
-        let led =
-            topic.into_iter().flat_map(|topic| topic.partitions().map(move |(index, state)| (topic.id, index, state)));
+        let led = topic.into_iter().flat_map(|topic| {
+            topic
+                .partitions()
+                .map(move |(index, state)| (topic.id, index, state))
+        });
         let mut led = led.filter(|(_, _, state)| state.leader == local);
         led.any(|(topic, index, _)| is_open(topic, index) && !coordinates(index))
     });
-    match waiting.map(|(name, _)| *name).or_else(|| coordinator.loading()) {
+    match waiting
+        .map(|(name, _)| *name)
+        .or_else(|| coordinator.loading())
+    {
         Some(name) => Err(format!("the state in {name} is still being loaded")),
         None => Ok(()),
     }

@@ -2,7 +2,8 @@
 
 use async_trait::async_trait;
 use millstream_metadata::schemas::{
-    DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as RegisteredVersion, SetCompatibility,
+    DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as RegisteredVersion,
+    SetCompatibility,
 };
 use millstream_metadata::{Command, Image, SchemaType as StoredType};
 use millstream_operations::{Schemas, SchemasError};
@@ -29,7 +30,11 @@ fn registered(image: &Image, subject: &str, version: i32, id: i32) -> Option<Reg
         },
         text: content.text.clone(),
         references: references
-            .map(|one| Reference { name: one.name.clone(), subject: one.subject.clone(), version: one.version })
+            .map(|one| Reference {
+                name: one.name.clone(),
+                subject: one.subject.clone(),
+                version: one.version,
+            })
             .collect(),
     })
 }
@@ -44,7 +49,11 @@ impl SchemaLookup for QuorumSchemas {
     fn by_id(&self, id: i32) -> Option<Registered> {
         let image = self.0.image();
         let find = |(name, stored): (&Arc<str>, &Arc<millstream_metadata::Subject>)| {
-            let version = stored.versions.iter().find(|(_, state)| state.id == id).map(|(version, _)| *version)?;
+            let version = stored
+                .versions
+                .iter()
+                .find(|(_, state)| state.id == id)
+                .map(|(version, _)| *version)?;
             registered(&image, name, version, id)
         };
         image.subjects().iter().find_map(find)
@@ -76,19 +85,51 @@ impl Schemas for QuorumSchemas {
         self.ask(request).await
     }
 
-    async fn delete_version(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<i32, SchemasError> {
-        self.ask(DeleteVersion { subject: subject.to_owned(), version, permanent }).await
+    async fn delete_version(
+        &self,
+        subject: &str,
+        version: Option<i32>,
+        permanent: bool,
+    ) -> Result<i32, SchemasError> {
+        self.ask(DeleteVersion {
+            subject: subject.to_owned(),
+            version,
+            permanent,
+        })
+        .await
     }
 
-    async fn delete_subject(&self, subject: &str, permanent: bool) -> Result<Vec<i32>, SchemasError> {
-        self.ask(DeleteSubject { subject: subject.to_owned(), permanent }).await
+    async fn delete_subject(
+        &self,
+        subject: &str,
+        permanent: bool,
+    ) -> Result<Vec<i32>, SchemasError> {
+        self.ask(DeleteSubject {
+            subject: subject.to_owned(),
+            permanent,
+        })
+        .await
     }
 
-    async fn set_compatibility(&self, subject: Option<&str>, level: &str) -> Result<(), SchemasError> {
-        self.ask(SetCompatibility { subject: subject.map(str::to_owned), level: level.to_owned() }).await
+    async fn set_compatibility(
+        &self,
+        subject: Option<&str>,
+        level: &str,
+    ) -> Result<(), SchemasError> {
+        self.ask(SetCompatibility {
+            subject: subject.map(str::to_owned),
+            level: level.to_owned(),
+        })
+        .await
     }
 
-    async fn delete_compatibility(&self, subject: Option<&str>) -> Result<Option<String>, SchemasError> {
-        self.ask(DeleteCompatibility { subject: subject.map(str::to_owned) }).await
+    async fn delete_compatibility(
+        &self,
+        subject: Option<&str>,
+    ) -> Result<Option<String>, SchemasError> {
+        self.ask(DeleteCompatibility {
+            subject: subject.map(str::to_owned),
+        })
+        .await
     }
 }

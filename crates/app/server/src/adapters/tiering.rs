@@ -23,7 +23,8 @@ fn tier_error(error: &TierError) -> Error {
 
 impl NodeTiering {
     fn row(&self, handle: &PartitionHandle) -> TierRow {
-        let (bounds, status) = (handle.bounds(), self.tier.status_of(handle.id()));
+        let bounds = handle.bounds();
+        let status = self.tier.status_of(handle.id());
         TierRow {
             topic: handle.topic().to_owned(),
             partition: handle.id().partition.0,
@@ -39,7 +40,12 @@ impl NodeTiering {
 
     /// Returns the partitions of a topic with remote storage.
     async fn cold_partitions(&self, topic: &str) -> Result<Vec<PartitionHandle>, Error> {
-        let missing = || Error::new(ErrorKind::NotFound, format!("topic {topic:?} does not exist"));
+        let missing = || {
+            Error::new(
+                ErrorKind::NotFound,
+                format!("topic {topic:?} does not exist"),
+            )
+        };
         let view = self.log.topic(topic).ok_or_else(missing)?;
         let mut handles = Vec::new();
         for partition in view.topic_partitions() {
@@ -55,11 +61,19 @@ impl NodeTiering {
         Ok(handles)
     }
 
-    /// Starts the local log of a recovered partition at the end of the remote log. Fails if the local log has records.
-    async fn restore(&self, partition: TopicPartition, recovered: &RecoveredPartition) -> Result<(), Error> {
+    /// Starts the local log of a recovered partition at the end of the remote log. Fails if the
+    /// local log has records.
+    async fn restore(
+        &self,
+        partition: TopicPartition,
+        recovered: &RecoveredPartition,
+    ) -> Result<(), Error> {
         let handle = self.log.partition(partition).await?;
         if handle.bounds().log_end > Offset::ZERO {
-            let message = format!("{} already has records; it is not changed", handle.folder().display());
+            let message = format!(
+                "{} already has records; it is not changed",
+                handle.folder().display()
+            );
             return Err(Error::new(ErrorKind::Conflict, message));
         }
         let restored = start_at_remote_end(&handle, recovered).await;
@@ -70,22 +84,40 @@ impl NodeTiering {
 #[async_trait]
 impl Tiering for NodeTiering {
     async fn status(&self) -> Vec<TierRow> {
-        let cold = self.log.partitions.all().into_iter().filter(|handle| handle.config().remote_storage_enable);
+        let cold = self
+            .log
+            .partitions
+            .all()
+            .into_iter()
+            .filter(|handle| handle.config().remote_storage_enable);
         let mut rows: Vec<TierRow> = cold.map(|handle| self.row(&handle)).collect();
         rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         rows
     }
 
     async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
-        let (mut segments, mut bytes, mut dropped) = (0, 0, 0);
+        let mut segments = 0;
+        let mut bytes = 0;
+        let mut dropped = 0;
         for handle in self.cold_partitions(topic).await? {
-            handle.roll().await.map_err(|error| partition_error(&error))?;
+            handle
+                .roll()
+                .await
+                .map_err(|error| partition_error(&error))?;
             let source = PartitionSource::new(&self.log.quorum, &handle);
-            let done = self.tier.offload(&source).await.map_err(|error| tier_error(&error))?;
+            let done = self
+                .tier
+                .offload(&source)
+                .await
+                .map_err(|error| tier_error(&error))?;
             segments += done.segments;
             bytes += done.bytes;
             if drop_local {
-                dropped += self.tier.drop_local(&source).await.map_err(|error| tier_error(&error))?;
+                dropped += self
+                    .tier
+                    .drop_local(&source)
+                    .await
+                    .map_err(|error| tier_error(&error))?;
             }
         }
         Ok((segments, bytes, dropped))
@@ -95,7 +127,12 @@ impl Tiering for NodeTiering {
         let mut offsets = 0;
         for handle in self.cold_partitions(topic).await? {
             let source = PartitionSource::new(&self.log.quorum, &handle);
-            for lost in self.tier.accept_loss(&source).await.map_err(|error| tier_error(&error))? {
+            for lost in self
+                .tier
+                .accept_loss(&source)
+                .await
+                .map_err(|error| tier_error(&error))?
+            {
                 tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
                 offsets += lost.end - lost.start;
             }
@@ -104,21 +141,48 @@ impl Tiering for NodeTiering {
     }
 
     async fn recover(&self, topic: &str) -> Result<i32, Error> {
-        let recovered = self.tier.recover(topic).await.map_err(|error| tier_error(&error))?;
+        let recovered = self
+            .tier
+            .recover(topic)
+            .await
+            .map_err(|error| tier_error(&error))?;
         let partitions = i32::try_from(recovered.partitions.len()).unwrap_or(i32::MAX);
         let create = Create {
             name: recovered.name.clone(),
             id: recovered.id,
-            layout: Layout::Counts { partitions, replication_factor: AUTOMATIC, draw: 0 },
-            configs: recovered.configs.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
+            layout: Layout::Counts {
+                partitions,
+                replication_factor: AUTOMATIC,
+                draw: 0,
+            },
+            configs: recovered
+                .configs
+                .iter()
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect(),
             validate_only: false,
         };
         // A leader epoch below the newest one in the manifests would fence the next upload.
-        let leader_epochs = recovered.partitions.iter().map(|one| (one.partition, one.leader_epoch)).collect();
-        let created = self.log.quorum.ask(Recover { create, leader_epochs }).await;
+        let leader_epochs = recovered
+            .partitions
+            .iter()
+            .map(|one| (one.partition, one.leader_epoch))
+            .collect();
+        let created = self
+            .log
+            .quorum
+            .ask(Recover {
+                create,
+                leader_epochs,
+            })
+            .await;
         created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
         for partition in &recovered.partitions {
-            self.restore(TopicPartition::new(recovered.id, partition.partition), partition).await?;
+            self.restore(
+                TopicPartition::new(recovered.id, partition.partition),
+                partition,
+            )
+            .await?;
         }
         Ok(partitions)
     }

@@ -8,9 +8,11 @@ use std::collections::VecDeque;
 /// Limit of waiting events. Refusals may fill half of it.
 const EVENTS_MAX: usize = 10_000;
 const REFUSALS_PER_SECOND_MAX: usize = 100;
-/// Limit of the refusals of one user, so that a client in a retry loop does not hide the refusals of others.
+/// Limit of the refusals of one user, so that a client in a retry loop does not hide the refusals
+/// of others.
 const REFUSALS_PER_USER_MAX: usize = 20;
-/// Size limit of each text in an event. Together with the limit of events per batch, it keeps a batch below 1 MiB even if every byte is escaped.
+/// Size limit of each text in an event. Together with the limit of events per batch, it keeps a
+/// batch below 1 MiB even if every byte is escaped.
 const TEXT_BYTES_MAX: usize = 1_024;
 const BATCH_EVENTS_MAX: usize = 50;
 
@@ -28,14 +30,24 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn new(node: i32) -> Self {
-        Self { node, ..Self::default() }
+        Self {
+            node,
+            ..Self::default()
+        }
     }
 
     pub(super) fn push(&mut self, event: AuditEvent<'_>, now_ms: i64) {
-        let AuditEvent { caller, outcome, action, resource } = event;
+        let AuditEvent {
+            caller,
+            outcome,
+            action,
+            resource,
+        } = event;
         let has_room = match outcome {
             Outcome::Changed => self.lines.len() < EVENTS_MAX,
-            Outcome::Denied | Outcome::LoginFailed => self.admits_refusal(truncate(&caller.user), now_ms),
+            Outcome::Denied | Outcome::LoginFailed => {
+                self.admits_refusal(truncate(&caller.user), now_ms)
+            }
         };
         if !has_room {
             self.dropped += 1;
@@ -60,7 +72,9 @@ impl Queue {
 
     /// Removes the next batch.
     pub(super) fn take(&mut self) -> Vec<String> {
-        self.lines.drain(..self.lines.len().min(BATCH_EVENTS_MAX)).collect()
+        self.lines
+            .drain(..self.lines.len().min(BATCH_EVENTS_MAX))
+            .collect()
     }
 
     fn admits_refusal(&mut self, user: &str, now_ms: i64) -> bool {
@@ -81,7 +95,9 @@ fn truncate(text: &str) -> &str {
 }
 
 fn time(ms: i64) -> String {
-    DateTime::from_timestamp_millis(ms).unwrap_or_default().to_rfc3339_opts(SecondsFormat::Millis, true)
+    DateTime::from_timestamp_millis(ms)
+        .unwrap_or_default()
+        .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
 #[cfg(test)]
@@ -90,8 +106,20 @@ mod tests {
     use millstream_metadata::access::Caller;
 
     fn push(queue: &mut Queue, user: &str, outcome: Outcome, now_ms: i64) {
-        let caller = Caller { user: user.to_owned(), host: [127, 0, 0, 1].into(), protocol: "kafka" };
-        queue.push(AuditEvent { caller: &caller, outcome, action: "read", resource: "topic:t" }, now_ms);
+        let caller = Caller {
+            user: user.to_owned(),
+            host: [127, 0, 0, 1].into(),
+            protocol: "kafka",
+        };
+        queue.push(
+            AuditEvent {
+                caller: &caller,
+                outcome,
+                action: "read",
+                resource: "topic:t",
+            },
+            now_ms,
+        );
     }
 
     #[test]
@@ -102,7 +130,10 @@ mod tests {
         queue.report_dropped(999);
         let lines = queue.take();
         assert_eq!(lines.len(), 22);
-        assert!(lines[20].contains("quiet") && lines[21].contains(r#""count":980"#), "{lines:?}");
+        assert!(
+            lines[20].contains("quiet") && lines[21].contains(r#""count":980"#),
+            "{lines:?}"
+        );
     }
 
     #[test]

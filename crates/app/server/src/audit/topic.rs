@@ -30,13 +30,19 @@ impl AuditTopic {
     /// Passes lines of JSON to the topic's leader. The home node creates the topic.
     pub(super) async fn send(&self, lines: Bytes) -> Result<(), String> {
         let image = self.topics.quorum.image();
-        let partition = image.topic_named(AUDIT_TOPIC).and_then(|topic| topic.partition(PARTITION));
+        let partition = image
+            .topic_named(AUDIT_TOPIC)
+            .and_then(|topic| topic.partition(PARTITION));
         let leader = partition.map_or(image.home(), |partition| partition.leader);
         if leader == self.topics.quorum.node_id() {
             return self.append(&lines).await;
         }
         let address = cluster_address(&image, leader).ok_or("the topic has no leader")?;
-        self.client.call(&address, APPEND_CALL, lines, CALL_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
+        self.client
+            .call(&address, APPEND_CALL, lines, CALL_TIMEOUT)
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     /// Appends one record per line on this node.
@@ -45,12 +51,22 @@ impl AuditTopic {
             Some(topic) => self.configure(topic).await.map(|()| topic.id)?,
             None => {
                 let options = self.options(automatic_factor(&self.topics.quorum.image()));
-                self.topics.create(AUDIT_TOPIC, 1, &options).await.map_err(|error| error.to_string())?.id
+                self.topics
+                    .create(AUDIT_TOPIC, 1, &options)
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .id
             }
         };
-        let (mut records, now) = (Columns::default(), self.topics.runtime.clock.now());
-        lines.split(|byte| *byte == b'\n').for_each(|line| records.push(now.0, None, Some(line), []));
-        let appended = self.topics.append(TopicPartition::new(id, PARTITION), &records).await;
+        let mut records = Columns::default();
+        let now = self.topics.runtime.clock.now();
+        lines
+            .split(|byte| *byte == b'\n')
+            .for_each(|line| records.push(now.0, None, Some(line), []));
+        let appended = self
+            .topics
+            .append(TopicPartition::new(id, PARTITION), &records)
+            .await;
         appended.map(drop).map_err(|error| error.to_string())
     }
 
@@ -59,11 +75,20 @@ impl AuditTopic {
         if topic.overrides == options {
             return Ok(());
         }
-        let replace = Replace { resource: Resource::Topic(TopicRef::Id(topic.id)), options, validate_only: false };
-        self.topics.quorum.ask(replace).await.map_err(|error| error.to_string())
+        let replace = Replace {
+            resource: Resource::Topic(TopicRef::Id(topic.id)),
+            options,
+            validate_only: false,
+        };
+        self.topics
+            .quorum
+            .ask(replace)
+            .await
+            .map_err(|error| error.to_string())
     }
 
-    /// Options of the topic. They are set so that changed defaults of the brokers cannot erase or block the log.
+    /// Options of the topic. They are set so that changed defaults of the brokers cannot erase or
+    /// block the log.
     fn options(&self, replicas: usize) -> BTreeMap<String, String> {
         let options = [
             ("cleanup.policy", "delete".to_owned()),
@@ -74,6 +99,9 @@ impl AuditTopic {
             ("retention.ms", self.retention.ms.to_string()),
             ("segment.bytes", (64 << 20).to_string()),
         ];
-        options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        options
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! File `cluster.properties` in the data folder: the cluster's credentials, and the address of the cluster listener.
+//! File `cluster.properties` in the data folder: the cluster's credentials, and the address of the
+//! cluster listener.
 //!
 //! ```text
 //! version=1
@@ -38,11 +39,21 @@ impl Credentials {
     /// Reads the file. A missing file gives empty credentials.
     pub async fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Self, Error> {
         let path = data_dir.join(FILE);
-        let failed = |reason: String| Error::Part { what: "cluster", reason: format!("{}: {reason}", path.display()) };
-        if !disk.exists(&path).await.map_err(|error| failed(error.to_string()))? {
+        let failed = |reason: String| Error::Part {
+            what: "cluster",
+            reason: format!("{}: {reason}", path.display()),
+        };
+        if !disk
+            .exists(&path)
+            .await
+            .map_err(|error| failed(error.to_string()))?
+        {
             return Ok(Self::default());
         }
-        let content = disk.read(&path).await.map_err(|error| failed(error.to_string()))?;
+        let content = disk
+            .read(&path)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         Self::parse(&String::from_utf8_lossy(&content)).map_err(failed)
     }
 
@@ -51,19 +62,27 @@ impl Credentials {
         let path = data_dir.join(FILE);
         let written = async {
             disk.create_dir_durable(data_dir).await?;
-            // The file is private from its creation: a descriptor that was opened earlier would survive a change of mode.
+            // The file is private from its creation: a descriptor that was opened earlier would
+            // survive a change of mode.
             let temporary = path.with_extension("properties.tmp");
             if disk.exists(&temporary).await? {
                 disk.remove_file(&temporary).await?;
             }
-            File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&temporary)?;
             let file = disk.open(&temporary, OpenMode::Append).await?;
             file.append(&[Bytes::from(self.text())]).await?;
             file.sync().await?;
             disk.rename(&temporary, &path).await?;
             disk.sync_dir(data_dir).await
         };
-        written.await.map_err(|error| Error::Part { what: "cluster", reason: format!("{}: {error}", path.display()) })
+        written.await.map_err(|error| Error::Part {
+            what: "cluster",
+            reason: format!("{}: {error}", path.display()),
+        })
     }
 
     fn text(&self) -> String {
@@ -75,16 +94,29 @@ impl Credentials {
         };
         line("token", self.token.as_ref().map(Token::text));
         line("listener", self.listener.map(|address| address.to_string()));
-        line("directory.id", self.directory.map(|directory| directory.to_string()));
-        line("former.cluster", self.former_cluster.map(|cluster| cluster.to_string()));
+        line(
+            "directory.id",
+            self.directory.map(|directory| directory.to_string()),
+        );
+        line(
+            "former.cluster",
+            self.former_cluster.map(|cluster| cluster.to_string()),
+        );
         text
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let values: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
+        let values: BTreeMap<&str, &str> = text
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .collect();
         match values.get("version") {
             Some(&VERSION) => {}
-            Some(newer) => return Err(format!("it has format {newer}; start the newer version of Millstream")),
+            Some(newer) => {
+                return Err(format!(
+                    "it has format {newer}; start the newer version of Millstream"
+                ));
+            }
             None => return Err("it has no version; delete it to get new credentials".to_owned()),
         }
         Ok(Self {
@@ -99,7 +131,9 @@ impl Credentials {
 /// Parses an entry. The error does not repeat the value, because it may be secret.
 fn value<T: FromStr>(values: &BTreeMap<&str, &str>, name: &str) -> Result<Option<T>, String> {
     let parsed = values.get(name).map(|text| text.parse());
-    parsed.transpose().map_err(|_| format!("{name} is malformed; delete the file to get new credentials"))
+    parsed
+        .transpose()
+        .map_err(|_| format!("{name} is malformed; delete the file to get new credentials"))
 }
 
 /// Creates the token of a cluster that does not exist yet.
@@ -107,7 +141,10 @@ fn value<T: FromStr>(values: &BTreeMap<&str, &str>, name: &str) -> Result<Option
 /// # Errors
 /// The operating system has no random numbers.
 pub fn new_token() -> Result<Token, String> {
-    Ok(Token { cluster: ClusterId(Uuid::new_v4()), secret: Secret::generate()? })
+    Ok(Token {
+        cluster: ClusterId(Uuid::new_v4()),
+        secret: Secret::generate()?,
+    })
 }
 
 /// Reads the cluster's token from the data folder of a member.
@@ -118,10 +155,14 @@ pub fn read_token(data_dir: &Path) -> Result<Token, String> {
     let path = data_dir.join(FILE);
     let failed = |reason: String| format!("{}: {reason}", path.display());
     let text = std::fs::read_to_string(&path).map_err(|error| {
-        failed(format!("{error}; name the first data folder of a node that has finished its start"))
+        failed(format!(
+            "{error}; name the first data folder of a node that has finished its start"
+        ))
     })?;
     let credentials = Credentials::parse(&text).map_err(failed)?;
-    credentials.token.ok_or_else(|| failed("it has no token; has the node joined a cluster?".to_owned()))
+    credentials
+        .token
+        .ok_or_else(|| failed("it has no token; has the node joined a cluster?".to_owned()))
 }
 
 #[cfg(test)]
@@ -134,8 +175,14 @@ mod tests {
     async fn credentials_survive_a_restart_and_are_private() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        assert_eq!(Credentials::read(&RealDisk::new(), &data).await.unwrap(), Credentials::default());
-        let token = Token { cluster: ClusterId(Uuid::from_u128(7)), secret: Secret::generate().unwrap() };
+        assert_eq!(
+            Credentials::read(&RealDisk::new(), &data).await.unwrap(),
+            Credentials::default()
+        );
+        let token = Token {
+            cluster: ClusterId(Uuid::from_u128(7)),
+            secret: Secret::generate().unwrap(),
+        };
         let credentials = Credentials {
             token: Some(token.clone()),
             listener: Some("127.0.0.1:9093".parse().unwrap()),
@@ -143,9 +190,15 @@ mod tests {
             former_cluster: Some(ClusterId(Uuid::from_u128(9))),
         };
         credentials.write(&RealDisk::new(), &data).await.unwrap();
-        assert_eq!(Credentials::read(&RealDisk::new(), &data).await.unwrap(), credentials);
+        assert_eq!(
+            Credentials::read(&RealDisk::new(), &data).await.unwrap(),
+            credentials
+        );
         assert_eq!(read_token(&data), Ok(token));
-        let mode = std::fs::metadata(data.join(FILE)).unwrap().permissions().mode();
+        let mode = std::fs::metadata(data.join(FILE))
+            .unwrap()
+            .permissions()
+            .mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 
@@ -153,7 +206,10 @@ mod tests {
     async fn an_interrupted_write_leaves_only_a_private_file() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join(FILE)).unwrap();
-        Credentials::default().write(&RealDisk::new(), folder.path()).await.unwrap_err();
+        Credentials::default()
+            .write(&RealDisk::new(), folder.path())
+            .await
+            .unwrap_err();
         let left = std::fs::metadata(folder.path().join("cluster.properties.tmp")).unwrap();
         assert_eq!(left.permissions().mode() & 0o777, 0o600);
     }
@@ -161,7 +217,14 @@ mod tests {
     #[test]
     fn a_damaged_file_is_named_without_its_secret() {
         let error = Credentials::parse("version=1\ntoken=guess").unwrap_err();
-        assert!(error.contains("token is malformed") && !error.contains("guess"), "{error}");
-        assert!(Credentials::parse("version=2\n").unwrap_err().contains("newer version"));
+        assert!(
+            error.contains("token is malformed") && !error.contains("guess"),
+            "{error}"
+        );
+        assert!(
+            Credentials::parse("version=2\n")
+                .unwrap_err()
+                .contains("newer version")
+        );
     }
 }

@@ -37,13 +37,19 @@ impl Home for HomeFinder {
     }
 
     async fn connect(&self) -> Result<Option<Box<dyn Connection>>, Error> {
-        let Some((home, stream)) = self.open(Channel::Http).await? else { return Ok(None) };
-        self.http_handshake(home, stream).await.map(Some).map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
+        let Some((home, stream)) = self.open(Channel::Http).await? else {
+            return Ok(None);
+        };
+        self.http_handshake(home, stream)
+            .await
+            .map(Some)
+            .map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
     }
 }
 
 impl HomeFinder {
-    /// Returns the home node and a stream to it, or `None` if this node is the home. Waits during a failover.
+    /// Returns the home node and a stream to it, or `None` if this node is the home. Waits during a
+    /// failover.
     pub async fn open(&self, channel: Channel) -> Result<Option<(BrokerId, Stream)>, Error> {
         let clock = &*self.runtime.clock;
         let deadline = clock.elapsed() + FAILOVER_MAX;
@@ -73,38 +79,60 @@ impl HomeFinder {
         }
     }
 
-    async fn connect_to(&self, image: &Image, home: BrokerId, channel: Channel) -> Result<Stream, String> {
+    async fn connect_to(
+        &self,
+        image: &Image,
+        home: BrokerId,
+        channel: Channel,
+    ) -> Result<Stream, String> {
         let address = cluster_address(image, home).ok_or("its address is unknown")?;
         Ok(self.client.open(&address, channel).await?)
     }
 
-    /// Returns once `home` is fenced and replaced. A node that is paused or cut off would otherwise never end its connections.
+    /// Returns once `home` is fenced and replaced. A node that is paused or cut off would otherwise
+    /// never end its connections.
     async fn until_replaced(&self, home: BrokerId) {
         // The quorum keeps the sender alive.
-        let _ = self.quorum.watch().wait_for(|image| image.home() != home && !image.is_alive(home)).await.map(drop);
+        let _ = self
+            .quorum
+            .watch()
+            .wait_for(|image| image.home() != home && !image.is_alive(home))
+            .await
+            .map(drop);
         self.runtime.clock.sleep(FINISH_MAX).await;
     }
 
-    async fn http_handshake(&self, home: BrokerId, stream: Stream) -> Result<Box<dyn Connection>, String> {
-        let (sender, connection) =
-            handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+    async fn http_handshake(
+        &self,
+        home: BrokerId,
+        stream: Stream,
+    ) -> Result<Box<dyn Connection>, String> {
+        let (sender, connection) = handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream))
+            .await
+            .map_err(|error| error.to_string())?;
         let finder = self.clone();
-        self.runtime.tasks.spawn_until_stopped("http to the home node", async move {
-            tokio::select! {
-                biased;
-                ended = connection => if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection to the home node ended early");
-                },
-                () = finder.until_replaced(home) => {}
-            }
-        });
+        self.runtime
+            .tasks
+            .spawn_until_stopped("http to the home node", async move {
+                tokio::select! {
+                    biased;
+                    ended = connection => if let Err(error) = ended {
+                        tracing::debug!(%error, "a connection to the home node ended early");
+                    },
+                    () = finder.until_replaced(home) => {}
+                }
+            });
         Ok(Box::new(ForwardingConnection(sender)))
     }
 }
 
 /// Returns the address of a broker's cluster listener.
 pub fn cluster_address(image: &Image, broker: BrokerId) -> Option<String> {
-    let listener = image.broker(broker)?.listeners.iter().find(|listener| listener.name == CLUSTER_LISTENER)?;
+    let listener = image
+        .broker(broker)?
+        .listeners
+        .iter()
+        .find(|listener| listener.name == CLUSTER_LISTENER)?;
     Some(format!("{}:{}", listener.host, listener.port))
 }
 
@@ -120,13 +148,25 @@ impl Connection for ForwardingConnection {
             Error::new(ErrorKind::Unavailable, message)
         };
         let (mut parts, body) = request.into_parts();
-        let path = parts.uri.path_and_query().map_or("/", axum::http::uri::PathAndQuery::as_str);
+        let path = parts
+            .uri
+            .path_and_query()
+            .map_or("/", axum::http::uri::PathAndQuery::as_str);
         parts.uri = path.parse::<Uri>().map_err(|error| lost(&error))?;
         // These headers belong to the connection of the client.
-        for name in [header::CONNECTION, header::EXPECT, header::TRANSFER_ENCODING, header::UPGRADE] {
+        for name in [
+            header::CONNECTION,
+            header::EXPECT,
+            header::TRANSFER_ENCODING,
+            header::UPGRADE,
+        ] {
             parts.headers.remove(name);
         }
-        let response = self.0.send_request(Request::from_parts(parts, body)).await.map_err(|error| lost(&error))?;
+        let response = self
+            .0
+            .send_request(Request::from_parts(parts, body))
+            .await
+            .map_err(|error| lost(&error))?;
         let mut response = response.map(Body::new);
         for name in [header::CONNECTION, header::TRANSFER_ENCODING] {
             response.headers_mut().remove(name);

@@ -1,5 +1,5 @@
-//! Runs tasks on the home node only: starts them when this node becomes the home, and stops them when it is not any
-//! more.
+//! Runs tasks on the home node only: starts them when this node becomes the home, and stops them
+//! when it is not any more.
 
 use crate::Error;
 use crate::node::http::Routers;
@@ -45,15 +45,41 @@ struct Current {
 }
 
 impl HomeNode {
-    /// Creates the workers and starts their tasks if this node is the home. `served` gets their routers.
-    pub fn start(quorum: &Quorum, runtime: &Runtime, create: CreateWorkers, served: &Routers) -> Result<Self, Error> {
-        let Workers { host, routers, tasks, queries } = create(runtime)?;
-        let current = Mutex::new(Current { host, tasks, queries, is_running: false });
-        let home = Self(Arc::new(Inner { quorum: quorum.clone(), runtime: runtime.clone(), create, current }));
+    /// Creates the workers and starts their tasks if this node is the home. `served` gets their
+    /// routers.
+    pub fn start(
+        quorum: &Quorum,
+        runtime: &Runtime,
+        create: CreateWorkers,
+        served: &Routers,
+    ) -> Result<Self, Error> {
+        let Workers {
+            host,
+            routers,
+            tasks,
+            queries,
+        } = create(runtime)?;
+        let current = Mutex::new(Current {
+            host,
+            tasks,
+            queries,
+            is_running: false,
+        });
+        let home = Self(Arc::new(Inner {
+            quorum: quorum.clone(),
+            runtime: runtime.clone(),
+            create,
+            current,
+        }));
         home.start_if_home();
         served.replace(&routers);
-        let (following, published) = (home.clone(), served.clone());
-        runtime.tasks.spawn_until_stopped("tasks of the home node", async move { following.follow(&published).await });
+        let following = home.clone();
+        let published = served.clone();
+        runtime
+            .tasks
+            .spawn_until_stopped("tasks of the home node", async move {
+                following.follow(&published).await
+            });
         Ok(home)
     }
 
@@ -100,17 +126,32 @@ impl HomeNode {
             let current = self.0.current.lock();
             (current.host.clone(), current.tasks.clone())
         };
-        if tokio::time::timeout(HANDOVER_MAX, host.stop()).await.is_err() {
+        if tokio::time::timeout(HANDOVER_MAX, host.stop())
+            .await
+            .is_err()
+        {
             tracing::info!("some tasks did not finish their batch; the other node repeats it");
         }
         tasks.stop();
         match (self.0.create)(&self.0.runtime) {
             Ok(workers) => {
                 routers.replace(&workers.routers);
-                let Workers { host, tasks, queries, .. } = workers;
-                *self.0.current.lock() = Current { host, tasks, queries, is_running: false };
+                let Workers {
+                    host,
+                    tasks,
+                    queries,
+                    ..
+                } = workers;
+                *self.0.current.lock() = Current {
+                    host,
+                    tasks,
+                    queries,
+                    is_running: false,
+                };
             }
-            Err(error) => tracing::error!(%error, "this node can't run tasks again before it is restarted"),
+            Err(error) => {
+                tracing::error!(%error, "this node can't run tasks again before it is restarted")
+            }
         }
     }
 }

@@ -33,8 +33,8 @@ pub struct Links {
 }
 
 impl Links {
-    /// Binds the cluster listener and determines which node of which cluster this is. A node without data joins the
-    /// configured cluster here, and waits for its members if necessary.
+    /// Binds the cluster listener and determines which node of which cluster this is. A node
+    /// without data joins the configured cluster here, and waits for its members if necessary.
     pub async fn open(runtime: &Runtime, settings: &Settings) -> Result<Self, Error> {
         let disk = &*runtime.disk;
         let stored = Credentials::read(disk, &settings.data_dir).await?;
@@ -48,11 +48,18 @@ impl Links {
         let services = Arc::new(NodeServices::default());
         let found = folder_identity(disk, &settings.data_dir).await;
         let joins = found.is_none() && !settings.cluster.join.is_empty();
-        let mut credentials = Credentials { listener: Some(bound), former_cluster: None, ..stored.clone() };
+        let mut credentials = Credentials {
+            listener: Some(bound),
+            former_cluster: None,
+            ..stored.clone()
+        };
         let identity = initial_identity(runtime, settings, found, &stored)?;
         let client = Client::new(runtime, identity.clone());
         let served = listener.serve(runtime, identity.clone(), services.clone());
-        served.map_err(|reason| Error::Part { what: "cluster", reason })?;
+        served.map_err(|reason| Error::Part {
+            what: "cluster",
+            reason,
+        })?;
         if joins {
             if bound.ip().is_loopback() && settings.cluster.advertised.is_none() {
                 joining::check_members_are_local(settings).await?;
@@ -61,29 +68,59 @@ impl Links {
         } else if found.is_some() {
             joining::check_member(settings, &client, stored.directory.is_some()).await?;
         } else {
-            FirstNode { runtime, settings, identity: &identity, bound, host: &advertised.host }.wait(&stored).await?;
-            identity.formed(settings.node_id, own_token(runtime, settings, None, &stored)?);
+            FirstNode {
+                runtime,
+                settings,
+                identity: &identity,
+                bound,
+                host: &advertised.host,
+            }
+            .wait(&stored)
+            .await?;
+            identity.formed(
+                settings.node_id,
+                own_token(runtime, settings, None, &stored)?,
+            );
             // An earlier start may have tried to join. This one forms a cluster.
             credentials.directory = None;
         }
         let token = identity.token().ok_or_else(|| Error::Part {
             what: "cluster",
-            reason: "the member that let this node in did not pass on the cluster's credentials".to_owned(),
+            reason: "the member that let this node in did not pass on the cluster's credentials"
+                .to_owned(),
         })?;
         credentials.token = Some(token.clone());
         let is_saved = credentials == stored;
-        let (node, cluster_id, directory) = (identity.node(), token.cluster, credentials.directory);
-        Ok(Self { node, cluster_id, directory, advertised, bound, client, services, credentials, is_saved })
+        let node = identity.node();
+        let cluster_id = token.cluster;
+        let directory = credentials.directory;
+        Ok(Self {
+            node,
+            cluster_id,
+            directory,
+            advertised,
+            bound,
+            client,
+            services,
+            credentials,
+            is_saved,
+        })
     }
 
-    /// Stores credentials and address. The caller must hold the lock of the data folder, which another process may use.
+    /// Stores credentials and address. The caller must hold the lock of the data folder, which
+    /// another process may use.
     pub async fn save(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), Error> {
         forming::finish(disk, data_dir).await?;
-        if self.is_saved { Ok(()) } else { self.credentials.write(disk, data_dir).await }
+        if self.is_saved {
+            Ok(())
+        } else {
+            self.credentials.write(disk, data_dir).await
+        }
     }
 }
 
-/// Returns the identity of the member that has the data folder `found`, or of a node that has not joined yet.
+/// Returns the identity of the member that has the data folder `found`, or of a node that has not
+/// joined yet.
 fn initial_identity(
     runtime: &Runtime,
     settings: &Settings,
@@ -91,13 +128,20 @@ fn initial_identity(
     stored: &Credentials,
 ) -> Result<Identity, Error> {
     let Some(found) = found else {
-        return Ok(Identity::joining(settings.cluster.token.clone().or_else(|| stored.token.clone())));
+        return Ok(Identity::joining(
+            settings
+                .cluster
+                .token
+                .clone()
+                .or_else(|| stored.token.clone()),
+        ));
     };
     let token = own_token(runtime, settings, Some(found.cluster_id), stored)?;
     Ok(Identity::member(own_id(settings, found), token))
 }
 
-/// Joins the configured members, or forms the cluster if this node is the first of them and all are new.
+/// Joins the configured members, or forms the cluster if this node is the first of them and all are
+/// new.
 async fn join_or_form(
     runtime: &Runtime,
     settings: &Settings,
@@ -107,7 +151,9 @@ async fn join_or_form(
 ) -> Result<(), Error> {
     let disk = &*runtime.disk;
     let address = format!("{}:{}", advertised.host, advertised.port);
-    let directory = *credentials.directory.get_or_insert_with(|| DirectoryId(random_id(runtime)));
+    let directory = *credentials
+        .directory
+        .get_or_insert_with(|| DirectoryId(random_id(runtime)));
     // Saved before the cluster knows the id, so that a repeated start gets the same node id.
     credentials.write(disk, &settings.data_dir).await?;
     if !joining::join(runtime, settings, client, (directory, address)).await? {
@@ -120,20 +166,31 @@ async fn join_or_form(
     Ok(())
 }
 
-/// Binds the configured address. If none is configured, a restarted node keeps its last address, and a new node takes
-/// any free port if the default port is in use or belongs to the member that it joins.
+/// Binds the configured address. If none is configured, a restarted node keeps its last address,
+/// and a new node takes any free port if the default port is in use or belongs to the member that
+/// it joins.
 async fn bind(settings: &ClusterSettings, last: Option<SocketAddr>) -> Result<Listener, Error> {
-    // Leave the port free if this node is told to join it: another node on this machine may still be starting and need it.
-    let joins_default = || settings.join.iter().any(|member| is_local(member, settings.listener.port()));
+    // Leave the port free if this node is told to join it: another node on this machine may still
+    // be starting and need it.
+    let joins_default = || {
+        settings
+            .join
+            .iter()
+            .any(|member| is_local(member, settings.listener.port()))
+    };
     let address = match last.filter(|_| settings.is_default) {
         Some(last) => last,
-        None if settings.is_default && joins_default() => SocketAddr::new(settings.listener.ip(), 0),
+        None if settings.is_default && joins_default() => {
+            SocketAddr::new(settings.listener.ip(), 0)
+        }
         None => settings.listener,
     };
     let failed = |source: io::Error| Error::Cluster { address, source };
     match Listener::bind(&address.to_string()).await {
         Err(error) if settings.is_default && error.kind() == io::ErrorKind::AddrInUse => {
-            let listener = Listener::bind(&SocketAddr::new(address.ip(), 0).to_string()).await.map_err(failed)?;
+            let listener = Listener::bind(&SocketAddr::new(address.ip(), 0).to_string())
+                .await
+                .map_err(failed)?;
             tracing::info!(in_use = %address, chosen = %listener.address(), "the default port of cluster.listener is in use; the node chose a free one");
             Ok(listener)
         }
@@ -144,11 +201,18 @@ async fn bind(settings: &ClusterSettings, last: Option<SocketAddr>) -> Result<Li
 /// Returns whether `member` is this machine's loopback address with this port.
 fn is_local(member: &str, port: u16) -> bool {
     let names = ["localhost", "127.0.0.1", "[::1]"];
-    member.trim().rsplit_once(':').is_some_and(|(host, own)| names.contains(&host) && own.parse() == Ok(port))
+    member
+        .trim()
+        .rsplit_once(':')
+        .is_some_and(|(host, own)| names.contains(&host) && own.parse() == Ok(port))
 }
 
 /// Returns the address that is registered for the other nodes.
-async fn advertised(runtime: &Runtime, settings: &ClusterSettings, bound: SocketAddr) -> Advertised {
+async fn advertised(
+    runtime: &Runtime,
+    settings: &ClusterSettings,
+    bound: SocketAddr,
+) -> Advertised {
     let told = settings.advertised.as_ref().and_then(|told| {
         let (host, port) = told.rsplit_once(':')?;
         Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
@@ -158,7 +222,11 @@ async fn advertised(runtime: &Runtime, settings: &ClusterSettings, bound: Socket
         None if bound.ip().is_unspecified() => (reachable_host(runtime).await, bound.port()),
         None => (bound.ip().to_string(), bound.port()),
     };
-    Advertised { name: CLUSTER_LISTENER.to_owned(), host, port }
+    Advertised {
+        name: CLUSTER_LISTENER.to_owned(),
+        host,
+        port,
+    }
 }
 
 /// Reads the identity of an existing data folder. The quorum reports a damaged file.
@@ -169,7 +237,11 @@ async fn folder_identity(disk: &dyn Disk, data_dir: &Path) -> Option<FolderIdent
 
 /// Returns the configured node id, or else that of the data folder.
 fn own_id(settings: &Settings, found: FolderIdentity) -> BrokerId {
-    if settings.is_node_id_given { settings.node_id } else { found.node_id }
+    if settings.is_node_id_given {
+        settings.node_id
+    } else {
+        found.node_id
+    }
 }
 
 /// Returns the credentials of a member, and creates them for a new cluster.
@@ -188,14 +260,20 @@ fn own_token(
             given.cluster,
             settings.data_dir.display()
         );
-        return Err(Error::Part { what: "cluster", reason });
+        return Err(Error::Part {
+            what: "cluster",
+            reason,
+        });
     }
     let known = given.or_else(|| stored.token.clone());
     if let Some(token) = known.filter(|token| cluster_id.is_none_or(|own| own == token.cluster)) {
         return Ok(token);
     }
     let cluster = cluster_id.unwrap_or_else(|| ClusterId(random_id(runtime)));
-    let secret = Secret::generate().map_err(|reason| Error::Part { what: "cluster", reason })?;
+    let secret = Secret::generate().map_err(|reason| Error::Part {
+        what: "cluster",
+        reason,
+    })?;
     Ok(Token { cluster, secret })
 }
 

@@ -1,5 +1,5 @@
-//! Ports of the partitions to the other nodes: the controller through the metadata quorum, the leaders through Kafka's
-//! Fetch.
+//! Ports of the partitions to the other nodes: the controller through the metadata quorum, the
+//! leaders through Kafka's Fetch.
 
 use async_trait::async_trait;
 use millstream_broker::LeaderClient;
@@ -14,8 +14,16 @@ use std::sync::Arc;
 /// Creates the ports.
 pub fn cluster_ports(quorum: &Quorum, client: &Client) -> ClusterPorts {
     let controller: Arc<dyn Controller> = Arc::new(IsrController(quorum.clone()));
-    let leaders = LeaderClient::new(quorum.node_id(), client.clone(), quorum.watch(), controller.clone());
-    ClusterPorts { controller, leaders: Arc::new(leaders) }
+    let leaders = LeaderClient::new(
+        quorum.node_id(),
+        client.clone(),
+        quorum.watch(),
+        controller.clone(),
+    );
+    ClusterPorts {
+        controller,
+        leaders: Arc::new(leaders),
+    }
 }
 
 struct IsrController(Quorum);
@@ -26,7 +34,11 @@ impl Controller for IsrController {
         &self,
         changes: Vec<IsrChange>,
     ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String> {
-        let request = AlterIsr { broker: self.0.node_id(), broker_epoch: self.broker_epoch(), changes };
+        let request = AlterIsr {
+            broker: self.0.node_id(),
+            broker_epoch: self.broker_epoch(),
+            changes,
+        };
         self.0.ask(request).await.map_err(|error| error.to_string())
     }
 
@@ -43,7 +55,10 @@ impl Controller for IsrController {
     }
 
     async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), String> {
-        self.0.store_synced_topics(topics).await.map_err(|error| error.to_string())
+        self.0
+            .store_synced_topics(topics)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     fn broker_epoch(&self) -> BrokerEpoch {

@@ -13,7 +13,8 @@ use tokio_rustls::TlsStream;
 /// Serves connections of other nodes.
 pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 
-/// Services that have started. A connection for any other service is closed, and the calling node retries.
+/// Services that have started. A connection for any other service is closed, and the calling node
+/// retries.
 #[derive(Default)]
 pub struct NodeServices {
     pub early_calls: EarlyCalls,
@@ -51,7 +52,10 @@ impl NodeServices {
 impl Services for NodeServices {
     async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         if api == APPEND_CALL {
-            let topic = self.audit.get().ok_or("the node is still starting, or has audit.log.enable=false")?;
+            let topic = self
+                .audit
+                .get()
+                .ok_or("the node is still starting, or has audit.log.enable=false")?;
             return topic.append(&body).await.map(|()| Bytes::new());
         }
         let Some(quorum) = self.quorum.get() else {
@@ -62,7 +66,9 @@ impl Services for NodeServices {
     }
 
     fn kafka(&self, stream: Stream, from: SocketAddr) {
-        let Some(kafka) = self.kafka.get() else { return };
+        let Some(kafka) = self.kafka.get() else {
+            return;
+        };
         match stream {
             Stream::Plain(stream) => kafka.serve(stream, from),
             Stream::Tls(stream) => match *stream {

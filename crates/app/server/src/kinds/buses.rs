@@ -11,16 +11,23 @@ use millstream_telemetry::{Metrics, catalogue};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Registers rules with the host and returns the event buses for the API. Secrets in rules are resolved from
-/// `environment`.
+/// Registers rules with the host and returns the event buses for the API. Secrets in rules are
+/// resolved from `environment`.
 pub fn start(
     runtime: &Runtime,
     metrics: &Metrics,
     topics: Arc<dyn Topics>,
     (host, environment): (&Host, Environment),
 ) -> Arc<dyn Port> {
-    host.register(Arc::new(Rules::new(runtime.clone(), topics.clone(), environment)));
-    Arc::new(NodeBuses { buses: Buses::new(runtime.clone(), topics, Config::default()), metrics: metrics.clone() })
+    host.register(Arc::new(Rules::new(
+        runtime.clone(),
+        topics.clone(),
+        environment,
+    )));
+    Arc::new(NodeBuses {
+        buses: Buses::new(runtime.clone(), topics, Config::default()),
+        metrics: metrics.clone(),
+    })
 }
 
 struct NodeBuses {
@@ -30,11 +37,21 @@ struct NodeBuses {
 
 #[async_trait]
 impl Port for NodeBuses {
-    async fn put(&self, bus: &str, headers: &[(String, String)], body: Bytes) -> Result<(usize, usize), Error> {
+    async fn put(
+        &self,
+        bus: &str,
+        headers: &[(String, String)],
+        body: Bytes,
+    ) -> Result<(usize, usize), Error> {
         let accepted = self.buses.put(bus, headers, body).await?;
-        // The counter is created only after a successful append, so that unknown bus names create no metric series.
-        self.metrics.counter(&catalogue::EVENTS_IN, &[bus]).add(accepted.accepted as u64);
-        self.metrics.counter(&catalogue::EVENTS_DUPLICATE, &[bus]).add(accepted.duplicates as u64);
+        // The counter is created only after a successful append, so that unknown bus names create
+        // no metric series.
+        self.metrics
+            .counter(&catalogue::EVENTS_IN, &[bus])
+            .add(accepted.accepted as u64);
+        self.metrics
+            .counter(&catalogue::EVENTS_DUPLICATE, &[bus])
+            .add(accepted.duplicates as u64);
         Ok((accepted.accepted, accepted.duplicates))
     }
 

@@ -1,5 +1,5 @@
-//! Functions of this node: components are stored in an internal topic, compiled code in the data folder, and
-//! deployments run on the task host.
+//! Functions of this node: components are stored in an internal topic, compiled code in the data
+//! folder, and deployments run on the task host.
 
 use crate::adapters::schemas::QuorumSchemas;
 use crate::{Error, Settings};
@@ -30,26 +30,43 @@ pub fn start(
     let defaults = EngineLimits::default();
     let limits = EngineLimits {
         component_bytes_max: settings.component_bytes_max,
-        memory_bytes_max: defaults.memory_bytes_max.min(settings.function_memory_bytes),
+        memory_bytes_max: defaults
+            .memory_bytes_max
+            .min(settings.function_memory_bytes),
         memory_bytes_total: settings.function_memory_bytes,
         ..defaults
     };
     let engine = Engine::new(runtime, limits, Some(settings.data_dir.join(CACHE_FOLDER)));
-    let engine = engine.map_err(|error| Error::Part { what: "functions", reason: error.to_string() })?;
+    let engine = engine.map_err(|error| Error::Part {
+        what: "functions",
+        reason: error.to_string(),
+    })?;
     let logs = Logs::new(runtime.clock.clone());
     let components = Arc::new(TopicComponents::new(topics.clone()));
-    let functions =
-        Arc::new(Functions::new(Ports { engine, components, topics, schemas, logs: logs.clone(), metrics }));
+    let functions = Arc::new(Functions::new(Ports {
+        engine,
+        components,
+        topics,
+        schemas,
+        logs: logs.clone(),
+        metrics,
+    }));
     host.register(functions.clone());
     let retained_logs = logs.clone();
-    runtime.tasks.spawn_until_stopped("logs of deleted functions are dropped", async move {
-        while deployments.changed().await.is_ok() {
-            let now = deployments.borrow_and_update();
-            let is_function = |one: &&Deployment| one.key.kind == DeploymentKind::Function;
-            let names: BTreeSet<&str> = now.iter().filter(is_function).map(|one| one.key.name.as_str()).collect();
-            retained_logs.retain(|function| names.contains(function));
-        }
-    });
+    runtime
+        .tasks
+        .spawn_until_stopped("logs of deleted functions are dropped", async move {
+            while deployments.changed().await.is_ok() {
+                let now = deployments.borrow_and_update();
+                let is_function = |one: &&Deployment| one.key.kind == DeploymentKind::Function;
+                let names: BTreeSet<&str> = now
+                    .iter()
+                    .filter(is_function)
+                    .map(|one| one.key.name.as_str())
+                    .collect();
+                retained_logs.retain(|function| names.contains(function));
+            }
+        });
     Ok(Arc::new(NodeComponents { functions, logs }))
 }
 
@@ -61,8 +78,11 @@ struct NodeComponents {
 #[async_trait]
 impl Components for NodeComponents {
     async fn put(&self, component: Bytes) -> Result<String, TaskError> {
-        let hash =
-            self.functions.upload(component).await.map_err(|error| TaskError::new(error.kind(), error.to_string()))?;
+        let hash = self
+            .functions
+            .upload(component)
+            .await
+            .map_err(|error| TaskError::new(error.kind(), error.to_string()))?;
         Ok(hash.to_string())
     }
 
@@ -70,9 +90,17 @@ impl Components for NodeComponents {
         self.logs.lines(function).into_iter().map(log_row).collect()
     }
 
-    async fn dry_run(&self, draft: &Deployment, topic: &str, records: &Columns) -> Result<DryRun, TaskError> {
+    async fn dry_run(
+        &self,
+        draft: &Deployment,
+        topic: &str,
+        records: &Columns,
+    ) -> Result<DryRun, TaskError> {
         let (outcomes, log) = self.functions.dry_run(draft, topic, records).await?;
-        Ok(DryRun { outcomes, log: log.into_iter().map(log_row).collect() })
+        Ok(DryRun {
+            outcomes,
+            log: log.into_iter().map(log_row).collect(),
+        })
     }
 }
 

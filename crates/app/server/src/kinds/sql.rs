@@ -22,7 +22,10 @@ pub fn start(settings: &Settings, ports: Ports) -> Result<Arc<Statements>, Error
         queries_max: settings.sql_concurrency,
         ..Limits::default()
     };
-    Statements::start(ports, limits).map_err(|error| Error::Part { what: "SQL", reason: error.to_string() })
+    Statements::start(ports, limits).map_err(|error| Error::Part {
+        what: "SQL",
+        reason: error.to_string(),
+    })
 }
 
 /// Implements the port that lets the HTTP API build without DataFusion.
@@ -56,7 +59,12 @@ impl Sql for HttpSql {
         self.0.follow(caller, query).await
     }
 
-    async fn condition(&self, caller: &Caller, topic: &str, text: &str) -> Result<Arc<dyn Condition>, TaskError> {
+    async fn condition(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        text: &str,
+    ) -> Result<Arc<dyn Condition>, TaskError> {
         self.0.condition(caller, topic, text).await
     }
 }

@@ -10,10 +10,15 @@ use std::time::Duration;
 /// Longest time for the lookup of the machine's host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses for documentation (RFC 5737 and RFC 3849). The route to them leads to other machines.
-const ROUTE_PROBES: [(&str, &str); 2] = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
+const ROUTE_PROBES: [(&str, &str); 2] =
+    [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
 
 /// Returns the advertised listeners for these names and bound addresses.
-pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(String, SocketAddr)]) -> Vec<Advertised> {
+pub async fn listeners(
+    runtime: &Runtime,
+    settings: &Settings,
+    addresses: &[(String, SocketAddr)],
+) -> Vec<Advertised> {
     let mut advertised = Vec::with_capacity(addresses.len());
     for (name, bound) in addresses {
         let listener = settings.listeners.iter().find(|one| one.name == *name);
@@ -26,9 +31,15 @@ pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(Str
             }
             None => (bound.ip().to_string(), bound.port()),
         };
-        advertised.push(Advertised { name: name.clone(), host, port });
+        advertised.push(Advertised {
+            name: name.clone(),
+            host,
+            port,
+        });
     }
-    if !settings.cluster.listener.ip().is_loopback() && advertised.iter().all(|one| is_loopback(&one.host)) {
+    if !settings.cluster.listener.ip().is_loopback()
+        && advertised.iter().all(|one| is_loopback(&one.host))
+    {
         tracing::warn!(
             "Kafka clients are told to connect to localhost, so on other machines of the cluster they can't reach this node's partitions; open the listeners as in docs/operating/secure.md"
         );
@@ -38,21 +49,31 @@ pub async fn listeners(runtime: &Runtime, settings: &Settings, addresses: &[(Str
 
 /// Returns whether a host name or address means the machine on which it is used.
 pub(crate) fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns a name or address under which other machines reach this one.
 pub(crate) async fn reachable_host(runtime: &Runtime) -> String {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
     let found = tokio::select! {
         found = tokio::net::lookup_host((name.as_str(), 0)) => found.map(Iterator::collect).unwrap_or_default(),
         () = runtime.clock.sleep(LOOKUP_TIMEOUT) => Vec::new(),
     };
-    choose_host(name, &found.iter().map(SocketAddr::ip).collect::<Vec<_>>(), primary_address())
+    choose_host(
+        name,
+        &found.iter().map(SocketAddr::ip).collect::<Vec<_>>(),
+        primary_address(),
+    )
 }
 
-/// Returns the address from which this machine reaches others. Nothing is sent: connecting a UDP socket only selects the
-/// route.
+/// Returns the address from which this machine reaches others. Nothing is sent: connecting a UDP
+/// socket only selects the route.
 fn primary_address() -> Option<IpAddr> {
     let local = |(from, to): (&str, &str)| {
         let socket = UdpSocket::bind(from).ok()?;
@@ -62,14 +83,16 @@ fn primary_address() -> Option<IpAddr> {
     ROUTE_PROBES.into_iter().filter_map(local).find(is_remote)
 }
 
-/// Chooses the host name if it is fully qualified and leads to this machine's network. Other machines often can't resolve
-/// a short name, so the address is the safer choice then.
+/// Chooses the host name if it is fully qualified and leads to this machine's network. Other
+/// machines often can't resolve a short name, so the address is the safer choice then.
 fn choose_host(name: String, resolved: &[IpAddr], primary: Option<IpAddr>) -> String {
     let resolved = resolved.iter().copied().find(is_remote);
     if name.contains('.') && resolved.is_some() {
         return name;
     }
-    primary.or(resolved).map_or_else(|| "localhost".to_owned(), |address| address.to_string())
+    primary
+        .or(resolved)
+        .map_or_else(|| "localhost".to_owned(), |address| address.to_string())
 }
 
 fn is_remote(address: &IpAddr) -> bool {
@@ -83,12 +106,23 @@ mod tests {
     #[test]
     fn advertised_host_is_reachable() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        let (loopback, own, primary) = (ip("127.0.1.1"), ip("10.0.0.7"), Some(ip("10.0.0.8")));
-        let host = |name: &str, resolved: &[IpAddr], primary| choose_host(name.to_owned(), resolved, primary);
-        assert_eq!(host("kafka1.example.com", &[loopback, own], primary), "kafka1.example.com");
+        let loopback = ip("127.0.1.1");
+        let own = ip("10.0.0.7");
+        let primary = Some(ip("10.0.0.8"));
+        let host = |name: &str, resolved: &[IpAddr], primary| {
+            choose_host(name.to_owned(), resolved, primary)
+        };
+        assert_eq!(
+            host("kafka1.example.com", &[loopback, own], primary),
+            "kafka1.example.com"
+        );
         assert_eq!(host("kafka1.example.com", &[loopback], primary), "10.0.0.8");
         assert_eq!(host("kafka1", &[own], primary), "10.0.0.8");
         assert_eq!(host("kafka1", &[own], None), "10.0.0.7");
-        assert_eq!(host("kafka1", &[loopback], None), "localhost", "the machine has no network");
+        assert_eq!(
+            host("kafka1", &[loopback], None),
+            "localhost",
+            "the machine has no network"
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Detection of further data folders (`log.dirs`) that were restored from a backup.
 //!
-//! The quorum notices only a copy of the first folder. An old copy of another folder lacks records, but the node would
-//! still count as in sync, and its followers would truncate their logs. Each further folder therefore has a file that
-//! contains its own birth time and is created again at every start.
+//! The quorum notices only a copy of the first folder. An old copy of another folder lacks records,
+//! but the node would still count as in sync, and its followers would truncate their logs. Each
+//! further folder therefore has a file that contains its own birth time and is created again at
+//! every start.
 
 use crate::{Error, Settings};
 use millstream_runtime::{Disk, OpenMode};
@@ -23,7 +24,8 @@ pub async fn check(disk: &Arc<dyn Disk>, settings: &Settings) -> Result<(), Erro
     Ok(())
 }
 
-/// Declares the further folders to be originals. A folder whose disk is missing or full stays as it is.
+/// Declares the further folders to be originals. A folder whose disk is missing or full stays as it
+/// is.
 pub async fn renew(disk: &dyn Disk, settings: &Settings) {
     for folder in &settings.other_dirs {
         if let Err(error) = write_birth(disk, &folder.join(FILE)).await {
@@ -33,8 +35,12 @@ pub async fn renew(disk: &dyn Disk, settings: &Settings) {
 }
 
 async fn is_copy(disk: &dyn Disk, path: &Path) -> bool {
-    let (Ok(content), Ok(Some(birth))) = (disk.read(path).await, disk.birth(path).await) else { return false };
-    String::from_utf8_lossy(&content).parse::<u64>().is_ok_and(|stored| stored != birth)
+    let (Ok(content), Ok(Some(birth))) = (disk.read(path).await, disk.birth(path).await) else {
+        return false;
+    };
+    String::from_utf8_lossy(&content)
+        .parse::<u64>()
+        .is_ok_and(|stored| stored != birth)
 }
 
 async fn write_birth(disk: &dyn Disk, path: &Path) -> io::Result<()> {
@@ -42,7 +48,9 @@ async fn write_birth(disk: &dyn Disk, path: &Path) -> io::Result<()> {
         disk.remove_file(path).await?;
     }
     let file = disk.open(path, OpenMode::CreateNew).await?;
-    let Some(birth) = disk.birth(path).await? else { return Ok(()) };
+    let Some(birth) = disk.birth(path).await? else {
+        return Ok(());
+    };
     file.append(&[birth.to_string().into()]).await?;
     file.sync().await
 }

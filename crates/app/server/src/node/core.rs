@@ -1,4 +1,5 @@
-//! The broker without its listeners: quorum, partitions, coordinator and tiered storage, with the Kafka APIs on top.
+//! The broker without its listeners: quorum, partitions, coordinator and tiered storage, with the
+//! Kafka APIs on top.
 
 use crate::adapters::bearer_tokens::BearerTokens;
 use crate::adapters::cluster_view::ClusterView;
@@ -15,18 +16,20 @@ use millstream_access::{Access, AccessConfig};
 use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
-    Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts, Service as CoordinatorService,
+    Config as CoordinatorConfig, Handle as Coordinator, Ports as CoordinatorPorts,
+    Service as CoordinatorService,
 };
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
 use millstream_net::Handler;
 use millstream_offload::ColdStorage;
 use millstream_partition::{
-    CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout, Partitions,
-    ScrubConfig, boot_id,
+    CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout,
+    Partitions, ScrubConfig, boot_id,
 };
 use millstream_quorum::{
-    Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService, Unfence,
+    Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService,
+    Unfence,
 };
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
@@ -55,7 +58,8 @@ pub struct Core {
     audit: Option<Arc<Audit>>,
 }
 
-/// Reserves disk space in each data folder, so that a node with a full disk can start and delete topics.
+/// Reserves disk space in each data folder, so that a node with a full disk can start and delete
+/// topics.
 async fn reserve_space(runtime: &Runtime, settings: &Settings) {
     for folder in std::iter::once(&settings.data_dir).chain(&settings.other_dirs) {
         if let Err(error) = fill_reserve(&*runtime.disk, folder).await {
@@ -65,7 +69,8 @@ async fn reserve_space(runtime: &Runtime, settings: &Settings) {
 }
 
 impl Core {
-    /// Starts metadata, partitions and groups. `addresses` are the names and bound addresses of the listeners.
+    /// Starts metadata, partitions and groups. `addresses` are the names and bound addresses of the
+    /// listeners.
     pub async fn start(
         runtime: &Runtime,
         metrics: &Metrics,
@@ -97,30 +102,63 @@ impl Core {
         };
         let partitions = Partitions::start(partition_config(settings)?, folders, deps).await?;
         reserve_space(runtime, settings).await;
-        cold.restore_lost(&quorum.image(), &partitions).await.map_err(cold_storage_error)?;
+        cold.restore_lost(&quorum.image(), &partitions)
+            .await
+            .map_err(cold_storage_error)?;
         cold.spawn(&quorum, &partitions);
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
             cluster: Arc::new(ClusterView::new(&quorum)),
         };
-        let coordinator = CoordinatorService::start(runtime.clone(), coordinator_config(settings)?, ports, metrics);
+        let coordinator = CoordinatorService::start(
+            runtime.clone(),
+            coordinator_config(settings)?,
+            ports,
+            metrics,
+        );
         let leadership = track_leadership(quorum.clone(), partitions.clone(), coordinator.clone());
-        runtime.tasks.spawn_until_stopped("coordinator follows the partitions", leadership);
-        runtime.tasks.spawn_until_stopped("disk faults", watch_disks(quorum.clone(), partitions.clone()));
+        runtime
+            .tasks
+            .spawn_until_stopped("coordinator follows the partitions", leadership);
+        runtime.tasks.spawn_until_stopped(
+            "disk faults",
+            watch_disks(quorum.clone(), partitions.clone()),
+        );
         let authorizer = Authorizer::new(settings.access.policy.clone(), None);
-        let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(quorum.clone()))));
-        let core = Self { quorum, partitions, coordinator, tier, authorizer, connector_types, tokens, audit: None };
+        let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(
+            quorum.clone(),
+        ))));
+        let core = Self {
+            quorum,
+            partitions,
+            coordinator,
+            tier,
+            authorizer,
+            connector_types,
+            tokens,
+            audit: None,
+        };
         Ok(core.with_audit(runtime, settings, links))
     }
 
     fn with_audit(self, runtime: &Runtime, settings: &Settings, links: &Links) -> Self {
-        let Some(retention) = settings.access.audit else { return self };
-        let topic = Arc::new(AuditTopic { topics: self.topics(runtime), client: links.client.separate(), retention });
+        let Some(retention) = settings.access.audit else {
+            return self;
+        };
+        let topic = Arc::new(AuditTopic {
+            topics: self.topics(runtime),
+            client: links.client.separate(),
+            retention,
+        });
         links.services.serve_audit(topic.clone());
         let audit = Audit::start(runtime, topic);
         let log: Arc<dyn AuditLog> = audit.clone();
-        Self { authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)), audit: Some(audit), ..self }
+        Self {
+            authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)),
+            audit: Some(audit),
+            ..self
+        }
     }
 
     /// Writes the audit events that are still queued.
@@ -148,13 +186,29 @@ impl Core {
         settings: &Settings,
         dynamic_listeners: &[DynamicListener],
     ) -> Result<Arc<dyn Handler>, Error> {
-        let rules = settings.listeners.iter().filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
-        let sasl = millstream_broker::Sasl { listeners: rules.collect(), users: settings.users.0.clone() };
-        let (node, values, node_options) = (settings.node_id, settings.broker.clone(), settings.node_options.clone());
+        let rules = settings
+            .listeners
+            .iter()
+            .filter_map(|one| Some((one.name.clone(), one.sasl.clone()?)));
+        let sasl = millstream_broker::Sasl {
+            listeners: rules.collect(),
+            users: settings.users.0.clone(),
+        };
+        let node = settings.node_id;
+        let values = settings.broker.clone();
+        let node_options = settings.node_options.clone();
         let names = settings.listeners.iter().map(|one| one.name.to_lowercase());
-        let tls =
-            names.zip(dynamic_listeners).filter_map(|(name, listener)| Some((name, listener.tls.clone()?))).collect();
-        let config = millstream_broker::Config { node, values, node_options, sasl, tls };
+        let tls = names
+            .zip(dynamic_listeners)
+            .filter_map(|(name, listener)| Some((name, listener.tls.clone()?)))
+            .collect();
+        let config = millstream_broker::Config {
+            node,
+            values,
+            node_options,
+            sasl,
+            tls,
+        };
         let deps = millstream_broker::Deps {
             authorizer: self.authorizer.clone(),
             tokens: self.tokens.clone(),
@@ -168,7 +222,12 @@ impl Core {
     }
 
     /// Creates the authentication for the listener of `protocol`, which is not Kafka's.
-    pub fn access(&self, protocol: &'static str, runtime: &Runtime, settings: &Settings) -> Result<Arc<Access>, Error> {
+    pub fn access(
+        &self,
+        protocol: &'static str,
+        runtime: &Runtime,
+        settings: &Settings,
+    ) -> Result<Arc<Access>, Error> {
         let config = AccessConfig {
             runtime: runtime.clone(),
             quorum: self.quorum.clone(),
@@ -178,8 +237,10 @@ impl Core {
             requires_login: settings.http_security.authenticates(),
             session_lifetime: settings.http_security.session_lifetime,
         };
-        Access::new(protocol, config, &settings.users.0)
-            .map_err(|error| Error::Part { what: "authentication", reason: error.message })
+        Access::new(protocol, config, &settings.users.0).map_err(|error| Error::Part {
+            what: "authentication",
+            reason: error.message,
+        })
     }
 
     /// Tells the controller that this broker is ready to lead partitions.
@@ -191,17 +252,26 @@ impl Core {
         Ok(())
     }
 
-    /// Lets another node take over before this one stops, so that clients notice nothing but a new leader.
+    /// Lets another node take over before this one stops, so that clients notice nothing but a new
+    /// leader.
     pub async fn controlled_shutdown(&self) {
-        let (image, own) = (self.quorum.image(), self.quorum.node_id());
-        if !image.brokers().any(|broker| broker.id != own && !broker.fenced) {
+        let image = self.quorum.image();
+        let own = self.quorum.node_id();
+        if !image
+            .brokers()
+            .any(|broker| broker.id != own && !broker.fenced)
+        {
             return;
         }
         match tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, self.quorum.heartbeat(true)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the node stops without giving up its partitions first"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "the node stops without giving up its partitions first")
+            }
             Err(_) => {
-                tracing::warn!("the controller did not answer; the node stops without giving up its partitions first")
+                tracing::warn!(
+                    "the controller did not answer; the node stops without giving up its partitions first"
+                )
             }
         }
     }
@@ -216,18 +286,22 @@ impl Core {
 
 /// Opens the configured object store without accessing it.
 fn open_tier(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Result<Tier, Error> {
-    let store = TierStore::from_url(&settings.tier_url, &settings.tier_store).map_err(cold_storage_error)?;
+    let store = TierStore::from_url(&settings.tier_url, &settings.tier_store)
+        .map_err(cold_storage_error)?;
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
     Ok(Tier::new(runtime.clone(), metrics, store, config))
 }
 
 fn cold_storage_error(error: impl ToString) -> Error {
-    Error::Part { what: "cold storage", reason: error.to_string() }
+    Error::Part {
+        what: "cold storage",
+        reason: error.to_string(),
+    }
 }
 
-/// Starts the metadata quorum and registers this broker. A node that joined waits here until the cluster's controller
-/// answers.
+/// Starts the metadata quorum and registers this broker. A node that joined waits here until the
+/// cluster's controller answers.
 async fn start_quorum(
     runtime: &Runtime,
     settings: &Settings,
@@ -259,13 +333,18 @@ async fn start_quorum(
     QuorumService::start_with(runtime, config, connect).await
 }
 
-fn controller(runtime: &Runtime, settings: &Settings, quorum: &Quorum) -> Result<QuorumController, Error> {
+fn controller(
+    runtime: &Runtime,
+    settings: &Settings,
+    quorum: &Quorum,
+) -> Result<QuorumController, Error> {
     Ok(QuorumController {
         quorum: quorum.clone(),
         runtime: runtime.clone(),
         offsets_partitions: settings.broker_number("offsets.topic.num.partitions")?,
         transactions_partitions: settings.broker_number("transaction.state.log.num.partitions")?,
-        share_states_partitions: settings.broker_number("share.coordinator.state.topic.num.partitions")?,
+        share_states_partitions: settings
+            .broker_number("share.coordinator.state.topic.num.partitions")?,
     })
 }
 
@@ -273,8 +352,10 @@ fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
     let mut config = PartitionConfig::new(settings.node_id);
     config.cleaner = cleaner_config(settings)?;
     config.producer_expiry = producer_expiry(settings)?;
-    config.retention_interval = Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);
-    config.replica_lag_max = Duration::from_millis(settings.broker_number("replica.lag.time.max.ms")?);
+    config.retention_interval =
+        Duration::from_millis(settings.broker_number("log.retention.check.interval.ms")?);
+    config.replica_lag_max =
+        Duration::from_millis(settings.broker_number("replica.lag.time.max.ms")?);
     config.scrub = ScrubConfig {
         interval: Duration::from_millis(settings.broker_number("log.scrub.interval.ms")?),
         bytes_per_second: settings.broker_number("log.scrub.max.bytes.per.second")?,
@@ -286,17 +367,24 @@ fn partition_config(settings: &Settings) -> Result<PartitionConfig, Error> {
 async fn watch_disks(quorum: Quorum, partitions: Partitions) {
     let problem = |folder: FolderStatus| {
         let cause = folder.failure.or(folder.refusal)?;
-        Some(format!("the data folder {} takes no writes: {cause}", folder.path.display()))
+        Some(format!(
+            "the data folder {} takes no writes: {cause}",
+            folder.path.display()
+        ))
     };
     let check = || {
         let folders = partitions.folders();
         let blocks_metadata = folders.first().is_some_and(|first| first.is_broken);
-        DiskHealth { problem: folders.into_iter().find_map(problem), blocks_metadata }
+        DiskHealth {
+            problem: folders.into_iter().find_map(problem),
+            blocks_metadata,
+        }
     };
     quorum.watch_disks(check).await;
 }
 
-/// Closes the metadata to other users of the machine: it contains password hashes and the secrets of deployments.
+/// Closes the metadata to other users of the machine: it contains password hashes and the secrets
+/// of deployments.
 fn restrict_metadata_folder(data_dir: &std::path::Path) {
     use std::os::unix::fs::PermissionsExt;
     let folder = data_dir.join("metadata");
@@ -306,7 +394,9 @@ fn restrict_metadata_folder(data_dir: &std::path::Path) {
 }
 
 pub(super) fn producer_expiry(settings: &Settings) -> Result<Duration, SettingsError> {
-    Ok(Duration::from_millis(settings.broker_number("producer.id.expiration.ms")?))
+    Ok(Duration::from_millis(
+        settings.broker_number("producer.id.expiration.ms")?,
+    ))
 }
 
 pub(super) fn cleaner_config(settings: &Settings) -> Result<CleanerConfig, SettingsError> {
@@ -343,7 +433,8 @@ fn consumer_config(settings: &Settings) -> Result<ConsumerConfig, Error> {
         )?,
         members_max: settings.broker_number("group.consumer.max.size")?,
         migration: settings.broker_number("group.consumer.migration.policy")?,
-        regex_refresh_interval_ms: settings.broker_number("group.consumer.regex.refresh.interval.ms")?,
+        regex_refresh_interval_ms: settings
+            .broker_number("group.consumer.regex.refresh.interval.ms")?,
     })
 }
 
@@ -371,7 +462,8 @@ fn coordinator_config(settings: &Settings) -> Result<CoordinatorConfig, Error> {
         session_timeout_ms_max: settings.broker_number("group.max.session.timeout.ms")?,
         members_max: settings.broker_number("group.max.size")?,
         offset_metadata_bytes_max: settings.broker_number("offset.metadata.max.bytes")?,
-        offsets_retention_check_interval_ms: settings.broker_number("offsets.retention.check.interval.ms")?,
+        offsets_retention_check_interval_ms: settings
+            .broker_number("offsets.retention.check.interval.ms")?,
         offsets_retention_ms: minutes.saturating_mul(60_000),
         consumer: consumer_config(settings)?,
         share: share_config(settings)?,
@@ -384,8 +476,14 @@ fn coordinator_config(settings: &Settings) -> Result<CoordinatorConfig, Error> {
         ..millstream_txn::Config::default()
     };
     let shares = millstream_coordinator::group::share::StateConfig {
-        updates_per_snapshot: settings.broker_number("share.coordinator.snapshot.update.records.per.snapshot")?,
-        prune_interval_ms: settings.broker_number("share.coordinator.state.topic.prune.interval.ms")?,
+        updates_per_snapshot: settings
+            .broker_number("share.coordinator.snapshot.update.records.per.snapshot")?,
+        prune_interval_ms: settings
+            .broker_number("share.coordinator.state.topic.prune.interval.ms")?,
     };
-    Ok(CoordinatorConfig { group, transactions, shares })
+    Ok(CoordinatorConfig {
+        group,
+        transactions,
+        shares,
+    })
 }

@@ -5,7 +5,9 @@ use crate::settings::{ListenerLimits, SettingsError};
 use crate::{KafkaListener, Settings};
 use millstream_metadata::Image;
 use millstream_metadata::quotas::{CONNECTION_CREATION_RATE, EntityKind};
-use millstream_net::{AddressRates, ConnectionLimits, ConnectionQuota, ListenerQuota, Tls, TlsFiles};
+use millstream_net::{
+    AddressRates, ConnectionLimits, ConnectionQuota, ListenerQuota, Tls, TlsFiles,
+};
 use millstream_partition::Partitions;
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
@@ -44,15 +46,25 @@ struct ListenerOptions {
 
 impl ListenerOptions {
     fn of(image: &Image, node: BrokerId, listener: &KafkaListener) -> Self {
-        let set = |option| image.broker_option(node, &listener.option(option)).map(str::trim);
+        let set = |option| {
+            image
+                .broker_option(node, &listener.option(option))
+                .map(str::trim)
+        };
         let ListenerLimits { max, rate } = listener.connections;
         let connections = ListenerLimits {
-            max: set("max.connections").and_then(|text| text.parse().ok()).unwrap_or(max),
-            rate: set("max.connection.creation.rate").and_then(|text| text.parse().ok()).unwrap_or(rate),
+            max: set("max.connections")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(max),
+            rate: set("max.connection.creation.rate")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(rate),
         };
         let tls = listener.tls.clone().map(|files| TlsFiles {
             keystore: set("ssl.keystore.location").map_or(files.keystore, PathBuf::from),
-            truststore: set("ssl.truststore.location").map(PathBuf::from).or(files.truststore),
+            truststore: set("ssl.truststore.location")
+                .map(PathBuf::from)
+                .or(files.truststore),
             ..files
         });
         Self { connections, tls }
@@ -72,11 +84,18 @@ struct DynamicOptions {
 
 impl DynamicOptions {
     fn of(image: &Image, settings: &Settings) -> Self {
-        let listeners =
-            settings.listeners.iter().map(|listener| ListenerOptions::of(image, settings.node_id, listener));
-        let options =
-            Settings::dynamic_options().map(|name| image.broker_option(settings.node_id, name).map(str::to_owned));
-        let move_rate = image.broker_option(settings.node_id, MOVE_RATE).and_then(|rate| rate.trim().parse().ok());
+        let listeners = settings
+            .listeners
+            .iter()
+            .map(|listener| ListenerOptions::of(image, settings.node_id, listener));
+        let options = Settings::dynamic_options().map(|name| {
+            image
+                .broker_option(settings.node_id, name)
+                .map(str::to_owned)
+        });
+        let move_rate = image
+            .broker_option(settings.node_id, MOVE_RATE)
+            .and_then(|rate| rate.trim().parse().ok());
         let move_rate = move_rate.unwrap_or(f64::MAX);
         Self {
             values: options.collect(),
@@ -90,13 +109,17 @@ impl DynamicOptions {
 fn address_rates(image: &Image) -> AddressRates {
     let mut rates = AddressRates::default();
     for (entity, limits) in image.client_quotas() {
-        let Some(limit) = limits.get(CONNECTION_CREATION_RATE).copied() else { continue };
+        let Some(limit) = limits.get(CONNECTION_CREATION_RATE).copied() else {
+            continue;
+        };
         match entity.get(&EntityKind::Ip) {
             Some(None) => rates.default = Some(limit),
             // Invalid addresses were rejected when the quota was set.
-            Some(Some(address)) => {
-                rates.own.extend(address.parse().map(|address: IpAddr| (address.to_canonical(), limit)))
-            }
+            Some(Some(address)) => rates.own.extend(
+                address
+                    .parse()
+                    .map(|address: IpAddr| (address.to_canonical(), limit)),
+            ),
             None => {}
         }
     }
@@ -123,13 +146,16 @@ impl Reconfigurer {
 
     async fn apply(&self, options: &DynamicOptions) {
         self.partitions.set_move_rate(options.move_rate);
-        for (listener, ListenerOptions { connections, tls }) in self.dynamic_listeners.iter().zip(&options.listeners) {
+        for (listener, ListenerOptions { connections, tls }) in
+            self.dynamic_listeners.iter().zip(&options.listeners)
+        {
             listener.quota.limit(connections.max, connections.rate);
             if let (Some(acceptor), Some(files)) = (&listener.tls, tls) {
                 acceptor.set_files(files.clone());
             }
         }
-        let (settings, files) = (self.settings.with_dynamic_values(&options.values), self.files);
+        let settings = self.settings.with_dynamic_values(&options.values);
+        let files = self.files;
         // This resolves host names, which can block.
         let read = self.runtime.compute.run(async move {
             Ok::<_, SettingsError>((
@@ -141,11 +167,16 @@ impl Reconfigurer {
         match read.await {
             Ok(Ok((limits, cleaner, producer_expiry))) => {
                 let address_rates = options.address_rates.clone();
-                self.quota.limit(ConnectionLimits { address_rates, ..limits });
+                self.quota.limit(ConnectionLimits {
+                    address_rates,
+                    ..limits
+                });
                 self.partitions.set_cleaner(cleaner);
                 self.partitions.set_producer_expiry(producer_expiry);
             }
-            Ok(Err(error)) => tracing::warn!(%error, "a broker option is invalid; the previous value remains in use"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "a broker option is invalid; the previous value remains in use")
+            }
             Err(error) => {
                 tracing::error!(%error, "could not read the broker's options; the previous values remain in use")
             }
@@ -174,6 +205,13 @@ mod tests {
             image.replay_all(&decision.records).unwrap();
         }
         let rates = address_rates(&image);
-        assert_eq!((rates.default, rates.own.len(), rates.own[&IpAddr::from([10, 0, 0, 1])]), (Some(3.0), 1, 7.0));
+        assert_eq!(
+            (
+                rates.default,
+                rates.own.len(),
+                rates.own[&IpAddr::from([10, 0, 0, 1])]
+            ),
+            (Some(3.0), 1, 7.0)
+        );
     }
 }

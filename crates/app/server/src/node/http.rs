@@ -25,7 +25,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::server::TlsStream;
 
-/// Time for unfinished responses when the node stops. A response that follows a topic never ends by itself.
+/// Time for unfinished responses when the node stops. A response that follows a topic never ends by
+/// itself.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Longest wait for the headers of the next request. It also closes idle connections.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,35 +43,49 @@ const STARTING: &str = "not ready: the node is starting, or waits for other node
 
 type RouterService = TowerToHyperService<Router>;
 
-/// A router that can be replaced while it serves, and the client of the connection if it is not a node.
+/// A router that can be replaced while it serves, and the client of the connection if it is not a
+/// node.
 #[derive(Clone)]
 struct SwappableRouter(Arc<ArcSwap<RouterService>>, Option<Peer>);
 
 impl SwappableRouter {
     fn new(router: Router) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))), None)
+        Self(
+            Arc::new(ArcSwap::from_pointee(TowerToHyperService::new(router))),
+            None,
+        )
     }
 
-    /// Creates the router of a starting node, which can wait for other nodes for any length of time. It answers probes. Other
-    /// requests wait until `replaced` announces the real router. A request for the cluster's status waits at most [`STATUS_TIMEOUT`].
+    /// Creates the router of a starting node, which can wait for other nodes for any length of
+    /// time. It answers probes. Other requests wait until `replaced` announces the real router. A
+    /// request for the cluster's status waits at most [`STATUS_TIMEOUT`].
     fn starting(replaced: watch::Receiver<bool>) -> Self {
         let current = Self::new(Router::new());
         let slot = current.0.clone();
         let wait_for_start = move |request: axum::extract::Request| {
-            let (mut replaced, slot) = (replaced.clone(), slot.clone());
+            let mut replaced = replaced.clone();
+            let slot = slot.clone();
             async move {
-                let limit = if request.uri().path() == "/v1/cluster" { STATUS_TIMEOUT } else { Duration::MAX };
+                let limit = if request.uri().path() == "/v1/cluster" {
+                    STATUS_TIMEOUT
+                } else {
+                    Duration::MAX
+                };
                 let started = async { replaced.wait_for(|is_replaced| *is_replaced).await.is_ok() };
                 match tokio::time::timeout(limit, started).await {
                     Ok(true) => slot.load_full().call(request).await.into_response(),
-                    Ok(false) => (StatusCode::SERVICE_UNAVAILABLE, "the node did not start\n").into_response(),
+                    Ok(false) => (StatusCode::SERVICE_UNAVAILABLE, "the node did not start\n")
+                        .into_response(),
                     Err(_) => (StatusCode::SERVICE_UNAVAILABLE, STARTING).into_response(),
                 }
             }
         };
         let router = Router::new()
             .route("/healthz", get(async || "ok\n"))
-            .route("/readyz", get(async || (StatusCode::SERVICE_UNAVAILABLE, STARTING)))
+            .route(
+                "/readyz",
+                get(async || (StatusCode::SERVICE_UNAVAILABLE, STARTING)),
+            )
             .fallback(wait_for_start);
         current.0.store(Arc::new(TowerToHyperService::new(router)));
         current
@@ -90,7 +105,8 @@ impl Service<Request<Incoming>> for SwappableRouter {
     }
 }
 
-/// Routers for clients, for probes, and for other nodes. A node checks a request before it forwards the request.
+/// Routers for clients, for probes, and for other nodes. A node checks a request before it forwards
+/// the request.
 #[derive(Clone)]
 pub struct Routers {
     clients: SwappableRouter,
@@ -111,8 +127,14 @@ impl Routers {
 
     fn starting() -> Self {
         let replaced = watch::Sender::new(false);
-        let [clients, probes, nodes] = [(); 3].map(|()| SwappableRouter::starting(replaced.subscribe()));
-        Self { clients, probes, nodes, replaced }
+        let [clients, probes, nodes] =
+            [(); 3].map(|()| SwappableRouter::starting(replaced.subscribe()));
+        Self {
+            clients,
+            probes,
+            nodes,
+            replaced,
+        }
     }
 
     /// Uses the routers of `other` for all later requests.
@@ -131,9 +153,19 @@ pub struct HttpServing {
 
 impl HttpServing {
     /// Returns a function that serves connections of other nodes.
-    pub fn for_nodes(&self, routers: &Routers) -> impl Fn(millstream_peer::Stream) + Send + Sync + use<> {
-        let (tasks, server, service) = (self.tasks.clone(), self.server.clone(), routers.nodes.clone());
-        move |stream| tasks.spawn("http connection of a node", server.connection(stream, service.clone()))
+    pub fn for_nodes(
+        &self,
+        routers: &Routers,
+    ) -> impl Fn(millstream_peer::Stream) + Send + Sync + use<> {
+        let tasks = self.tasks.clone();
+        let server = self.server.clone();
+        let service = routers.nodes.clone();
+        move |stream| {
+            tasks.spawn(
+                "http connection of a node",
+                server.connection(stream, service.clone()),
+            )
+        }
     }
 
     /// Stops accepting requests and returns when all current ones are finished or have timed out.
@@ -142,16 +174,33 @@ impl HttpServing {
     }
 }
 
-/// Serves the API until it is stopped. `files` is the limit of open files of the process; HTTP connections may use an
-/// eighth of it. Only probes are answered until the returned routers are replaced.
-pub(super) fn serve(runtime: &Runtime, listeners: HttpListeners, files: Option<u64>) -> (HttpServing, Routers) {
+/// Serves the API until it is stopped. `files` is the limit of open files of the process; HTTP
+/// connections may use an eighth of it. Only probes are answered until the returned routers are
+/// replaced.
+pub(super) fn serve(
+    runtime: &Runtime,
+    listeners: HttpListeners,
+    files: Option<u64>,
+) -> (HttpServing, Routers) {
     let routers = Routers::starting();
-    let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(CONNECTIONS_MAX);
-    let (api, connections_max) = ((listeners.api, listeners.tls), files.clamp(1, CONNECTIONS_MAX));
-    let serving = serve_router(runtime, api, routers.clients.clone(), connections_max, listeners.per_address_max);
+    let files = files
+        .and_then(|files| usize::try_from(files / 8).ok())
+        .unwrap_or(CONNECTIONS_MAX);
+    let api = (listeners.api, listeners.tls);
+    let connections_max = files.clamp(1, CONNECTIONS_MAX);
+    let serving = serve_router(
+        runtime,
+        api,
+        routers.clients.clone(),
+        connections_max,
+        listeners.per_address_max,
+    );
     if let Some(probes) = listeners.probes {
         // Its tasks are children of the API's tasks and stop with them.
-        let runtime = Runtime { tasks: serving.tasks.clone(), ..runtime.clone() };
+        let runtime = Runtime {
+            tasks: serving.tasks.clone(),
+            ..runtime.clone()
+        };
         serve_router(
             &runtime,
             (probes, None),
@@ -200,10 +249,14 @@ impl Server {
             if self.permits.available_permits() == 0 {
                 tracing::warn!("the limit of HTTP connections is reached; new connections wait");
             }
-            let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
+            let Ok(permit) = self.permits.clone().acquire_owned().await else {
+                return;
+            };
             match listener.accept().await {
                 Ok((stream, from)) => {
-                    let Some(address_permit) = self.addresses.take(from.ip()) else { continue };
+                    let Some(address_permit) = self.addresses.take(from.ip()) else {
+                        continue;
+                    };
                     let connection = self.clone().client_connection(stream, from.ip());
                     self.tasks.spawn("http connection", async move {
                         connection.await;
@@ -219,13 +272,22 @@ impl Server {
     }
 
     async fn client_connection(self: Arc<Self>, stream: TcpStream, address: IpAddr) {
-        // Send small responses immediately. If setting the option fails, the connection is already closed, and the
-        // first read reports it.
+        // Send small responses immediately. If setting the option fails, the connection is already
+        // closed, and the first read reports it.
         let _ = stream.set_nodelay(true);
         let service = |principal| {
-            SwappableRouter(self.service.0.clone(), Some(Peer { address, has_tls: self.tls.is_some(), principal }))
+            SwappableRouter(
+                self.service.0.clone(),
+                Some(Peer {
+                    address,
+                    has_tls: self.tls.is_some(),
+                    principal,
+                }),
+            )
         };
-        let Some(tls) = &self.tls else { return self.connection(stream, service(None)).await };
+        let Some(tls) = &self.tls else {
+            return self.connection(stream, service(None)).await;
+        };
         let shutdown = self.tasks.shutdown();
         let tls_stream = tokio::select! {
             tls_stream = handshake(tls, stream) => tls_stream,
@@ -237,18 +299,27 @@ impl Server {
                 let principal = millstream_net::principal(stream.get_ref().1.peer_certificates());
                 self.connection(stream, service(principal)).await;
             }
-            Err(error) => tracing::debug!(%address, %error, "the TLS handshake of an HTTP connection failed"),
+            Err(error) => {
+                tracing::debug!(%address, %error, "the TLS handshake of an HTTP connection failed")
+            }
         }
     }
 
-    fn connection<S>(&self, stream: S, service: SwappableRouter) -> impl Future<Output = ()> + Send + use<S>
+    fn connection<S>(
+        &self,
+        stream: S,
+        service: SwappableRouter,
+    ) -> impl Future<Output = ()> + Send + use<S>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let mut protocol = http1::Builder::new();
-        protocol.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+        protocol
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEADER_TIMEOUT);
         let connection = protocol.serve_connection(TokioIo::new(stream), service);
-        let (shutdown, clock) = (self.tasks.shutdown(), self.clock.clone());
+        let shutdown = self.tasks.shutdown();
+        let clock = self.clock.clone();
         async move {
             let mut connection = pin!(connection);
             tokio::select! {
@@ -277,26 +348,46 @@ async fn handshake(tls: &Tls, mut stream: TcpStream) -> std::io::Result<TlsStrea
     Err(std::io::Error::other("the client does not use TLS"))
 }
 
-/// Logs connection errors at a low level only, because clients disconnect and send invalid HTTP all the time.
+/// Logs connection errors at a low level only, because clients disconnect and send invalid HTTP all
+/// the time.
 fn log_outcome(outcome: hyper::Result<()>) {
     if let Err(error) = outcome {
         tracing::debug!(%error, "an HTTP connection ended early");
     }
 }
 
-/// Host names for the node's HTTP listener: configured and advertised names, and those of this machine.
+/// Host names for the node's HTTP listener: configured and advertised names, and those of this
+/// machine.
 pub fn hosts(settings: &Settings) -> Hosts {
-    let advertised = settings.listeners.iter().filter_map(|listener| Some(listener.advertised.as_ref()?.0.clone()));
-    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let advertised = settings
+        .listeners
+        .iter()
+        .filter_map(|listener| Some(listener.advertised.as_ref()?.0.clone()));
+    let machine = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
     let local = local_names(&std::fs::read_to_string("/etc/hosts").unwrap_or_default());
-    let names = settings.http_hosts.iter().cloned().chain(advertised).chain([machine]).chain(local);
-    Hosts::new(names, !settings.http.ip().is_loopback()).with_tls(settings.http_security.tls.is_some())
+    let names = settings
+        .http_hosts
+        .iter()
+        .cloned()
+        .chain(advertised)
+        .chain([machine])
+        .chain(local);
+    Hosts::new(names, !settings.http.ip().is_loopback())
+        .with_tls(settings.http_security.tls.is_some())
 }
 
-/// Reads the names of this machine from `/etc/hosts`. The file takes precedence over the DNS, so nobody can rebind
-/// these names.
+/// Reads the names of this machine from `/etc/hosts`. The file takes precedence over the DNS, so
+/// nobody can rebind these names.
 fn local_names(hosts: &str) -> Vec<String> {
-    let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default().split_whitespace());
+    let lines = hosts.lines().map(|line| {
+        line.split('#')
+            .next()
+            .unwrap_or_default()
+            .split_whitespace()
+    });
     let local = lines.filter_map(|mut words| {
         let address: IpAddr = words.next()?.parse().ok()?;
         address.is_loopback().then_some(words)
@@ -315,7 +406,16 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", get(async || "here"));
-        (address, serve_router(&Runtime::real(), (listener, None), SwappableRouter::new(router), connections_max, None))
+        (
+            address,
+            serve_router(
+                &Runtime::real(),
+                (listener, None),
+                SwappableRouter::new(router),
+                connections_max,
+                None,
+            ),
+        )
     }
 
     /// Reads until the node closes the connection.
@@ -329,10 +429,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_and_idle_connections_are_closed() {
         let (address, serving) = started(10).await;
-        for (sent, responses) in [("", 0), ("GET / HTTP/1.1\r\nhost: loc", 0), (COMPLETE_REQUEST, 1)] {
+        for (sent, responses) in [
+            ("", 0),
+            ("GET / HTTP/1.1\r\nhost: loc", 0),
+            (COMPLETE_REQUEST, 1),
+        ] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(sent.as_bytes()).await.unwrap();
-            assert_eq!(response(stream).await.matches("here").count(), responses, "{sent:?}");
+            assert_eq!(
+                response(stream).await.matches("here").count(),
+                responses,
+                "{sent:?}"
+            );
         }
         serving.stop_and_wait().await;
     }
@@ -353,20 +461,35 @@ mod tests {
     #[tokio::test]
     async fn starting_node_answers_only_probes() {
         let routers = Routers::starting();
-        let get_path = |path: &str| routers.clients.0.load_full().call(Request::get(path).body(String::new()).unwrap());
+        let get_path = |path: &str| {
+            routers
+                .clients
+                .0
+                .load_full()
+                .call(Request::get(path).body(String::new()).unwrap())
+        };
         assert_eq!(get_path("/healthz").await.unwrap().status(), StatusCode::OK);
-        assert_eq!(get_path("/readyz").await.unwrap().status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(
+            get_path("/readyz").await.unwrap().status(),
+            StatusCode::SERVICE_UNAVAILABLE
+        );
         let mut waiting = pin!(get_path("/v1/topics/flights"));
         assert!(futures::FutureExt::now_or_never(waiting.as_mut()).is_none());
         let named = async |axum::extract::Path(name): axum::extract::Path<String>| name;
         let clients = SwappableRouter::new(Router::new().route("/v1/topics/{name}", get(named)));
-        routers.replace(&Routers { clients, ..Routers::starting() });
+        routers.replace(&Routers {
+            clients,
+            ..Routers::starting()
+        });
         assert_eq!(waiting.await.unwrap().status(), StatusCode::OK);
     }
 
     #[test]
     fn names_of_this_machine_are_read() {
         let hosts = "127.0.0.1 localhost\n127.0.1.1\tnode1.corp.example node1 # own\n10.0.0.1 other\n# 127.0.0.1 no\n";
-        assert_eq!(local_names(hosts), ["localhost", "node1.corp.example", "node1"]);
+        assert_eq!(
+            local_names(hosts),
+            ["localhost", "node1.corp.example", "node1"]
+        );
     }
 }

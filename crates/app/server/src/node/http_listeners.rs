@@ -20,12 +20,24 @@ pub struct HttpListeners {
 impl HttpListeners {
     pub async fn bind(runtime: &Runtime, settings: &Settings) -> Result<Self, Error> {
         let security = &settings.http_security;
-        let failed = |source| Error::Http { address: settings.http, source };
+        let failed = |source| Error::Http {
+            address: settings.http,
+            source,
+        };
         let api = TcpListener::bind(settings.http).await.map_err(failed)?;
-        let (address, per_address_max) = (api.local_addr().map_err(failed)?, security.connections_per_address_max);
-        let mut listeners = Self { address, api, tls: None, probes: None, per_address_max };
+        let address = api.local_addr().map_err(failed)?;
+        let per_address_max = security.connections_per_address_max;
+        let mut listeners = Self {
+            address,
+            api,
+            tls: None,
+            probes: None,
+            per_address_max,
+        };
         if let Some(files) = &security.tls {
-            listeners.tls = Some(Tls::open(runtime, "HTTP", files.clone(), settings.tls_reload_interval).await?);
+            listeners.tls = Some(
+                Tls::open(runtime, "HTTP", files.clone(), settings.tls_reload_interval).await?,
+            );
         } else if security.has_users && !settings.http.ip().is_loopback() {
             tracing::warn!(
                 "the HTTP listener receives passwords without TLS; set ssl.keystore.location, unless a proxy encrypts the traffic"
@@ -37,7 +49,10 @@ impl HttpListeners {
                 reason: format!("can't listen at {address}: {error}"),
             };
             let probes = TcpListener::bind(address).await.map_err(failed)?;
-            tracing::info!("the probe listener is at {}", probes.local_addr().map_err(failed)?);
+            tracing::info!(
+                "the probe listener is at {}",
+                probes.local_addr().map_err(failed)?
+            );
             listeners.probes = Some(probes);
         }
         Ok(listeners)

@@ -1,5 +1,5 @@
-//! The listener for PostgreSQL's clients. It terminates TLS, and then serves or relays each connection,
-//! depending on which node is the home.
+//! The listener for PostgreSQL's clients. It terminates TLS, and then serves or relays each
+//! connection, depending on which node is the home.
 
 use super::address_quota::{AddressLimit, AddressQuota};
 use super::core::Core;
@@ -21,7 +21,8 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Connections beyond the limit of sessions, for logins and cancel requests. Further ones wait in the kernel's queue.
+/// Connections beyond the limit of sessions, for logins and cancel requests. Further ones wait in
+/// the kernel's queue.
 const SPARE_CONNECTIONS: usize = 128;
 /// Delay after a failed accept, for example because no file descriptor is free.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -36,33 +37,69 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Returns `None` if the listener is off. Its connections may use an eighth of `files`, the limit of open files.
-    pub async fn bind(runtime: &Runtime, settings: &Settings, files: Option<u64>) -> Result<Option<Self>, Error> {
-        let Some(address) = settings.postgres.listener else { return Ok(None) };
+    /// Returns `None` if the listener is off. Its connections may use an eighth of `files`, the
+    /// limit of open files.
+    pub async fn bind(
+        runtime: &Runtime,
+        settings: &Settings,
+        files: Option<u64>,
+    ) -> Result<Option<Self>, Error> {
+        let Some(address) = settings.postgres.listener else {
+            return Ok(None);
+        };
         let failed = |source| Error::Postgres { address, source };
         let socket = match TcpListener::bind(address).await {
-            Err(error) if settings.postgres.is_default && error.kind() == io::ErrorKind::AddrInUse => {
+            Err(error)
+                if settings.postgres.is_default && error.kind() == io::ErrorKind::AddrInUse =>
+            {
                 tracing::info!(in_use = %address, "the default port of postgres.listener is in use; the node takes a free one");
                 TcpListener::bind((address.ip(), 0)).await.map_err(failed)?
             }
             bound => bound.map_err(failed)?,
         };
         let tls = match &settings.postgres.tls {
-            Some(files) => Some(Tls::open(runtime, "postgres", files.clone(), settings.tls_reload_interval).await?),
+            Some(files) => Some(
+                Tls::open(
+                    runtime,
+                    "postgres",
+                    files.clone(),
+                    settings.tls_reload_interval,
+                )
+                .await?,
+            ),
             None => None,
         };
-        let files = files.and_then(|files| usize::try_from(files / 8).ok()).unwrap_or(usize::MAX);
+        let files = files
+            .and_then(|files| usize::try_from(files / 8).ok())
+            .unwrap_or(usize::MAX);
         let connections_max = files.clamp(1, settings.postgres.connections_max + SPARE_CONNECTIONS);
-        // An address gets the same share of the connections as of the sessions, so that it can still cancel statements.
+        // An address gets the same share of the connections as of the sessions, so that it can
+        // still cancel statements.
         let mut limit = sessions_per_address(settings);
-        limit.max = limit.max.saturating_mul(connections_max).div_ceil(settings.postgres.connections_max);
-        let addresses = AddressQuota::new("postgres.max.connections.per.ip", limit, runtime.clock.clone());
-        Ok(Some(Self { address: socket.local_addr().map_err(failed)?, socket, tls, connections_max, addresses }))
+        limit.max = limit
+            .max
+            .saturating_mul(connections_max)
+            .div_ceil(settings.postgres.connections_max);
+        let addresses = AddressQuota::new(
+            "postgres.max.connections.per.ip",
+            limit,
+            runtime.clock.clone(),
+        );
+        Ok(Some(Self {
+            address: socket.local_addr().map_err(failed)?,
+            socket,
+            tls,
+            connections_max,
+            addresses,
+        }))
     }
 }
 
 fn sessions_per_address(settings: &Settings) -> AddressLimit {
-    AddressLimit::new(settings.postgres.connections_per_address_max, settings.postgres.connections_max)
+    AddressLimit::new(
+        settings.postgres.connections_per_address_max,
+        settings.postgres.connections_max,
+    )
 }
 
 /// Connects clients to the server of the home node.
@@ -77,10 +114,16 @@ pub struct Sessions {
 
 impl Sessions {
     pub fn new(core: &Core, settings: &Settings, home: HomeFinder) -> Result<Arc<Self>, Error> {
-        let (access, sessions_max) =
-            (core.access("postgres", &home.runtime, settings)?, settings.postgres.connections_max);
+        let access = core.access("postgres", &home.runtime, settings)?;
+        let sessions_max = settings.postgres.connections_max;
         let per_address = sessions_per_address(settings);
-        Ok(Arc::new(Self { access, home, sessions_max, per_address, server: ArcSwapOption::empty() }))
+        Ok(Arc::new(Self {
+            access,
+            home,
+            sessions_max,
+            per_address,
+            server: ArcSwapOption::empty(),
+        }))
     }
 
     /// Serves later sessions with `statements`, until the tasks of `runtime` stop.
@@ -93,31 +136,42 @@ impl Sessions {
     pub fn serve(self: Arc<Self>, listener: Option<Listener>, links: &Links) -> Option<SocketAddr> {
         let sessions = self.clone();
         links.services.serve_postgres(Box::new(move |stream| {
-            sessions
-                .home
-                .runtime
-                .tasks
-                .spawn_until_stopped("relayed postgres connection", sessions.clone().serve_relayed(stream));
+            sessions.home.runtime.tasks.spawn_until_stopped(
+                "relayed postgres connection",
+                sessions.clone().serve_relayed(stream),
+            );
         }));
         let listener = listener?;
         let address = listener.address;
-        self.home.runtime.tasks.spawn_until_stopped("postgres", self.clone().accept(listener));
+        self.home
+            .runtime
+            .tasks
+            .spawn_until_stopped("postgres", self.clone().accept(listener));
         Some(address)
     }
 
     async fn accept(self: Arc<Self>, listener: Listener) {
-        let (permits, runtime) = (Arc::new(Semaphore::new(listener.connections_max)), &self.home.runtime);
+        let permits = Arc::new(Semaphore::new(listener.connections_max));
+        let runtime = &self.home.runtime;
         while let Ok(permit) = permits.clone().acquire_owned().await {
             match listener.socket.accept().await {
                 Ok((stream, from)) => {
-                    let Some(address_permit) = listener.addresses.take(from.ip()) else { continue };
-                    let (sessions, tls) = (self.clone(), listener.tls.clone());
-                    runtime.tasks.spawn_until_stopped("postgres connection", async move {
-                        if let Err(error) = sessions.connection(stream, from.ip().to_canonical(), tls).await {
-                            tracing::debug!(%error, "a PostgreSQL connection ended early");
-                        }
-                        drop((permit, address_permit));
-                    });
+                    let Some(address_permit) = listener.addresses.take(from.ip()) else {
+                        continue;
+                    };
+                    let sessions = self.clone();
+                    let tls = listener.tls.clone();
+                    runtime
+                        .tasks
+                        .spawn_until_stopped("postgres connection", async move {
+                            if let Err(error) = sessions
+                                .connection(stream, from.ip().to_canonical(), tls)
+                                .await
+                            {
+                                tracing::debug!(%error, "a PostgreSQL connection ended early");
+                            }
+                            drop((permit, address_permit));
+                        });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "could not accept a PostgreSQL connection; retrying");
@@ -127,14 +181,31 @@ impl Sessions {
         }
     }
 
-    async fn connection(&self, stream: TcpStream, from: IpAddr, tls: Option<Arc<Tls>>) -> io::Result<()> {
+    async fn connection(
+        &self,
+        stream: TcpStream,
+        from: IpAddr,
+        tls: Option<Arc<Tls>>,
+    ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         // Sessions have no idle limit, so the kernel must notice clients that have vanished.
         rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
         let negotiated = negotiate(Box::new(stream), tls.map(|tls| tls.acceptor())).await;
-        let Some(Negotiated { stream, packet, certificates }) = negotiated else { return Ok(()) };
+        let Some(Negotiated {
+            stream,
+            packet,
+            certificates,
+        }) = negotiated
+        else {
+            return Ok(());
+        };
         let principal = millstream_net::principal(Some(&certificates));
-        let hello = Hello { packet, from, principal, needs_login: self.access.needs_login() };
+        let hello = Hello {
+            packet,
+            from,
+            principal,
+            needs_login: self.access.needs_login(),
+        };
         match self.home.open(Channel::Postgres).await {
             Ok(None) => self.serve_locally(stream, hello).await,
             Ok(Some((node, mut home))) => {
@@ -146,11 +217,12 @@ impl Sessions {
         Ok(())
     }
 
-    /// Relays bytes in both directions until one side closes or the home node changes. The old home node may hang and never close.
+    /// Relays bytes in both directions until one side closes or the home node changes. The old home
+    /// node may hang and never close.
     async fn relay(&self, client: Box<dyn Io>, home: Stream, node: BrokerId) -> io::Result<()> {
         let mut images = self.home.quorum.watch();
-        let ((mut requests, mut to_client), (mut responses, mut to_home)) =
-            (tokio::io::split(client), tokio::io::split(home));
+        let (mut requests, mut to_client) = tokio::io::split(client);
+        let (mut responses, mut to_home) = tokio::io::split(home);
         tokio::select! {
             biased;
             copied = tokio::io::copy(&mut responses, &mut to_client) => copied.map(drop),

@@ -41,9 +41,22 @@ pub struct Parts {
 
 impl Parts {
     /// Creates the task host, with connectors as its first kind of deployment.
-    fn host(&self, runtime: &Runtime, topics: Arc<dyn Topics>, store: Arc<dyn DeploymentStore>) -> Host {
-        let config = TaskConfig { commit_interval: self.settings.task_commit_interval, ..TaskConfig::default() };
-        let ports = Ports { runtime: runtime.clone(), topics: topics.clone(), store, metrics: self.metrics.clone() };
+    fn host(
+        &self,
+        runtime: &Runtime,
+        topics: Arc<dyn Topics>,
+        store: Arc<dyn DeploymentStore>,
+    ) -> Host {
+        let config = TaskConfig {
+            commit_interval: self.settings.task_commit_interval,
+            ..TaskConfig::default()
+        };
+        let ports = Ports {
+            runtime: runtime.clone(),
+            topics: topics.clone(),
+            store,
+            metrics: self.metrics.clone(),
+        };
         let host = Host::new(ports, config);
         host.register(Arc::new(self.connector_host(runtime, topics)));
         host
@@ -56,10 +69,17 @@ impl Parts {
             has_users: Arc::new(move || access.needs_login()),
         };
         let types = self.core.connector_types.clone();
-        ConnectorHost { runtime: runtime.clone(), topics, types, environment: self.environment.clone(), folders }
+        ConnectorHost {
+            runtime: runtime.clone(),
+            topics,
+            types,
+            environment: self.environment.clone(),
+            folders,
+        }
     }
 
-    /// Starts SQL over the services of `api`, and adds it to that API and to the PostgreSQL listener.
+    /// Starts SQL over the services of `api`, and adds it to that API and to the PostgreSQL
+    /// listener.
     #[cfg(feature = "sql")]
     fn with_sql(&self, api: Api, queries: &millstream_runtime::Tasks) -> Result<Api, Error> {
         let log = self.core.topics(&api.runtime);
@@ -75,16 +95,38 @@ impl Parts {
             cluster: api.cluster.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
-            log_tables: Arc::new(NodeLogTables { cluster: api.cluster.clone(), log, tier: self.core.tier.clone() }),
+            log_tables: Arc::new(NodeLogTables {
+                cluster: api.cluster.clone(),
+                log,
+                tier: self.core.tier.clone(),
+            }),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
-        self.postgres.replace(Runtime { tasks: queries.clone(), ..api.runtime.clone() }, statements.clone());
-        Ok(Api { sql: Some(Arc::new(kinds::sql::HttpSql(statements))), ..api })
+        self.postgres.replace(
+            Runtime {
+                tasks: queries.clone(),
+                ..api.runtime.clone()
+            },
+            statements.clone(),
+        );
+        Ok(Api {
+            sql: Some(Arc::new(kinds::sql::HttpSql(statements))),
+            ..api
+        })
     }
 
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
-        let oidc = self.settings.http_security.oidc.clone().map(Oidc::new).transpose();
-        oidc.map_err(|error| Error::Part { what: "oidc.issuer", reason: error.message })
+        let oidc = self
+            .settings
+            .http_security
+            .oidc
+            .clone()
+            .map(Oidc::new)
+            .transpose();
+        oidc.map_err(|error| Error::Part {
+            what: "oidc.issuer",
+            reason: error.message,
+        })
     }
 }
 
@@ -93,19 +135,40 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     let core = &parts.core;
     let settings = &parts.settings;
     let metrics = &parts.metrics;
-    let runtime = &Runtime { tasks: runtime.tasks.child(), ..runtime.clone() };
+    let runtime = &Runtime {
+        tasks: runtime.tasks.child(),
+        ..runtime.clone()
+    };
     let log = core.topics(runtime);
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
-    let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks));
+    let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(
+        core.quorum.clone(),
+        &runtime.tasks,
+    ));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
     let host = parts.host(runtime, topics.clone(), store.clone());
-    let buses = kinds::buses::start(runtime, metrics, topics.clone(), (&host, parts.environment.clone()));
+    let buses = kinds::buses::start(
+        runtime,
+        metrics,
+        topics.clone(),
+        (&host, parts.environment.clone()),
+    );
     let queries = runtime.tasks.child();
-    let cluster = Arc::new(QuorumCluster::new(log.clone(), host.clone(), settings, parts.peers.clone())?);
+    let cluster = Arc::new(QuorumCluster::new(
+        log.clone(),
+        host.clone(),
+        settings,
+        parts.peers.clone(),
+    )?);
     #[cfg(feature = "functions")]
     let components = {
         let parts = (topics.clone(), schemas.clone(), metrics.clone());
-        Some(kinds::functions::start(runtime, settings, parts, (&host, store.watch()))?)
+        Some(kinds::functions::start(
+            runtime,
+            settings,
+            parts,
+            (&host, store.watch()),
+        )?)
     };
     #[cfg(not(feature = "functions"))]
     let components = None;
@@ -124,7 +187,10 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         host: host.clone(),
         connector_types: core.connector_types.clone(),
         buses,
-        tier: Arc::new(NodeTiering { tier: core.tier.clone(), log }),
+        tier: Arc::new(NodeTiering {
+            tier: core.tier.clone(),
+            log,
+        }),
         components,
         sql: None,
         component_bytes_max: settings.component_bytes_max,
@@ -133,5 +199,10 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     };
     #[cfg(feature = "sql")]
     let api = parts.with_sql(api, &queries)?;
-    Ok(Workers { host, routers: Routers::new(&Arc::new(api)), tasks: runtime.tasks.clone(), queries })
+    Ok(Workers {
+        host,
+        routers: Routers::new(&Arc::new(api)),
+        tasks: runtime.tasks.clone(),
+        queries,
+    })
 }

@@ -52,14 +52,29 @@ pub struct ProviderSettings {
     pub validator: Validator,
 }
 
-pub(super) fn read(values: &Values<'_>, listeners: &[KafkaListener]) -> Result<AccessSettings, SettingsError> {
+pub(super) fn read(
+    values: &Values<'_>,
+    listeners: &[KafkaListener],
+) -> Result<AccessSettings, SettingsError> {
     // Requests on the listener with this name are exempt from permissions.
-    if listeners.iter().any(|listener| listener.name == CLUSTER_LISTENER) {
-        return Err(invalid(values, "listeners", "a name other than CLUSTER, which the listener between nodes has"));
+    if listeners
+        .iter()
+        .any(|listener| listener.name == CLUSTER_LISTENER)
+    {
+        return Err(invalid(
+            values,
+            "listeners",
+            "a name other than CLUSTER, which the listener between nodes has",
+        ));
     }
-    let mut mechanisms = listeners.iter().flat_map(|listener| &listener.sasl).flat_map(|rules| &rules.mechanisms);
-    let has_provider = !values.text(KEYS_URL).is_empty() || mechanisms.any(|one| *one == Mechanism::OAuthBearer);
-    let (ms, bytes) = (values.number("audit.log.retention.ms")?, values.number("audit.log.retention.bytes")?);
+    let mut mechanisms = listeners
+        .iter()
+        .flat_map(|listener| &listener.sasl)
+        .flat_map(|rules| &rules.mechanisms);
+    let has_provider =
+        !values.text(KEYS_URL).is_empty() || mechanisms.any(|one| *one == Mechanism::OAuthBearer);
+    let ms = values.number("audit.log.retention.ms")?;
+    let bytes = values.number("audit.log.retention.bytes")?;
     Ok(AccessSettings {
         policy: policy(values)?,
         audit: (values.text("audit.log.enable") == "true").then_some(AuditRetention { ms, bytes }),
@@ -71,26 +86,42 @@ fn policy(values: &Values<'_>) -> Result<Policy, SettingsError> {
     let has_authorizer = match values.text("authorizer.class.name") {
         "" => false,
         STANDARD_AUTHORIZER => true,
-        _ => return Err(invalid(values, "authorizer.class.name", STANDARD_AUTHORIZER)),
+        _ => {
+            return Err(invalid(
+                values,
+                "authorizer.class.name",
+                STANDARD_AUTHORIZER,
+            ));
+        }
     };
     // A comma is not a separator here, because certificate subjects contain commas.
-    let principals = values.text("super.users").split(';').map(str::trim).filter(|one| !one.is_empty());
+    let principals = values
+        .text("super.users")
+        .split(';')
+        .map(str::trim)
+        .filter(|one| !one.is_empty());
     let user = |one: &str| {
-        one.strip_prefix("User:").filter(|user| !user.is_empty() && !user.contains("User:")).map(str::to_owned)
+        one.strip_prefix("User:")
+            .filter(|user| !user.is_empty() && !user.contains("User:"))
+            .map(str::to_owned)
     };
     let super_users: Option<BTreeSet<String>> = principals.map(user).collect();
     Ok(Policy {
         has_authorizer,
-        super_users: super_users.ok_or_else(|| invalid(values, "super.users", "User:NAME, separated by semicolons"))?,
-        initial_users: users::read(values)?.0.into_iter().map(|(name, _)| name).collect(),
+        super_users: super_users
+            .ok_or_else(|| invalid(values, "super.users", "User:NAME, separated by semicolons"))?,
+        initial_users: users::read(values)?
+            .0
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect(),
         allows_without_acl: values.text("allow.everyone.if.no.acl.found") == "true",
     })
 }
 
 fn provider(values: &Values<'_>) -> Result<ProviderSettings, SettingsError> {
     let keys = Url::parse(values.text(KEYS_URL)).ok().filter(is_trusted);
-    let expected =
-        "the identity provider's keys for OAUTHBEARER: https://HOST/PATH, file:///PATH, or http: on localhost";
+    let expected = "the identity provider's keys for OAUTHBEARER: https://HOST/PATH, file:///PATH, or http: on localhost";
     let issuer = values.text("sasl.oauthbearer.expected.issuer");
     Ok(ProviderSettings {
         keys: keys.ok_or_else(|| invalid(values, KEYS_URL, expected))?,
@@ -104,18 +135,28 @@ fn provider(values: &Values<'_>) -> Result<ProviderSettings, SettingsError> {
     })
 }
 
-/// Returns whether the URL is safe from tampering on the network. An attacker who replaces the keys could log in as any user.
+/// Returns whether the URL is safe from tampering on the network. An attacker who replaces the keys
+/// could log in as any user.
 fn is_trusted(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     match url.scheme() {
         "https" | "file" => true,
-        "http" => host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
+        "http" => {
+            host == "localhost"
+                || host
+                    .parse()
+                    .is_ok_and(|address: IpAddr| address.is_loopback())
+        }
         _ => false,
     }
 }
 
 fn invalid(values: &Values<'_>, name: &'static str, expected: &str) -> SettingsError {
-    SettingsError::Value { name, value: values.text(name).to_owned(), expected: expected.to_owned() }
+    SettingsError::Value {
+        name,
+        value: values.text(name).to_owned(),
+        expected: expected.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -127,12 +168,27 @@ mod tests {
         for (set, expected) in [
             ("super.users=ann", "User:NAME"),
             ("super.users=User:ann,User:bob", "semicolons"),
-            ("authorizer.class.name=com.example.Own", "StandardAuthorizer"),
-            ("listeners=CLUSTER://127.0.0.1:1 listener.security.protocol.map=CLUSTER:PLAINTEXT", "other than CLUSTER"),
-            ("listeners=SASL_PLAINTEXT://127.0.0.1:1 sasl.enabled.mechanisms=OAUTHBEARER", "jwks.endpoint.url"),
-            ("sasl.oauthbearer.jwks.endpoint.url=http://example.com/keys", "https://"),
+            (
+                "authorizer.class.name=com.example.Own",
+                "StandardAuthorizer",
+            ),
+            (
+                "listeners=CLUSTER://127.0.0.1:1 listener.security.protocol.map=CLUSTER:PLAINTEXT",
+                "other than CLUSTER",
+            ),
+            (
+                "listeners=SASL_PLAINTEXT://127.0.0.1:1 sasl.enabled.mechanisms=OAUTHBEARER",
+                "jwks.endpoint.url",
+            ),
+            (
+                "sasl.oauthbearer.jwks.endpoint.url=http://example.com/keys",
+                "https://",
+            ),
         ] {
-            let sources = Sources { set: set.split(' ').map(str::to_owned).collect(), ..Sources::default() };
+            let sources = Sources {
+                set: set.split(' ').map(str::to_owned).collect(),
+                ..Sources::default()
+            };
             let error = Settings::load(&sources).unwrap_err().to_string();
             assert!(error.contains(expected), "{set}: {error}");
         }

@@ -22,15 +22,25 @@ pub struct ClusterSettings {
 }
 
 pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError> {
-    let advertised = Some(values.text("cluster.advertised.listener")).filter(|text| !text.is_empty());
-    let advertised = advertised.map(|text| host_and_port("cluster.advertised.listener", text)).transpose()?;
+    let advertised =
+        Some(values.text("cluster.advertised.listener")).filter(|text| !text.is_empty());
+    let advertised = advertised
+        .map(|text| host_and_port("cluster.advertised.listener", text))
+        .transpose()?;
     let join = values.list("cluster.join");
-    let join = join.iter().map(|text| host_and_port("cluster.join", text)).collect::<Result<_, _>>()?;
+    let join = join
+        .iter()
+        .map(|text| host_and_port("cluster.join", text))
+        .collect::<Result<_, _>>()?;
     let token = Some(values.text("cluster.join.token")).filter(|text| !text.is_empty());
     // The value is secret, so the error does not repeat it.
-    let token = token.map(|text| text.parse()).transpose().map_err(|error: millstream_peer::InvalidToken| {
-        SettingsError::Value { name: "cluster.join.token", value: "(hidden)".to_owned(), expected: error.to_string() }
-    })?;
+    let token = token.map(|text| text.parse()).transpose().map_err(
+        |error: millstream_peer::InvalidToken| SettingsError::Value {
+            name: "cluster.join.token",
+            value: "(hidden)".to_owned(),
+            expected: error.to_string(),
+        },
+    )?;
     Ok(ClusterSettings {
         listener: listeners::address("cluster.listener", values.text("cluster.listener"))?,
         is_default: !values.1.contains("cluster.listener"),
@@ -50,5 +60,9 @@ fn host_and_port(name: &'static str, text: &str) -> Result<String, SettingsError
         return Ok(text.to_owned());
     }
     let expected = "HOST:PORT of a node's cluster.listener, for example 127.0.0.1:9093".to_owned();
-    Err(SettingsError::Value { name, value: text.to_owned(), expected })
+    Err(SettingsError::Value {
+        name,
+        value: text.to_owned(),
+        expected,
+    })
 }

@@ -1,4 +1,5 @@
-//! Definitions of the options that Kafka does not have, and of those Kafka options that configure a node.
+//! Definitions of the options that Kafka does not have, and of those Kafka options that configure a
+//! node.
 
 use millstream_types::ConfigType::{Boolean, Int, List, Long, String as Text};
 use millstream_types::{BROKER_CONFIGS, ConfigDef, LISTENER_PREFIX, TLS_CONFIGS, TOPIC_CONFIGS};
@@ -199,12 +200,15 @@ pub fn node_definitions() -> impl Iterator<Item = &'static ConfigDef> {
         .chain(super::postgres::CONFIGS)
 }
 
-/// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options under their broker
-/// names (`log.retention.ms`).
+/// All options of a node, sorted by name: its own, the broker's, and the defaults of topic options
+/// under their broker names (`log.retention.ms`).
 #[must_use]
 pub fn all_definitions() -> Vec<(&'static str, &'static ConfigDef)> {
-    let mut all: Vec<(&str, &ConfigDef)> =
-        node_definitions().chain(BROKER_CONFIGS).map(|def| (def.name, def)).chain(topic_defaults()).collect();
+    let mut all: Vec<(&str, &ConfigDef)> = node_definitions()
+        .chain(BROKER_CONFIGS)
+        .map(|def| (def.name, def))
+        .chain(topic_defaults())
+        .collect();
     all.sort_by_key(|(name, _)| *name);
     all.dedup_by_key(|(name, _)| *name);
     all
@@ -223,19 +227,27 @@ const PER_LISTENER_OPTIONS: [&str; 9] = [
     "ssl.truststore.type",
 ];
 
-/// Finds the definition of an option. An option of a single listener has the definition of the general one.
-pub(super) fn definition(all: &[(&str, &'static ConfigDef)], name: &str) -> Option<&'static ConfigDef> {
+/// Finds the definition of an option. An option of a single listener has the definition of the
+/// general one.
+pub(super) fn definition(
+    all: &[(&str, &'static ConfigDef)],
+    name: &str,
+) -> Option<&'static ConfigDef> {
     let per_listener = || {
         let (_, option) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
         PER_LISTENER_OPTIONS.contains(&option).then_some(option)
     };
     let name = per_listener().unwrap_or(name);
-    all.iter().find(|(known, _)| *known == name).map(|(_, def)| *def)
+    all.iter()
+        .find(|(known, _)| *known == name)
+        .map(|(_, def)| *def)
 }
 
 /// Broker options that only set defaults of topic options.
 pub fn topic_defaults() -> impl Iterator<Item = (&'static str, &'static ConfigDef)> {
-    TOPIC_CONFIGS.iter().filter_map(|def| Some((def.synonym?, def)))
+    TOPIC_CONFIGS
+        .iter()
+        .filter_map(|def| Some((def.synonym?, def)))
 }
 
 #[cfg(test)]
@@ -251,10 +263,19 @@ mod tests {
 
     #[test]
     fn no_option_is_defined_twice() {
-        let mut names: Vec<&str> = node_definitions().chain(BROKER_CONFIGS).map(|def| def.name).collect();
+        let mut names: Vec<&str> = node_definitions()
+            .chain(BROKER_CONFIGS)
+            .map(|def| def.name)
+            .collect();
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] < pair[1]), "{names:?}");
-        let all: Vec<&str> = all_definitions().into_iter().map(|(name, _)| name).collect();
-        assert!(all.contains(&"log.retention.ms") && all.contains(&"message.max.bytes"), "{all:?}");
+        let all: Vec<&str> = all_definitions()
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect();
+        assert!(
+            all.contains(&"log.retention.ms") && all.contains(&"message.max.bytes"),
+            "{all:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Security options of the HTTP listener: TLS, sessions, the OpenID provider and the probe listener.
+//! Security options of the HTTP listener: TLS, sessions, the OpenID provider and the probe
+//! listener.
 
 use super::{SettingsError, Values, listeners};
 use millstream_admin::{OIDC_CALLBACK, OidcConfig};
@@ -73,21 +74,42 @@ impl HttpSecurity {
     /// Returns whether clients must authenticate.
     #[must_use]
     pub fn authenticates(&self) -> bool {
-        self.has_users || self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
+        self.has_users
+            || self
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.client_auth == ClientAuth::Required)
     }
 }
 
-pub(super) fn read(values: &Values<'_>, address: SocketAddr) -> Result<HttpSecurity, SettingsError> {
+pub(super) fn read(
+    values: &Values<'_>,
+    address: SocketAddr,
+) -> Result<HttpSecurity, SettingsError> {
     let probes = Some(values.text("http.probe.listener")).filter(|text| !text.is_empty());
-    let providers = ["sasl.users", "sasl.users.file", "oidc.issuer", "sasl.oauthbearer.jwks.endpoint.url"];
+    let providers = [
+        "sasl.users",
+        "sasl.users.file",
+        "oidc.issuer",
+        "sasl.oauthbearer.jwks.endpoint.url",
+    ];
     Ok(HttpSecurity {
         tls: listeners::optional_tls(values, "http", address)?,
         has_users: providers.iter().any(|name| !values.text(name).is_empty()),
         session_lifetime: Duration::from_millis(values.number("http.session.ms")?),
-        oidc: (!values.text("oidc.issuer").is_empty()).then(|| oidc(values)).transpose()?,
-        probes: probes.map(|text| listeners::address("http.probe.listener", text)).transpose()?,
-        connections_per_address_max: Some(values.number("http.max.connections.per.ip")?).filter(|max| *max > 0),
-        connector_folders: values.list("connector.folders").into_iter().map(PathBuf::from).collect(),
+        oidc: (!values.text("oidc.issuer").is_empty())
+            .then(|| oidc(values))
+            .transpose()?,
+        probes: probes
+            .map(|text| listeners::address("http.probe.listener", text))
+            .transpose()?,
+        connections_per_address_max: Some(values.number("http.max.connections.per.ip")?)
+            .filter(|max| *max > 0),
+        connector_folders: values
+            .list("connector.folders")
+            .into_iter()
+            .map(PathBuf::from)
+            .collect(),
     })
 }
 
@@ -97,7 +119,11 @@ fn oidc(values: &Values<'_>) -> Result<OidcConfig, SettingsError> {
         if is_valid(&value) {
             Ok(value)
         } else {
-            Err(SettingsError::Value { name, value, expected: expected.to_owned() })
+            Err(SettingsError::Value {
+                name,
+                value,
+                expected: expected.to_owned(),
+            })
         }
     };
     let is_set = |text: &str| !text.is_empty();
@@ -108,8 +134,16 @@ fn oidc(values: &Values<'_>) -> Result<OidcConfig, SettingsError> {
     )?;
     let callback = format!("the console's address followed by {OIDC_CALLBACK}");
     Ok(OidcConfig {
-        issuer: checked("oidc.issuer", is_protected, "an https:// URL, or an http:// URL on localhost")?,
-        client_id: checked("oidc.client.id", is_set, "the client id that the OpenID provider has assigned")?,
+        issuer: checked(
+            "oidc.issuer",
+            is_protected,
+            "an https:// URL, or an http:// URL on localhost",
+        )?,
+        client_id: checked(
+            "oidc.client.id",
+            is_set,
+            "the client id that the OpenID provider has assigned",
+        )?,
         client_secret: values.text("oidc.client.secret").to_owned(),
         redirect_url: checked(
             "oidc.redirect.url",
@@ -117,13 +151,19 @@ fn oidc(values: &Values<'_>) -> Result<OidcConfig, SettingsError> {
             &callback,
         )?,
         scopes: values.list("oidc.scopes").join(" "),
-        user_claim: checked("oidc.user.claim", is_set, "the name of a claim, such as sub or email")?,
+        user_claim: checked(
+            "oidc.user.claim",
+            is_set,
+            "the name of a claim, such as sub or email",
+        )?,
     })
 }
 
 /// Returns whether other machines cannot read or change the traffic to `url`.
 fn is_protected(url: &str) -> bool {
-    let Ok(url) = url.parse::<axum::http::Uri>() else { return false };
+    let Ok(url) = url.parse::<axum::http::Uri>() else {
+        return false;
+    };
     matches!(
         (url.scheme_str(), url.host()),
         (Some("https"), _) | (Some("http"), Some("localhost" | "127.0.0.1" | "[::1]"))

@@ -30,7 +30,10 @@ impl Protocol {
     ];
 
     fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|(known, _)| *known == name).map(|(_, protocol)| protocol)
+        Self::ALL
+            .into_iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, protocol)| protocol)
     }
 }
 
@@ -69,7 +72,11 @@ impl KafkaListener {
     /// Returns whether clients must authenticate.
     #[must_use]
     pub fn authenticates(&self) -> bool {
-        self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
+        self.sasl.is_some()
+            || self
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.client_auth == ClientAuth::Required)
     }
 }
 
@@ -81,19 +88,36 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
     let mut found = Vec::new();
     for (name, host_port) in split("listeners", text)? {
         let public_address = advertised.iter().find(|(other, _)| *other == name);
-        let public_address = public_address.map(|(_, value)| host_and_port(value)).transpose()?;
-        let protocol = protocols.iter().find(|(other, _)| *other == name).map(|(_, protocol)| *protocol);
+        let public_address = public_address
+            .map(|(_, value)| host_and_port(value))
+            .transpose()?;
+        let protocol = protocols
+            .iter()
+            .find(|(other, _)| *other == name)
+            .map(|(_, protocol)| *protocol);
         let protocol = protocol.ok_or_else(|| SettingsError::Value {
             name: "listener.security.protocol.map",
             value: values.text("listener.security.protocol.map").to_owned(),
-            expected: format!("a protocol for each listener; {name} has none: add for example {name}:PLAINTEXT"),
+            expected: format!(
+                "a protocol for each listener; {name} has none: add for example {name}:PLAINTEXT"
+            ),
         })?;
-        let tls = matches!(protocol, Protocol::Ssl | Protocol::SaslSsl).then(|| tls(values, &name)).transpose()?;
-        let sasl =
-            matches!(protocol, Protocol::SaslPlaintext | Protocol::SaslSsl).then(|| sasl(values, &name)).transpose()?;
+        let tls = matches!(protocol, Protocol::Ssl | Protocol::SaslSsl)
+            .then(|| tls(values, &name))
+            .transpose()?;
+        let sasl = matches!(protocol, Protocol::SaslPlaintext | Protocol::SaslSsl)
+            .then(|| sasl(values, &name))
+            .transpose()?;
         let connections = limits(values, &name)?;
         let address = address("listeners", &host_port)?;
-        found.push(KafkaListener { address, advertised: public_address, tls, connections, sasl, name });
+        found.push(KafkaListener {
+            address,
+            advertised: public_address,
+            tls,
+            connections,
+            sasl,
+            name,
+        });
     }
     if found.is_empty() {
         return Err(SettingsError::Value {
@@ -106,40 +130,57 @@ pub(super) fn read(values: &Values<'_>) -> Result<Vec<KafkaListener>, SettingsEr
     Ok(found)
 }
 
-/// Returns the listener for `--kafka`: `SASL_SSL` if other machines can reach a node that has users and a certificate.
+/// Returns the listener for `--kafka`: `SASL_SSL` if other machines can reach a node that has users
+/// and a certificate.
 pub(super) fn from_kafka_flag(values: &Values<'_>, text: &str) -> Result<String, SettingsError> {
     let is_set = |name| !values.text(name).is_empty();
-    let needs_login =
-        !address("listeners", text)?.ip().is_loopback() && values.text("allow.unauthenticated.remote") != "true";
-    let is_secured =
-        needs_login && is_set("ssl.keystore.location") && (is_set("sasl.users") || is_set("sasl.users.file"));
-    Ok(format!("{}://{text}", if is_secured { "SASL_SSL" } else { "PLAINTEXT" }))
+    let needs_login = !address("listeners", text)?.ip().is_loopback()
+        && values.text("allow.unauthenticated.remote") != "true";
+    let is_secured = needs_login
+        && is_set("ssl.keystore.location")
+        && (is_set("sasl.users") || is_set("sasl.users.file"));
+    Ok(format!(
+        "{}://{text}",
+        if is_secured { "SASL_SSL" } else { "PLAINTEXT" }
+    ))
 }
 
-/// Returns the TLS files of a listener for another protocol than Kafka's. The general keystore applies only beyond
-/// localhost, and an empty keystore of the listener turns TLS off.
+/// Returns the TLS files of a listener for another protocol than Kafka's. The general keystore
+/// applies only beyond localhost, and an empty keystore of the listener turns TLS off.
 pub(super) fn optional_tls(
     values: &Values<'_>,
     listener: &str,
     address: SocketAddr,
 ) -> Result<Option<TlsFiles>, SettingsError> {
     let option = "ssl.keystore.location";
-    let applies = !address.ip().is_loopback() || values.0.contains_key(&(prefix(listener) + option));
-    (applies && !listener_value(values, listener, option).is_empty()).then(|| tls(values, listener)).transpose()
+    let applies =
+        !address.ip().is_loopback() || values.0.contains_key(&(prefix(listener) + option));
+    (applies && !listener_value(values, listener, option).is_empty())
+        .then(|| tls(values, listener))
+        .transpose()
 }
 
 /// Rejects options of listeners that do not exist.
-fn reject_unknown_listeners(values: &Values<'_>, listeners: &[KafkaListener]) -> Result<(), SettingsError> {
-    let per_listener = values.0.keys().filter(|name| name.starts_with(LISTENER_PREFIX));
+fn reject_unknown_listeners(
+    values: &Values<'_>,
+    listeners: &[KafkaListener],
+) -> Result<(), SettingsError> {
+    let per_listener = values
+        .0
+        .keys()
+        .filter(|name| name.starts_with(LISTENER_PREFIX));
     let is_unknown = |name: &&String| {
         let has_prefix = |one: &KafkaListener| name.starts_with(&prefix(&one.name));
         !listeners.iter().any(has_prefix)
-            && !["http", "postgres"].iter().any(|other| name.starts_with(&(prefix(other) + "ssl.")))
+            && !["http", "postgres"]
+                .iter()
+                .any(|other| name.starts_with(&(prefix(other) + "ssl.")))
     };
     match per_listener.into_iter().find(is_unknown) {
         None => Ok(()),
         Some(name) => Err(SettingsError::Config {
-            source_name: "an option has the prefix of a listener that `listeners` does not define".to_owned(),
+            source_name: "an option has the prefix of a listener that `listeners` does not define"
+                .to_owned(),
             error: ConfigError::Unknown { name: name.clone() },
         }),
     }
@@ -163,22 +204,35 @@ fn limits(values: &Values<'_>, listener: &str) -> Result<ListenerLimits, Setting
         listener: &str,
         name: &'static str,
     ) -> Result<Option<T>, SettingsError> {
-        let own = values.0.get(&(prefix(listener) + name)).map(|text| text.trim());
+        let own = values
+            .0
+            .get(&(prefix(listener) + name))
+            .map(|text| text.trim());
         let number = |text: &str| text.parse().map_err(|_| not_a_number(name, text));
         own.map(number).transpose()
     }
     let max = listener_value(values, listener, "max.connections")?;
     let rate = listener_value(values, listener, "max.connection.creation.rate")?;
-    Ok(ListenerLimits { max: max.unwrap_or(usize::MAX), rate: rate.unwrap_or(u32::MAX) })
+    Ok(ListenerLimits {
+        max: max.unwrap_or(usize::MAX),
+        rate: rate.unwrap_or(u32::MAX),
+    })
 }
 
 fn not_a_number(name: &'static str, text: &str) -> SettingsError {
-    SettingsError::Value { name, value: text.to_owned(), expected: "a number that fits its use".to_owned() }
+    SettingsError::Value {
+        name,
+        value: text.to_owned(),
+        expected: "a number that fits its use".to_owned(),
+    }
 }
 
 fn tls(values: &Values<'_>, listener: &str) -> Result<TlsFiles, SettingsError> {
-    let path =
-        |option| Some(listener_value(values, listener, option)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = |option| {
+        Some(listener_value(values, listener, option))
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from)
+    };
     let missing = |name, why: &str| SettingsError::Value {
         name,
         value: String::new(),
@@ -191,17 +245,32 @@ fn tls(values: &Values<'_>, listener: &str) -> Result<TlsFiles, SettingsError> {
     };
     let truststore = path("ssl.truststore.location");
     if truststore.is_none() && client_auth != ClientAuth::None {
-        return Err(missing("ssl.truststore.location", "verifies client certificates with the certificates in it"));
+        return Err(missing(
+            "ssl.truststore.location",
+            "verifies client certificates with the certificates in it",
+        ));
     }
     let keystore = path("ssl.keystore.location");
-    let keystore =
-        keystore.ok_or_else(|| missing("ssl.keystore.location", "uses TLS with the key and certificates in it"));
-    Ok(TlsFiles { keystore: keystore?, truststore, client_auth })
+    let keystore = keystore.ok_or_else(|| {
+        missing(
+            "ssl.keystore.location",
+            "uses TLS with the key and certificates in it",
+        )
+    });
+    Ok(TlsFiles {
+        keystore: keystore?,
+        truststore,
+        client_auth,
+    })
 }
 
 fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
     let text = listener_value(values, listener, "sasl.enabled.mechanisms");
-    let mechanisms = text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Mechanism::from_name);
+    let mechanisms = text
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .map(Mechanism::from_name);
     let mechanisms: Option<Vec<Mechanism>> = mechanisms.collect();
     let mechanisms = mechanisms.filter(|mechanisms| !mechanisms.is_empty());
     let mechanisms = mechanisms.ok_or_else(|| SettingsError::Value {
@@ -216,22 +285,34 @@ fn sasl(values: &Values<'_>, listener: &str) -> Result<Rules, SettingsError> {
         value: text.to_owned(),
         expected: "milliseconds".to_owned(),
     })?;
-    Ok(Rules { mechanisms, session_ms: Some(session_ms).filter(|time| *time > 0) })
+    Ok(Rules {
+        mechanisms,
+        session_ms: Some(session_ms).filter(|time| *time > 0),
+    })
 }
 
 fn protocols(text: &str) -> Result<Vec<(String, Protocol)>, SettingsError> {
     let one = |pair: &str| {
         let (name, protocol) = pair.split_once(':')?;
-        Some((name.trim().to_owned(), Protocol::from_name(protocol.trim())?))
+        Some((
+            name.trim().to_owned(),
+            Protocol::from_name(protocol.trim())?,
+        ))
     };
-    let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
+    let pairs = text
+        .split(',')
+        .map(str::trim)
+        .filter(|pair| !pair.is_empty());
     let own = Protocol::ALL.map(|(name, protocol)| (name.to_owned(), protocol));
     let given: Result<Vec<_>, SettingsError> = pairs
         .map(|pair| {
             one(pair).ok_or_else(|| SettingsError::Value {
                 name: "listener.security.protocol.map",
                 value: pair.to_owned(),
-                expected: format!("NAME:PROTOCOL with one of {}", Protocol::ALL.map(|(name, _)| name).join(", ")),
+                expected: format!(
+                    "NAME:PROTOCOL with one of {}",
+                    Protocol::ALL.map(|(name, _)| name).join(", ")
+                ),
             })
         })
         .collect();
@@ -255,9 +336,9 @@ fn split(option: &'static str, text: &str) -> Result<Vec<(String, String)>, Sett
 }
 
 fn host_and_port(text: &str) -> Result<(String, u16), SettingsError> {
-    let parsed = text
-        .rsplit_once(':')
-        .and_then(|(host, port)| Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?)));
+    let parsed = text.rsplit_once(':').and_then(|(host, port)| {
+        Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+    });
     parsed.ok_or_else(|| SettingsError::Value {
         name: "advertised.listeners",
         value: text.into(),
@@ -269,10 +350,17 @@ fn host_and_port(text: &str) -> Result<(String, u16), SettingsError> {
 pub(super) fn address(name: &'static str, text: &str) -> Result<SocketAddr, SettingsError> {
     let text = text.replace("localhost:", "127.0.0.1:");
     // In Kafka's format an empty host means all addresses of the machine.
-    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.clone() };
+    let whole = if text.starts_with(':') {
+        format!("0.0.0.0{text}")
+    } else {
+        text.clone()
+    };
     whole.parse().map_err(|_| SettingsError::Value {
         name,
         value: text,
-        expected: format!("an IP address and a port, for example {}:9092", IpAddr::from([127, 0, 0, 1])),
+        expected: format!(
+            "an IP address and a port, for example {}:9092",
+            IpAddr::from([127, 0, 0, 1])
+        ),
     })
 }

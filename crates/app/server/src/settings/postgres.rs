@@ -39,19 +39,39 @@ pub struct PostgresSettings {
     pub connections_per_address_max: Option<usize>,
 }
 
-pub(super) fn read(values: &Values<'_>, has_users: bool) -> Result<PostgresSettings, SettingsError> {
+pub(super) fn read(
+    values: &Values<'_>,
+    has_users: bool,
+) -> Result<PostgresSettings, SettingsError> {
     let text = Some(values.text(LISTENER)).filter(|text| !["", "off"].contains(text));
-    let listener = text.map(|text| listeners::address(LISTENER, text)).transpose()?;
-    let tls = listener.map(|address| listeners::optional_tls(values, "postgres", address)).transpose()?.flatten();
-    let authenticates = has_users || tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
+    let listener = text
+        .map(|text| listeners::address(LISTENER, text))
+        .transpose()?;
+    let tls = listener
+        .map(|address| listeners::optional_tls(values, "postgres", address))
+        .transpose()?
+        .flatten();
+    let authenticates = has_users
+        || tls
+            .as_ref()
+            .is_some_and(|tls| tls.client_auth == ClientAuth::Required);
     if let Some(address) = listener.filter(|address| !address.ip().is_loopback())
         && !authenticates
         && values.text("allow.unauthenticated.remote") != "true"
     {
-        return Err(SettingsError::UnauthenticatedRemote { name: LISTENER, address });
+        return Err(SettingsError::UnauthenticatedRemote {
+            name: LISTENER,
+            address,
+        });
     }
     let connections_max = values.number("postgres.max.connections")?;
     let connections_per_address_max = Some(values.number(PER_ADDRESS)?).filter(|max| *max > 0);
     let is_default = !values.1.contains(LISTENER);
-    Ok(PostgresSettings { listener, is_default, tls, connections_max, connections_per_address_max })
+    Ok(PostgresSettings {
+        listener,
+        is_default,
+        tls,
+        connections_max,
+        connections_per_address_max,
+    })
 }

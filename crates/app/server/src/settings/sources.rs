@@ -6,7 +6,8 @@ use millstream_types::{ConfigDef, ConfigError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Command line and environment of the process. Only the binary reads them; no other code accesses the environment.
+/// Command line and environment of the process. Only the binary reads them; no other code accesses
+/// the environment.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// `--set NAME=VALUE`, in order; a later one wins.
@@ -20,20 +21,27 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Returns the text value of every option, and the names of the options that were set explicitly.
-    pub(super) fn resolve(&self) -> Result<(BTreeMap<String, String>, BTreeSet<String>), SettingsError> {
+    /// Returns the text value of every option, and the names of the options that were set
+    /// explicitly.
+    pub(super) fn resolve(
+        &self,
+    ) -> Result<(BTreeMap<String, String>, BTreeSet<String>), SettingsError> {
         let definitions = all_definitions();
         let mut given = BTreeMap::new();
-        let defaults: BTreeMap<String, String> =
-            definitions.iter().map(|(name, def)| ((*name).to_owned(), def.default.to_owned())).collect();
+        let defaults: BTreeMap<String, String> = definitions
+            .iter()
+            .map(|(name, def)| ((*name).to_owned(), def.default.to_owned()))
+            .collect();
         for (name, value) in self.read_file()? {
             validate_and_insert(&mut given, &definitions, &self.file_name(), &name, value)?;
         }
         for (variable, value) in &self.variables {
-            let Some(name) = variable.strip_prefix("MILLSTREAM_") else { continue };
+            let Some(name) = variable.strip_prefix("MILLSTREAM_") else {
+                continue;
+            };
             let name = name.to_lowercase().replace('_', ".");
-            // Variables that are not options are ignored, because other programs use the prefix too: the CLI reads
-            // MILLSTREAM_HTTP.
+            // Variables that are not options are ignored, because other programs use the prefix
+            // too: the CLI reads MILLSTREAM_HTTP.
             if definition(&definitions, &name).is_some() {
                 validate_and_insert(&mut given, &definitions, variable, &name, value.clone())?;
             }
@@ -41,7 +49,9 @@ impl Sources {
         for text in &self.set {
             let Some((name, value)) = text.split_once('=') else {
                 let text = leading_name(text);
-                let error = ConfigError::Unknown { name: text.to_owned() };
+                let error = ConfigError::Unknown {
+                    name: text.to_owned(),
+                };
                 return Err(SettingsError::Config {
                     source_name: format!("--set {text} (expected NAME=VALUE)"),
                     error,
@@ -62,42 +72,69 @@ impl Sources {
     }
 
     fn file_name(&self) -> String {
-        self.file.as_ref().map_or_else(String::new, |path| path.display().to_string())
+        self.file
+            .as_ref()
+            .map_or_else(String::new, |path| path.display().to_string())
     }
 
     fn read_file(&self) -> Result<Vec<(String, String)>, SettingsError> {
-        let Some(path) = &self.file else { return Ok(Vec::new()) };
-        let failed = |reason: String| SettingsError::File { path: self.file_name(), reason };
+        let Some(path) = &self.file else {
+            return Ok(Vec::new());
+        };
+        let failed = |reason: String| SettingsError::File {
+            path: self.file_name(),
+            reason,
+        };
         let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        let table: toml::Table = toml::from_str(&text).map_err(|error| failed(toml_problem(&text, &error)))?;
+        let table: toml::Table =
+            toml::from_str(&text).map_err(|error| failed(toml_problem(&text, &error)))?;
         let mut found = Vec::new();
         flatten("", &table, &mut found);
         Ok(found)
     }
 }
 
-/// Describes a syntax error in `text`. The parser's own message quotes the line, which can contain a secret.
+/// Describes a syntax error in `text`. The parser's own message quotes the line, which can contain
+/// a secret.
 #[must_use]
 pub fn toml_problem(text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    format!("line {}: {}", before.matches('\n').count() + 1, error.message().trim())
+    let before = error
+        .span()
+        .and_then(|span| text.get(..span.start))
+        .unwrap_or_default();
+    format!(
+        "line {}: {}",
+        before.matches('\n').count() + 1,
+        error.message().trim()
+    )
 }
 
 /// Returns the start of `text` that looks like the name of an option. The rest can be a secret.
 fn leading_name(text: &str) -> &str {
-    text.split(|letter: char| !letter.is_ascii_alphanumeric() && !".-_".contains(letter)).next().unwrap_or_default()
+    text.split(|letter: char| !letter.is_ascii_alphanumeric() && !".-_".contains(letter))
+        .next()
+        .unwrap_or_default()
 }
 
 /// Flattens tables to option names: `[log] retention = 1` equals `"log.retention" = 1`.
 fn flatten(prefix: &str, table: &toml::Table, found: &mut Vec<(String, String)>) {
     for (name, value) in table {
-        let name = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
+        let name = if prefix.is_empty() {
+            name.clone()
+        } else {
+            format!("{prefix}.{name}")
+        };
         match value {
             toml::Value::Table(inner) => flatten(&name, inner, found),
             toml::Value::String(text) => found.push((name, text.clone())),
             toml::Value::Array(items) => {
-                let items: Vec<String> =
-                    items.iter().map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned)).collect();
+                let items: Vec<String> = items
+                    .iter()
+                    .map(|item| {
+                        item.as_str()
+                            .map_or_else(|| item.to_string(), str::to_owned)
+                    })
+                    .collect();
                 found.push((name, items.join(",")));
             }
             other => found.push((name, other.to_string())),
@@ -112,17 +149,33 @@ fn validate_and_insert(
     name: &str,
     value: String,
 ) -> Result<(), SettingsError> {
-    let refused = |error| SettingsError::Config { source_name: source.to_owned(), error };
-    let def = definition(definitions, name)
-        .ok_or_else(|| refused(ConfigError::Unknown { name: leading_name(name).to_owned() }))?;
-    let has_user = value.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/') && rest.contains(['@', '?']));
+    let refused = |error| SettingsError::Config {
+        source_name: source.to_owned(),
+        error,
+    };
+    let def = definition(definitions, name).ok_or_else(|| {
+        refused(ConfigError::Unknown {
+            name: leading_name(name).to_owned(),
+        })
+    })?;
+    let has_user = value
+        .split_once("://")
+        .is_some_and(|(_, rest)| !rest.starts_with('/') && rest.contains(['@', '?']));
     if has_user && matches!(def.name, "tier.url" | "tier.store.endpoint") {
         let expected =
             "a URL without credentials and query: set tier.store.access.key.id and tier.store.secret.access.key"
                 .to_owned();
-        return Err(SettingsError::Value { name: def.name, value: "(not shown)".to_owned(), expected });
+        return Err(SettingsError::Value {
+            name: def.name,
+            value: "(not shown)".to_owned(),
+            expected,
+        });
     }
-    values.insert(name.to_owned(), def.normalize(&value).map_err(|error| refused(error.with_name(name)))?);
+    values.insert(
+        name.to_owned(),
+        def.normalize(&value)
+            .map_err(|error| refused(error.with_name(name)))?,
+    );
     Ok(())
 }
 
@@ -134,7 +187,11 @@ mod tests {
     fn flags_override_variables_which_override_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("millstream.toml");
-        std::fs::write(&path, "[num]\npartitions = 2\n[node]\nid = 4\n[data]\ndir = \"a\"\n").unwrap();
+        std::fs::write(
+            &path,
+            "[num]\npartitions = 2\n[node]\nid = 4\n[data]\ndir = \"a\"\n",
+        )
+        .unwrap();
         let sources = Sources {
             set: vec!["num.partitions=8".into()],
             variables: vec![
@@ -146,7 +203,11 @@ mod tests {
         };
         let (values, _) = sources.resolve().unwrap();
         assert_eq!(
-            (values["num.partitions"].as_str(), values["node.id"].as_str(), values["data.dir"].as_str()),
+            (
+                values["num.partitions"].as_str(),
+                values["node.id"].as_str(),
+                values["data.dir"].as_str()
+            ),
             ("8", "7", "a")
         );
     }
@@ -154,8 +215,17 @@ mod tests {
     #[test]
     fn errors_name_topic_defaults_by_their_broker_names() {
         let set = vec!["log.retention.ms=long".into()];
-        let error = Sources { set, ..Sources::default() }.resolve().unwrap_err().to_string();
-        assert!(error.contains("\"long\" for configuration log.retention.ms: expected an integer"), "{error}");
+        let error = Sources {
+            set,
+            ..Sources::default()
+        }
+        .resolve()
+        .unwrap_err()
+        .to_string();
+        assert!(
+            error.contains("\"long\" for configuration log.retention.ms: expected an integer"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -163,8 +233,17 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("millstream.toml");
         std::fs::write(&path, "[sasl]\nusers = admin:hush\n").unwrap();
-        let error = Sources { file: Some(path), ..Sources::default() }.resolve().unwrap_err().to_string();
-        assert!(error.contains("line 2") && !error.contains("hush"), "{error}");
+        let error = Sources {
+            file: Some(path),
+            ..Sources::default()
+        }
+        .resolve()
+        .unwrap_err()
+        .to_string();
+        assert!(
+            error.contains("line 2") && !error.contains("hush"),
+            "{error}"
+        );
         for set in [
             "sasl.users admin:hush",
             "sasl.users:a:hush==",
@@ -172,7 +251,13 @@ mod tests {
             "tier.url=https://b/x?sig=hush",
             "tier.store.endpoint=http://a:hush@b",
         ] {
-            let error = Sources { set: vec![set.into()], ..Sources::default() }.resolve().unwrap_err().to_string();
+            let error = Sources {
+                set: vec![set.into()],
+                ..Sources::default()
+            }
+            .resolve()
+            .unwrap_err()
+            .to_string();
             assert!(!error.contains("hush"), "{error}");
         }
     }
@@ -182,7 +267,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("broken.toml");
         std::fs::write(&path, "a = [").unwrap();
-        let error = Sources { file: Some(path), ..Sources::default() }.resolve().unwrap_err().to_string();
+        let error = Sources {
+            file: Some(path),
+            ..Sources::default()
+        }
+        .resolve()
+        .unwrap_err()
+        .to_string();
         assert!(error.contains("broken.toml: "), "{error}");
     }
 }

@@ -24,7 +24,11 @@ pub fn compress(plain: &[u8]) -> io::Result<Vec<u8>> {
     let mut encoder = snap::raw::Encoder::new();
     for block in plain.chunks(BLOCK_BYTES) {
         let compressed = encoder.compress_vec(block).map_err(io::Error::other)?;
-        out.extend_from_slice(&u32::try_from(compressed.len()).map_err(io::Error::other)?.to_be_bytes());
+        out.extend_from_slice(
+            &u32::try_from(compressed.len())
+                .map_err(io::Error::other)?
+                .to_be_bytes(),
+        );
         out.extend_from_slice(&compressed);
     }
     Ok(out)
@@ -36,13 +40,18 @@ pub fn decompress(compressed: &[u8], limit: usize) -> Result<Bytes, Error> {
         block(compressed, &mut plain, limit)?;
         return Ok(plain.into());
     }
-    let mut rest = compressed.get(HEADER_BYTES..).ok_or_else(|| decompression_error("the frame's header is cut"))?;
+    let mut rest = compressed
+        .get(HEADER_BYTES..)
+        .ok_or_else(|| decompression_error("the frame's header is cut"))?;
     while !rest.is_empty() {
-        let (length, after) =
-            rest.split_first_chunk::<4>().ok_or_else(|| decompression_error("a block's length is cut"))?;
+        let (length, after) = rest
+            .split_first_chunk::<4>()
+            .ok_or_else(|| decompression_error("a block's length is cut"))?;
         let length = usize::try_from(u32::from_be_bytes(*length))
             .map_err(|_| decompression_error("a block's length is too large"))?;
-        let (content, after) = after.split_at_checked(length).ok_or_else(|| decompression_error("a block is cut"))?;
+        let (content, after) = after
+            .split_at_checked(length)
+            .ok_or_else(|| decompression_error("a block is cut"))?;
         block(content, &mut plain, limit)?;
         rest = after;
     }
@@ -50,12 +59,18 @@ pub fn decompress(compressed: &[u8], limit: usize) -> Result<Bytes, Error> {
 }
 
 fn block(compressed: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<(), Error> {
-    let length = snap::raw::decompress_len(compressed).map_err(|error| decompression_error(&error.to_string()))?;
+    let length = snap::raw::decompress_len(compressed)
+        .map_err(|error| decompression_error(&error.to_string()))?;
     if length > compressed.len().saturating_mul(RATIO_MAX) {
-        return Err(decompression_error("a block claims more bytes than it can hold"));
+        return Err(decompression_error(
+            "a block claims more bytes than it can hold",
+        ));
     }
     if plain.len().saturating_add(length) > limit {
-        return Err(Error::DecompressedTooLarge { codec: Codec::Snappy, limit });
+        return Err(Error::DecompressedTooLarge {
+            codec: Codec::Snappy,
+            limit,
+        });
     }
     let start = plain.len();
     plain.resize(start + length, 0);
@@ -67,5 +82,8 @@ fn block(compressed: &[u8], plain: &mut Vec<u8>, limit: usize) -> Result<(), Err
 }
 
 fn decompression_error(problem: &str) -> Error {
-    Error::Decompression { codec: Codec::Snappy, problem: problem.to_owned() }
+    Error::Decompression {
+        codec: Codec::Snappy,
+        problem: problem.to_owned(),
+    }
 }

@@ -1,5 +1,5 @@
-//! Content of a simulated file and its possible states after a power failure. Pages are copied on write, so the cost of
-//! a sync depends only on the data written since the last one.
+//! Content of a simulated file and its possible states after a power failure. Pages are copied on
+//! write, so the cost of a sync depends only on the data written since the last one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ struct Pages {
 
 impl Pages {
     fn resize(&mut self, len: usize) {
-        self.pages.resize_with(len.div_ceil(PAGE), || Arc::new([0; PAGE]));
+        self.pages
+            .resize_with(len.div_ceil(PAGE), || Arc::new([0; PAGE]));
         if len < self.len
             && !len.is_multiple_of(PAGE)
             && let Some(last) = self.pages.last_mut()
@@ -50,10 +51,12 @@ impl Pages {
     }
 
     fn read(&self, from: usize, to: usize) -> Vec<u8> {
-        let (from, to) = (from.min(self.len), to.min(self.len));
+        let from = from.min(self.len);
+        let to = to.min(self.len);
         let mut out = Vec::with_capacity(to.saturating_sub(from));
         if from < to {
-            Self::pieces(from, to).for_each(|(page, within)| out.extend_from_slice(&self.pages[page][within]));
+            Self::pieces(from, to)
+                .for_each(|(page, within)| out.extend_from_slice(&self.pages[page][within]));
         }
         out
     }
@@ -66,7 +69,8 @@ pub(super) struct Content {
     synced: Pages,
     /// Pages that may differ between the two.
     dirty: BTreeSet<usize>,
-    /// Smallest file length since the last sync. Synced bytes from here on were overwritten or removed.
+    /// Smallest file length since the last sync. Synced bytes from here on were overwritten or
+    /// removed.
     shortest_len: usize,
 }
 
@@ -90,7 +94,8 @@ impl Content {
     }
 
     pub(super) fn resize(&mut self, len: usize) {
-        let (low, high) = (len.min(self.live.len), len.max(self.live.len));
+        let low = len.min(self.live.len);
+        let high = len.max(self.live.len);
         self.dirty.extend(low / PAGE..high.div_ceil(PAGE));
         self.live.resize(len);
         self.shortest_len = self.shortest_len.min(len);
@@ -99,7 +104,9 @@ impl Content {
     pub(super) fn sync(&mut self) {
         self.synced.resize(self.live.len);
         for page in std::mem::take(&mut self.dirty) {
-            if let (Some(to), Some(from)) = (self.synced.pages.get_mut(page), self.live.pages.get(page)) {
+            if let (Some(to), Some(from)) =
+                (self.synced.pages.get_mut(page), self.live.pages.get(page))
+            {
                 to.clone_from(from);
             }
         }
@@ -116,9 +123,9 @@ impl Content {
         position < self.live.len
     }
 
-    /// Returns the content after a power failure. `draw(n)` must return a number in `0..=n`. The result has no unsynced
-    /// change, all of them, the first part of them, or some of the sectors. In the last two cases one sector may be
-    /// torn.
+    /// Returns the content after a power failure. `draw(n)` must return a number in `0..=n`. The
+    /// result has no unsynced change, all of them, the first part of them, or some of the sectors.
+    /// In the last two cases one sector may be torn.
     pub(super) fn after_crash(&self, draw: &mut impl FnMut(u64) -> u64) -> Self {
         let survivor = if self.dirty.is_empty() && self.live.len == self.synced.len {
             self.synced.clone()
@@ -130,7 +137,12 @@ impl Content {
                 _ => self.keep_some_sectors(draw),
             }
         };
-        Self { live: survivor.clone(), shortest_len: survivor.len, synced: survivor, dirty: BTreeSet::new() }
+        Self {
+            live: survivor.clone(),
+            shortest_len: survivor.len,
+            synced: survivor,
+            dirty: BTreeSet::new(),
+        }
     }
 
     /// Keeps the first part of the appended bytes. The end of that part may be torn.
@@ -147,20 +159,29 @@ impl Content {
         pages
     }
 
-    /// Keeps the new length. Each sector written since the last sync has its old or new content, and one may be torn.
+    /// Keeps the new length. Each sector written since the last sync has its old or new content,
+    /// and one may be torn.
     fn keep_some_sectors(&self, draw: &mut impl FnMut(u64) -> u64) -> Pages {
         let mut old = self.synced.clone();
         // Truncated bytes do not reappear if the file grows again.
         old.resize(old.len.min(self.shortest_len));
         old.resize(self.live.len);
         let mut torn = draw(1) == 1;
-        for (page, sector) in self.dirty.iter().flat_map(|page| (0..PAGE / SECTOR).map(move |sector| (page, sector))) {
+        for (page, sector) in self
+            .dirty
+            .iter()
+            .flat_map(|page| (0..PAGE / SECTOR).map(move |sector| (page, sector)))
+        {
             let from = page * PAGE + sector * SECTOR;
             let to = (from + SECTOR).min(self.live.len);
             if from >= to || draw(1) == 0 {
                 continue;
             }
-            let end = if torn { from + pick(draw, to - from) } else { to };
+            let end = if torn {
+                from + pick(draw, to - from)
+            } else {
+                to
+            };
             torn = false;
             old.write(from, &self.live.read(from, end));
         }
@@ -186,7 +207,9 @@ mod tests {
     fn content_behaves_like_a_vector() {
         let random = SeededRandom::new(5);
         let below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
-        let (mut content, mut model, mut synced) = (Content::default(), Vec::new(), Vec::new());
+        let mut content = Content::default();
+        let mut model = Vec::new();
+        let mut synced = Vec::new();
         for step in 0..2_000_usize {
             let bytes = vec![u8::try_from(step % 251).unwrap(); below(3 * PAGE / 2)];
             match below(6) {
@@ -228,12 +251,24 @@ mod tests {
             let left = content.after_crash(&mut |most| random.below(most + 1));
             let left = all(&left);
             assert_eq!(left[..5_000], [1; 5_000], "what was synced");
-            assert!(left[5_000..].iter().all(|byte| [0, 2].contains(byte)), "what was written, or nothing");
+            assert!(
+                left[5_000..].iter().all(|byte| [0, 2].contains(byte)),
+                "what was written, or nothing"
+            );
             let new = &left[5_000..];
             let first_gap = new.iter().position(|byte| *byte == 0).unwrap_or(new.len());
-            shapes.insert((new.is_empty(), first_gap == 3_000, new[first_gap..].contains(&2)));
+            shapes.insert((
+                new.is_empty(),
+                first_gap == 3_000,
+                new[first_gap..].contains(&2),
+            ));
         }
-        for shape in [(true, false, false), (false, true, false), (false, false, true), (false, false, false)] {
+        for shape in [
+            (true, false, false),
+            (false, true, false),
+            (false, false, true),
+            (false, false, false),
+        ] {
             assert!(shapes.contains(&shape), "never seen: {shape:?}");
         }
     }

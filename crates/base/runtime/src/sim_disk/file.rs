@@ -33,19 +33,30 @@ impl DiskProperties {
     /// Returns the fault that applies to a path.
     pub(super) fn fault_at(&self, path: &Path) -> Option<Fault> {
         let everywhere = *self.fault.lock();
-        let here =
-            || self.folder_faults.lock().iter().find(|(folder, _)| path.starts_with(folder)).map(|(_, fault)| *fault);
+        let here = || {
+            self.folder_faults
+                .lock()
+                .iter()
+                .find(|(folder, _)| path.starts_with(folder))
+                .map(|(_, fault)| *fault)
+        };
         everywhere.or_else(here)
     }
 
     /// Ends [`Fault::FullUntilTruncated`].
     fn clear_full_fault(&self) {
-        self.fault.lock().take_if(|fault| *fault == Fault::FullUntilTruncated);
+        self.fault
+            .lock()
+            .take_if(|fault| *fault == Fault::FullUntilTruncated);
     }
 
     /// Returns an error if the path is on a removed disk.
     pub(super) fn check_present(&self, path: &Path) -> io::Result<()> {
-        if self.fault_at(path) == Some(Fault::Missing) { Err(not_found(path)) } else { Ok(()) }
+        if self.fault_at(path) == Some(Fault::Missing) {
+            Err(not_found(path))
+        } else {
+            Ok(())
+        }
     }
 
     /// Lets other tasks run if the disk is slow.
@@ -65,13 +76,25 @@ pub(super) struct SimFile {
 
 impl SimFile {
     pub(super) fn new(properties: Arc<DiskProperties>, path: &Path) -> Self {
-        Self { content: Mutex::default(), properties, original_path: path.to_owned() }
+        Self {
+            content: Mutex::default(),
+            properties,
+            original_path: path.to_owned(),
+        }
     }
 
     /// Returns the file after a power failure.
-    pub(super) fn after_crash(&self, properties: &Arc<DiskProperties>, draw: &mut impl FnMut(u64) -> u64) -> Self {
+    pub(super) fn after_crash(
+        &self,
+        properties: &Arc<DiskProperties>,
+        draw: &mut impl FnMut(u64) -> u64,
+    ) -> Self {
         let content = Mutex::new(self.content.lock().after_crash(draw));
-        Self { content, properties: properties.clone(), original_path: self.original_path.clone() }
+        Self {
+            content,
+            properties: properties.clone(),
+            original_path: self.original_path.clone(),
+        }
     }
 
     pub(super) fn flip(&self, position: usize, mask: u8) -> bool {
@@ -114,9 +137,16 @@ impl DiskFile for SimFile {
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         let from = usize::try_from(position).unwrap_or(usize::MAX);
-        let content: Bytes = self.content.lock().read(from, from.saturating_add(len)).into();
+        let content: Bytes = self
+            .content
+            .lock()
+            .read(from, from.saturating_add(len))
+            .into();
         if let Some(reads) = self.properties.reads.lock().as_mut() {
-            reads.push((self.original_path.clone(), position..position + content.len() as u64));
+            reads.push((
+                self.original_path.clone(),
+                position..position + content.len() as u64,
+            ));
         }
         Ok(content)
     }
@@ -130,8 +160,13 @@ impl DiskFile for SimFile {
 
     async fn sync(&self) -> io::Result<()> {
         // A full disk can still sync existing data. A disk with write errors cannot.
-        self.check_writable(0)
-            .or_else(|error| if error.kind() == io::ErrorKind::StorageFull { Ok(()) } else { Err(error) })?;
+        self.check_writable(0).or_else(|error| {
+            if error.kind() == io::ErrorKind::StorageFull {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })?;
         self.properties.wait().await;
         self.sync_now();
         Ok(())
@@ -141,7 +176,9 @@ impl DiskFile for SimFile {
         if len < self.len() {
             self.properties.clear_full_fault();
         }
-        self.content.lock().resize(usize::try_from(len).map_err(io::Error::other)?);
+        self.content
+            .lock()
+            .resize(usize::try_from(len).map_err(io::Error::other)?);
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! Directories of a simulated disk: current names, synced names, and the unsynced changes between them.
+//! Directories of a simulated disk: current names, synced names, and the unsynced changes between
+//! them.
 
 use super::file::{DiskProperties, SimFile};
 use crate::disk::EntryKind;
@@ -19,7 +20,8 @@ pub(super) enum Node {
     Folder(FolderId),
 }
 
-/// Unsynced change of a directory's names. After a power failure only the first few changes survive.
+/// Unsynced change of a directory's names. After a power failure only the first few changes
+/// survive.
 #[derive(Clone)]
 enum Change {
     Set(String, Node),
@@ -66,15 +68,17 @@ fn apply(names: &mut Names, change: Change) {
     }
 }
 
-/// All directories ever created. The first one is the start of relative paths, and it contains the root "/" of absolute
-/// paths.
+/// All directories ever created. The first one is the start of relative paths, and it contains the
+/// root "/" of absolute paths.
 pub(super) struct Tree {
     folders: Vec<Folder>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        let mut tree = Self { folders: vec![Folder::default(), Folder::default()] };
+        let mut tree = Self {
+            folders: vec![Folder::default(), Folder::default()],
+        };
         tree.folders[ROOT].change(Change::Set("/".to_owned(), Node::Folder(ABSOLUTE)));
         tree.folders[ROOT].sync();
         tree
@@ -82,16 +86,35 @@ impl Default for Tree {
 }
 
 pub(super) fn not_found(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("{}: no such file or folder", path.display()))
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("{}: no such file or folder", path.display()),
+    )
 }
 
 /// Splits a path into names. Rejects "..", which Millstream never uses.
 fn components(path: &Path) -> io::Result<Vec<&str>> {
-    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("{}: not a plain path", path.display()));
+    let invalid = || {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("{}: not a plain path", path.display()),
+        )
+    };
     let text = path.to_str().ok_or_else(invalid)?;
-    let plain = text.split('/').filter(|word| !word.is_empty() && *word != ".");
-    let components: Vec<&str> = text.starts_with('/').then_some("/").into_iter().chain(plain).collect();
-    if components.contains(&"..") { Err(invalid()) } else { Ok(components) }
+    let plain = text
+        .split('/')
+        .filter(|word| !word.is_empty() && *word != ".");
+    let components: Vec<&str> = text
+        .starts_with('/')
+        .then_some("/")
+        .into_iter()
+        .chain(plain)
+        .collect();
+    if components.contains(&"..") {
+        Err(invalid())
+    } else {
+        Ok(components)
+    }
 }
 
 impl Tree {
@@ -101,9 +124,11 @@ impl Tree {
     }
 
     fn walk(&self, components: &[&str]) -> Option<FolderId> {
-        components.iter().try_fold(ROOT, |folder, word| match self.folders[folder].live.get(*word) {
-            Some(Node::Folder(id)) => Some(*id),
-            Some(Node::File(_)) | None => None,
+        components.iter().try_fold(ROOT, |folder, word| {
+            match self.folders[folder].live.get(*word) {
+                Some(Node::Folder(id)) => Some(*id),
+                Some(Node::File(_)) | None => None,
+            }
         })
     }
 
@@ -111,17 +136,22 @@ impl Tree {
         self.walk(&components(path)?).ok_or_else(|| not_found(path))
     }
 
-    /// Returns the directory that contains the last name of the path, whether that name exists or not.
+    /// Returns the directory that contains the last name of the path, whether that name exists or
+    /// not.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(FolderId, &'a str)> {
         let components = components(path)?;
         let (name, parents) = components.split_last().ok_or_else(|| not_found(path))?;
-        let parent = self.walk(parents).ok_or_else(|| not_found(path.parent().unwrap_or(path)))?;
+        let parent = self
+            .walk(parents)
+            .ok_or_else(|| not_found(path.parent().unwrap_or(path)))?;
         Ok((parent, name))
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<Node> {
         let components = components(path).ok()?;
-        let Some((name, parents)) = components.split_last() else { return Some(Node::Folder(ROOT)) };
+        let Some((name, parents)) = components.split_last() else {
+            return Some(Node::Folder(ROOT));
+        };
         self.folders[self.walk(parents)?].live.get(*name).cloned()
     }
 
@@ -150,12 +180,14 @@ impl Tree {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let (old_parent, old) = self.parent(from)?;
         let (new_parent, new) = self.parent(to)?;
-        let Some(node) = self.folders[old_parent].live.get(old).cloned() else { return Err(not_found(from)) };
+        let Some(node) = self.folders[old_parent].live.get(old).cloned() else {
+            return Err(not_found(from));
+        };
         if old_parent == new_parent {
             self.folders[old_parent].change(Change::Rename(old.to_owned(), new.to_owned()));
         } else {
-            // A journaling file system keeps both sides of a rename or neither. This simulation commits the rename and
-            // all earlier changes immediately.
+            // A journaling file system keeps both sides of a rename or neither. This simulation
+            // commits the rename and all earlier changes immediately.
             self.folders[new_parent].change(Change::Set(new.to_owned(), node));
             self.folders[old_parent].change(Change::Unset(old.to_owned()));
             self.folders[new_parent].sync();
@@ -182,8 +214,11 @@ impl Tree {
     }
 
     fn empty(&mut self, id: FolderId) {
-        let entries: Vec<(String, Node)> =
-            self.folders[id].live.iter().map(|(name, node)| (name.clone(), node.clone())).collect();
+        let entries: Vec<(String, Node)> = self.folders[id]
+            .live
+            .iter()
+            .map(|(name, node)| (name.clone(), node.clone()))
+            .collect();
         for (name, node) in entries {
             if let Node::Folder(below) = node {
                 self.empty(below);
@@ -236,15 +271,20 @@ impl Tree {
         }
     }
 
-    /// Returns the tree after a power failure, on a disk with the properties `properties`. Of each directory's unsynced
-    /// changes only the first `draw(changes)` survive.
-    pub(super) fn after_crash(&self, properties: &Arc<DiskProperties>, mut draw: impl FnMut(u64) -> u64) -> Self {
+    /// Returns the tree after a power failure, on a disk with the properties `properties`. Of each
+    /// directory's unsynced changes only the first `draw(changes)` survive.
+    pub(super) fn after_crash(
+        &self,
+        properties: &Arc<DiskProperties>,
+        mut draw: impl FnMut(u64) -> u64,
+    ) -> Self {
         let mut left = Self::default();
         self.copy((ROOT, ROOT), &mut left, properties, &mut draw);
         left
     }
 
-    /// Copies the entries of directory `id` that survive the power failure into the empty directory `to`.
+    /// Copies the entries of directory `id` that survive the power failure into the empty directory
+    /// `to`.
     fn copy(
         &self,
         (id, to): (FolderId, FolderId),
@@ -255,13 +295,25 @@ impl Tree {
         let folder = &self.folders[id];
         let mut names = folder.durable.clone();
         let waiting = folder.pending.len();
-        let kept = if waiting == 0 { 0 } else { usize::try_from(draw(waiting as u64)).unwrap_or(0) };
-        folder.pending.iter().take(kept).for_each(|change| apply(&mut names, change.clone()));
+        let kept = if waiting == 0 {
+            0
+        } else {
+            usize::try_from(draw(waiting as u64)).unwrap_or(0)
+        };
+        folder
+            .pending
+            .iter()
+            .take(kept)
+            .for_each(|change| apply(&mut names, change.clone()));
         for (name, node) in names {
             let node = match node {
                 Node::File(file) => Node::File(Arc::new(file.after_crash(properties, draw))),
                 Node::Folder(below) => {
-                    let copy = if below == ABSOLUTE { ABSOLUTE } else { left.push() };
+                    let copy = if below == ABSOLUTE {
+                        ABSOLUTE
+                    } else {
+                        left.push()
+                    };
                     self.copy((below, copy), left, properties, draw);
                     Node::Folder(copy)
                 }

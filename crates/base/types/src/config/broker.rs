@@ -3,7 +3,8 @@
 use super::ConfigDef;
 use super::definition::ConfigType::{Boolean, Double, Int, List, Long, String};
 
-/// Broker options, sorted by name. An option that provides the default of a topic option is its synonym.
+/// Broker options, sorted by name. An option that provides the default of a topic option is its
+/// synonym.
 pub const BROKER_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("auto.create.topics.enable", Boolean, "true", "Creates a topic automatically when a client asks for one that does not exist."),
     ConfigDef::new("connection.failed.authentication.delay.ms", Int, "100", "Delay in milliseconds before a failed login is answered. A higher value slows down password guessing.").min(0),
@@ -89,7 +90,8 @@ pub const BROKER_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("transactional.id.expiration.ms", Int, "604800000", "Unused transactional ids are removed after this many milliseconds.").min(1),
 ];
 
-/// Broker options that can only be set at runtime. DescribeConfigs returns them only when they are set.
+/// Broker options that can only be set at runtime. DescribeConfigs returns them only when they are
+/// set.
 pub const BROKER_THROTTLES: &[ConfigDef] = &[ConfigDef::new(
     "replica.alter.log.dirs.io.max.bytes.per.second",
     Long,

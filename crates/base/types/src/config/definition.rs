@@ -37,13 +37,13 @@ pub struct ConfigDef {
     pub one_of: &'static [&'static str],
     /// Broker option that provides the default (a synonym in DescribeConfigs).
     pub synonym: Option<&'static str>,
-    /// Broker options that provide the default if `synonym` is not set, highest priority first, each with the factor
-    /// from its unit to this option's unit.
+    /// Broker options that provide the default if `synonym` is not set, highest priority first,
+    /// each with the factor from its unit to this option's unit.
     pub fallback_synonyms: &'static [(&'static str, i64)],
     /// Set if an empty list is valid although `one_of` restricts the elements.
     pub may_be_empty: bool,
-    /// Set if the broker option has no value of its own by default and another option applies. DescribeConfigs returns
-    /// null then.
+    /// Set if the broker option has no value of its own by default and another option applies.
+    /// DescribeConfigs returns null then.
     pub is_unset_by_default: bool,
     /// Set if the broker option can be changed at runtime.
     pub dynamic: bool,
@@ -56,7 +56,12 @@ pub struct ConfigDef {
 impl ConfigDef {
     /// Creates an option without a range.
     #[must_use]
-    pub const fn new(name: &'static str, kind: ConfigType, default: &'static str, doc: &'static str) -> Self {
+    pub const fn new(
+        name: &'static str,
+        kind: ConfigType,
+        default: &'static str,
+        doc: &'static str,
+    ) -> Self {
         Self {
             name,
             kind,
@@ -145,14 +150,17 @@ impl ConfigDef {
         self
     }
 
-    /// Returns all broker options that provide the default, highest priority first, each with the factor from its unit
-    /// to this option's unit.
+    /// Returns all broker options that provide the default, highest priority first, each with the
+    /// factor from its unit to this option's unit.
     pub fn inherited(&self) -> impl Iterator<Item = (&'static str, i64)> {
-        self.synonym.map(|name| (name, 1)).into_iter().chain(self.fallback_synonyms.iter().copied())
+        self.synonym
+            .map(|name| (name, 1))
+            .into_iter()
+            .chain(self.fallback_synonyms.iter().copied())
     }
 
-    /// Normalizes a value for storage and responses: `TRUE` becomes `true`, ` 05 ` becomes `5`, and lists lose spaces
-    /// and duplicates.
+    /// Normalizes a value for storage and responses: `TRUE` becomes `true`, ` 05 ` becomes `5`, and
+    /// lists lose spaces and duplicates.
     ///
     /// # Errors
     /// Returns [`ConfigError::Value`] with the expected values if the type or range does not match.
@@ -171,19 +179,28 @@ impl ConfigDef {
     }
 
     fn integer(&self, value: &str, lowest: i64, highest: i64) -> Result<String, ConfigError> {
-        let (min, max) = (self.min.unwrap_or(lowest), self.max.unwrap_or(highest));
+        let min = self.min.unwrap_or(lowest);
+        let max = self.max.unwrap_or(highest);
         match value.trim().parse::<i64>() {
-            Ok(number) if (min..=max).contains(&number) || self.or == Some(number) => Ok(number.to_string()),
+            Ok(number) if (min..=max).contains(&number) || self.or == Some(number) => {
+                Ok(number.to_string())
+            }
             _ => {
-                let or = self.or.map_or_else(String::new, |number| format!(", or {number}"));
+                let or = self
+                    .or
+                    .map_or_else(String::new, |number| format!(", or {number}"));
                 Err(self.unexpected(value, format!("an integer from {min} to {max}{or}")))
             }
         }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "ranges of doubles are small integers")]
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "ranges of doubles are small integers"
+    )]
     fn double(&self, value: &str) -> Result<String, ConfigError> {
-        let (min, max) = (self.min.map_or(f64::MIN, |min| min as f64), self.max.map_or(f64::MAX, |max| max as f64));
+        let min = self.min.map_or(f64::MIN, |min| min as f64);
+        let max = self.max.map_or(f64::MAX, |max| max as f64);
         match value.trim().parse::<f64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(format!("{number:?}")),
             _ => Err(self.unexpected(value, format!("a number from {min} to {max}"))),
@@ -197,7 +214,10 @@ impl ConfigDef {
         }
         for item in value.split(',').map(str::trim) {
             if item.is_empty() {
-                return Err(self.unexpected(value, "texts separated by commas, none of them empty".into()));
+                return Err(self.unexpected(
+                    value,
+                    "texts separated by commas, none of them empty".into(),
+                ));
             }
             let item = self.text(value, item)?;
             if !items.contains(&item) {
@@ -215,7 +235,11 @@ impl ConfigDef {
     }
 
     fn unexpected(&self, value: &str, expected: String) -> ConfigError {
-        ConfigError::Value { name: self.name.to_owned(), value: value.to_owned(), expected }
+        ConfigError::Value {
+            name: self.name.to_owned(),
+            value: value.to_owned(),
+            expected,
+        }
     }
 }
 
@@ -245,8 +269,8 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// Renames the option in the error. A value may be set under a name other than that of its definition, for example
-    /// as a topic default of the broker or as an option of one listener.
+    /// Renames the option in the error. A value may be set under a name other than that of its
+    /// definition, for example as a topic default of the broker or as an option of one listener.
     #[must_use]
     pub fn with_name(mut self, option: &str) -> Self {
         if let Self::Value { name, .. } = &mut self {

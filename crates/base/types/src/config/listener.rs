@@ -7,8 +7,8 @@ use super::definition::ConfigType::String as Text;
 /// Prefix of listener options: `listener.name.NAME.OPTION`, with the listener name in lower case.
 pub const LISTENER_PREFIX: &str = "listener.name.";
 
-/// Key and certificate files of TLS listeners, sorted by name. At runtime they can only be changed for a single
-/// listener.
+/// Key and certificate files of TLS listeners, sorted by name. At runtime they can only be changed
+/// for a single listener.
 pub const TLS_CONFIGS: &[ConfigDef] = &[
     ConfigDef::new("ssl.keystore.location", Text, "", "PEM file with the private key and the certificate chain of TLS listeners, own certificate first. A changed file is loaded without a restart.").unset_by_default(),
     ConfigDef::new("ssl.keystore.type", Text, "PEM", "Format of ssl.keystore.location.").one_of(&["PEM"]),
@@ -29,16 +29,26 @@ pub struct ListenerOption<'a> {
 }
 
 impl<'a> ListenerOption<'a> {
-    /// Parses a full option name with its listener prefix. Returns `None` if it is not a listener option.
+    /// Parses a full option name with its listener prefix. Returns `None` if it is not a listener
+    /// option.
     #[must_use]
     pub fn parse(name: &'a str) -> Option<Self> {
         let (listener, option) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
-        let limits = BROKER_CONFIGS.iter().filter(|definition| LIMITS.contains(&definition.name));
-        let definition = TLS_CONFIGS.iter().chain(limits).find(|definition| definition.name == option)?;
-        Some(Self { listener, definition })
+        let limits = BROKER_CONFIGS
+            .iter()
+            .filter(|definition| LIMITS.contains(&definition.name));
+        let definition = TLS_CONFIGS
+            .iter()
+            .chain(limits)
+            .find(|definition| definition.name == option)?;
+        Some(Self {
+            listener,
+            definition,
+        })
     }
 
-    /// Returns whether the option describes a file of a single broker. Such an option cannot be set for all brokers.
+    /// Returns whether the option describes a file of a single broker. Such an option cannot be set
+    /// for all brokers.
     #[must_use]
     pub fn is_per_broker(&self) -> bool {
         !LIMITS.contains(&self.definition.name)
@@ -51,9 +61,17 @@ mod tests {
 
     #[test]
     fn listener_options_are_parsed_from_full_names() {
-        let parse = |name| ListenerOption::parse(name).map(|option| (option.listener, option.definition.name));
-        assert_eq!(parse("listener.name.out.max.connections"), Some(("out", "max.connections")));
-        assert_eq!(parse("listener.name.out.ssl.keystore.location"), Some(("out", "ssl.keystore.location")));
+        let parse = |name| {
+            ListenerOption::parse(name).map(|option| (option.listener, option.definition.name))
+        };
+        assert_eq!(
+            parse("listener.name.out.max.connections"),
+            Some(("out", "max.connections"))
+        );
+        assert_eq!(
+            parse("listener.name.out.ssl.keystore.location"),
+            Some(("out", "ssl.keystore.location"))
+        );
         for other in [
             "max.connections",
             "listener.name.out",

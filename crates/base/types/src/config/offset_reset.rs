@@ -1,4 +1,5 @@
-//! Start offset of a share group in a partition that it has not read yet (`share.auto.offset.reset`).
+//! Start offset of a share group in a partition that it has not read yet
+//! (`share.auto.offset.reset`).
 
 use std::str::FromStr;
 
@@ -36,12 +37,14 @@ impl FromStr for OffsetReset {
     }
 }
 
-/// Parses an ISO 8601 duration of days, hours, minutes and seconds in lower case, with a sign per component like Java.
-/// Returns milliseconds, or `None` if the duration is malformed or negative.
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds in lower case, with a sign per
+/// component like Java. Returns milliseconds, or `None` if the duration is malformed or negative.
 fn duration_ms(text: &str) -> Option<i64> {
     let (sign, text) = signed(text);
     let rest = text.strip_prefix('p')?;
-    let (days, time) = rest.split_once('t').map_or((rest, None), |(days, time)| (days, Some(time)));
+    let (days, time) = rest
+        .split_once('t')
+        .map_or((rest, None), |(days, time)| (days, Some(time)));
     let mut left = days;
     let mut total = take(&mut left, 'd', 86_400_000)?;
     if !left.is_empty() || time == Some("") || (days.is_empty() && time.is_none()) {
@@ -51,13 +54,18 @@ fn duration_ms(text: &str) -> Option<i64> {
     for (unit, ms) in [('h', 3_600_000), ('m', 60_000)] {
         total = total.checked_add(take(&mut left, unit, ms)?)?;
     }
-    total = total.checked_add(take_seconds(&mut left)?)?.checked_mul(sign)?;
+    total = total
+        .checked_add(take_seconds(&mut left)?)?
+        .checked_mul(sign)?;
     (left.is_empty() && total >= 0).then_some(total)
 }
 
-/// Splits off an integer with the given unit and returns it in milliseconds. Returns 0 if the unit does not follow.
+/// Splits off an integer with the given unit and returns it in milliseconds. Returns 0 if the unit
+/// does not follow.
 fn take(text: &mut &str, unit: char, ms: i64) -> Option<i64> {
-    let Some((number, rest)) = text.split_once(unit) else { return Some(0) };
+    let Some((number, rest)) = text.split_once(unit) else {
+        return Some(0);
+    };
     *text = rest;
     let (sign, number) = signed(number);
     digits(number)?.checked_mul(sign * ms)
@@ -65,12 +73,17 @@ fn take(text: &mut &str, unit: char, ms: i64) -> Option<i64> {
 
 /// Splits off seconds, which may have a fraction.
 fn take_seconds(text: &mut &str) -> Option<i64> {
-    let Some((number, rest)) = text.split_once('s') else { return Some(0) };
+    let Some((number, rest)) = text.split_once('s') else {
+        return Some(0);
+    };
     *text = rest;
     let (sign, number) = signed(number);
     let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, ""));
     let nanoseconds = digits(&format!("{fraction:0<9}")).filter(|_| fraction.len() <= 9)?;
-    digits(whole)?.checked_mul(1_000)?.checked_add(nanoseconds / 1_000_000)?.checked_mul(sign)
+    digits(whole)?
+        .checked_mul(1_000)?
+        .checked_add(nanoseconds / 1_000_000)?
+        .checked_mul(sign)
 }
 
 /// Returns 1 or -1, and the text after the sign.
@@ -83,7 +96,9 @@ fn signed(text: &str) -> (i64, &str) {
 
 /// Parses a number that consists of digits only.
 fn digits(text: &str) -> Option<i64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+    text.bytes()
+        .all(|byte| byte.is_ascii_digit())
+        .then(|| text.parse().ok())?
 }
 
 #[cfg(test)]
@@ -96,7 +111,10 @@ mod tests {
             ("latest", OffsetReset::Latest),
             ("earliest", OffsetReset::Earliest),
             ("by_duration:PT1H", OffsetReset::ByDuration(3_600_000)),
-            ("by_duration:P1DT2H3M4.5S", OffsetReset::ByDuration(93_784_500)),
+            (
+                "by_duration:P1DT2H3M4.5S",
+                OffsetReset::ByDuration(93_784_500),
+            ),
             ("by_duration:P7D", OffsetReset::ByDuration(7 * 86_400_000)),
             ("by_duration:PT0.25S", OffsetReset::ByDuration(250)),
             ("by_duration:pt1,5s", OffsetReset::ByDuration(1_500)),
@@ -126,7 +144,10 @@ mod tests {
             "by_duration:PT1S1H",
             "by_duration:PT99999999999999999999S",
         ] {
-            assert_eq!(text.parse::<OffsetReset>(), Err(InvalidOffsetReset(text.to_owned())));
+            assert_eq!(
+                text.parse::<OffsetReset>(),
+                Err(InvalidOffsetReset(text.to_owned()))
+            );
         }
     }
 }

@@ -240,7 +240,8 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     .synonym("unclean.leader.election.enable"),
 ];
 
-/// Parsed options of one topic: its overrides on top of the defaults. Times are in milliseconds, sizes in bytes.
+/// Parsed options of one topic: its overrides on top of the defaults. Times are in milliseconds,
+/// sizes in bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
     pub compact: bool,
@@ -281,7 +282,8 @@ pub struct TopicConfig {
 
 impl Default for TopicConfig {
     fn default() -> Self {
-        Self::parse(&BTreeMap::new()).expect("every default passes its own check: a test walks them")
+        Self::parse(&BTreeMap::new())
+            .expect("every default passes its own check: a test walks them")
     }
 }
 
@@ -294,15 +296,24 @@ impl TopicConfig {
         TOPIC_CONFIGS
             .iter()
             .find(|def| def.name == name)
-            .ok_or_else(|| ConfigError::UnknownOf { resource: "topic".into(), name: name.to_owned() })
+            .ok_or_else(|| ConfigError::UnknownOf {
+                resource: "topic".into(),
+                name: name.to_owned(),
+            })
     }
 
-    /// Normalizes the overrides of a topic for storage and responses (see [`ConfigDef::normalize`]).
+    /// Normalizes the overrides of a topic for storage and responses (see
+    /// [`ConfigDef::normalize`]).
     ///
     /// # Errors
     /// Returns an error for the first unknown name or invalid value.
-    pub fn normalize(overrides: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigError> {
-        overrides.iter().map(|(name, value)| Ok((name.clone(), Self::definition(name)?.normalize(value)?))).collect()
+    pub fn normalize(
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, ConfigError> {
+        overrides
+            .iter()
+            .map(|(name, value)| Ok((name.clone(), Self::definition(name)?.normalize(value)?)))
+            .collect()
     }
 
     /// Parses the overrides of a topic on top of the defaults.
@@ -312,8 +323,14 @@ impl TopicConfig {
     pub fn parse(overrides: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let values = Values(Self::normalize(overrides)?);
         Ok(Self {
-            compact: values.text("cleanup.policy")?.split(',').any(|policy| policy == "compact"),
-            delete: values.text("cleanup.policy")?.split(',').any(|policy| policy == "delete"),
+            compact: values
+                .text("cleanup.policy")?
+                .split(',')
+                .any(|policy| policy == "compact"),
+            delete: values
+                .text("cleanup.policy")?
+                .split(',')
+                .any(|policy| policy == "delete"),
             compression_gzip_level: values.parsed("compression.gzip.level")?,
             compression_lz4_level: values.parsed("compression.lz4.level")?,
             compression_type: values.text("compression.type")?.to_owned(),
@@ -357,7 +374,10 @@ impl Values {
     }
 
     fn parsed_if_set<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ConfigError> {
-        self.0.contains_key(name).then(|| self.parsed(name)).transpose()
+        self.0
+            .contains_key(name)
+            .then(|| self.parsed(name))
+            .transpose()
     }
 
     fn parsed<T: std::str::FromStr>(&self, name: &str) -> Result<T, ConfigError> {
@@ -385,7 +405,11 @@ mod tests {
 
     #[test]
     fn names_are_sorted() {
-        assert!(TOPIC_CONFIGS.windows(2).all(|pair| pair[0].name < pair[1].name));
+        assert!(
+            TOPIC_CONFIGS
+                .windows(2)
+                .all(|pair| pair[0].name < pair[1].name)
+        );
     }
 
     #[test]
@@ -393,7 +417,10 @@ mod tests {
         let overrides = BTreeMap::from([("retention".to_owned(), "1".to_owned())]);
         assert_eq!(
             TopicConfig::parse(&overrides),
-            Err(ConfigError::UnknownOf { resource: "topic".into(), name: "retention".into() })
+            Err(ConfigError::UnknownOf {
+                resource: "topic".into(),
+                name: "retention".into()
+            })
         );
     }
 
@@ -410,9 +437,17 @@ mod tests {
     #[test]
     fn levels_have_kafkas_ranges() {
         for (name, taken, refused) in [
-            ("compression.gzip.level", ["-1", "1", "9"], ["0", "10", "-2"]),
+            (
+                "compression.gzip.level",
+                ["-1", "1", "9"],
+                ["0", "10", "-2"],
+            ),
             ("compression.lz4.level", ["1", "9", "17"], ["0", "18", "-1"]),
-            ("compression.zstd.level", ["-131072", "0", "22"], ["-131073", "23", "x"]),
+            (
+                "compression.zstd.level",
+                ["-131072", "0", "22"],
+                ["-131073", "23", "x"],
+            ),
         ] {
             let check = |level: &str| TopicConfig::definition(name).unwrap().normalize(level);
             assert!(taken.iter().all(|level| check(level).is_ok()), "{name}");
@@ -427,10 +462,21 @@ mod tests {
             ("preallocate", " TRUE", "true"),
             ("min.cleanable.dirty.ratio", "1", "1.0"),
             ("compression.type", " lz4 ", "lz4"),
-            ("cleanup.policy", "delete , compact,delete", "delete,compact"),
+            (
+                "cleanup.policy",
+                "delete , compact,delete",
+                "delete,compact",
+            ),
             ("cleanup.policy", " ", ""),
         ] {
-            assert_eq!(TopicConfig::definition(name).unwrap().normalize(given).as_deref(), Ok(kept), "{name}");
+            assert_eq!(
+                TopicConfig::definition(name)
+                    .unwrap()
+                    .normalize(given)
+                    .as_deref(),
+                Ok(kept),
+                "{name}"
+            );
         }
     }
 

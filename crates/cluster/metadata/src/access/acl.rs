@@ -13,21 +13,33 @@ pub struct Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    pub const CLUSTER: Self = Self { kind: ResourceType::Cluster, name: CLUSTER_NAME };
+    pub const CLUSTER: Self = Self {
+        kind: ResourceType::Cluster,
+        name: CLUSTER_NAME,
+    };
 
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
-        Self { kind: ResourceType::Topic, name }
+        Self {
+            kind: ResourceType::Topic,
+            name,
+        }
     }
 
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
-        Self { kind: ResourceType::Group, name }
+        Self {
+            kind: ResourceType::Group,
+            name,
+        }
     }
 
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
-        Self { kind: ResourceType::TransactionalId, name }
+        Self {
+            kind: ResourceType::TransactionalId,
+            name,
+        }
     }
 }
 
@@ -62,20 +74,38 @@ impl Acl {
         }
     }
 
-    /// Returns whether the ACL applies to this operation of the caller. Only ACLs that allow have implied operations.
+    /// Returns whether the ACL applies to this operation of the caller. Only ACLs that allow have
+    /// implied operations.
     pub(super) fn applies(&self, caller: &Caller, operation: Operation) -> bool {
         let is_implied = self.permission == Permission::Allow && self.operation.implies(operation);
         (self.operation == operation || self.operation == Operation::All || is_implied)
-            && self.principal.strip_prefix("User:").is_some_and(|user| user == caller.user || user == WILDCARD)
+            && self
+                .principal
+                .strip_prefix("User:")
+                .is_some_and(|user| user == caller.user || user == WILDCARD)
             && (self.host == WILDCARD
-                || self.host.parse().is_ok_and(|host: IpAddr| host.to_canonical() == caller.host.to_canonical()))
+                || self
+                    .host
+                    .parse()
+                    .is_ok_and(|host: IpAddr| host.to_canonical() == caller.host.to_canonical()))
     }
 }
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { resource_type, pattern_type, name, principal, host, operation, permission } = self;
-        write!(f, "{permission} {principal} from {host} to {operation} {pattern_type} {resource_type}:{name}")
+        let Self {
+            resource_type,
+            pattern_type,
+            name,
+            principal,
+            host,
+            operation,
+            permission,
+        } = self;
+        write!(
+            f,
+            "{permission} {principal} from {host} to {operation} {pattern_type} {resource_type}:{name}"
+        )
     }
 }
 
@@ -89,20 +119,37 @@ pub struct AclFilter {
     pub host: Option<String>,
     pub operation: Option<Operation>,
     pub permission: Option<Permission>,
-    /// Kafka's pattern type MATCH: `name` also selects the wildcard and the prefixes that apply to it.
+    /// Kafka's pattern type MATCH: `name` also selects the wildcard and the prefixes that apply to
+    /// it.
     pub is_match: bool,
 }
 
 impl AclFilter {
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
-        self.resource_type.is_none_or(|kind| kind == acl.resource_type)
-            && self.pattern_type.is_none_or(|pattern| pattern == acl.pattern_type)
-            && self.name.as_ref().is_none_or(|name| if self.is_match { acl.covers(name) } else { *name == acl.name })
-            && self.principal.as_ref().is_none_or(|principal| *principal == acl.principal)
+        self.resource_type
+            .is_none_or(|kind| kind == acl.resource_type)
+            && self
+                .pattern_type
+                .is_none_or(|pattern| pattern == acl.pattern_type)
+            && self.name.as_ref().is_none_or(|name| {
+                if self.is_match {
+                    acl.covers(name)
+                } else {
+                    *name == acl.name
+                }
+            })
+            && self
+                .principal
+                .as_ref()
+                .is_none_or(|principal| *principal == acl.principal)
             && self.host.as_ref().is_none_or(|host| *host == acl.host)
-            && self.operation.is_none_or(|operation| operation == acl.operation)
-            && self.permission.is_none_or(|permission| permission == acl.permission)
+            && self
+                .operation
+                .is_none_or(|operation| operation == acl.operation)
+            && self
+                .permission
+                .is_none_or(|permission| permission == acl.permission)
     }
 }
 

@@ -35,7 +35,10 @@ pub struct Authorizer {
 impl Authorizer {
     #[must_use]
     pub fn new(policy: Policy, audit: Option<Arc<dyn AuditLog>>) -> Self {
-        Self { policy: Arc::new(policy), audit }
+        Self {
+            policy: Arc::new(policy),
+            audit,
+        }
     }
 
     /// Returns whether users are limited to their roles and ACLs.
@@ -60,7 +63,9 @@ impl Authorizer {
         }
         let reason = "No Authorizer is configured. Roles and ACLs need an administrator: start the node with a user \
                       in sasl.users.file, or with super.users=User:NAME";
-        Err(Error::InvalidRequest { reason: reason.to_owned() })
+        Err(Error::InvalidRequest {
+            reason: reason.to_owned(),
+        })
     }
 
     /// Returns the role that applies to a user.
@@ -71,7 +76,11 @@ impl Authorizer {
         }
         let is_first_admin = !self.policy.is_explicit() && self.policy.initial_users.contains(user);
         let default = || image.access().role(WILDCARD).filter(|_| user != ANONYMOUS);
-        image.access().role(user).or(is_first_admin.then_some(Role::Admin)).or_else(default)
+        image
+            .access()
+            .role(user)
+            .or(is_first_admin.then_some(Role::Admin))
+            .or_else(default)
     }
 
     /// Returns the permissions of a caller in this image. They do not follow later changes.
@@ -94,6 +103,8 @@ impl Authorizer {
 
 impl fmt::Debug for Authorizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authorizer").field("policy", &self.policy).finish_non_exhaustive()
+        f.debug_struct("Authorizer")
+            .field("policy", &self.policy)
+            .finish_non_exhaustive()
     }
 }

@@ -19,7 +19,8 @@ const NAME_BYTES_MAX: usize = 1_024;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CreateAcls(pub Vec<Acl>);
 
-/// Request to delete the ACLs that match any of the filters. The answer has the matches of each filter.
+/// Request to delete the ACLs that match any of the filters. The answer has the matches of each
+/// filter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeleteAcls(pub Vec<AclFilter>);
 
@@ -41,33 +42,67 @@ pub struct DeleteToken {
     pub name: String,
 }
 
-/// Request to delete the credentials, role and tokens of a user. The answer tells whether there were any.
+/// Request to delete the credentials, role and tokens of a user. The answer tells whether there
+/// were any.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeleteUser {
     pub user: String,
 }
 
-pub(crate) fn create_acls(image: &Image, request: &CreateAcls) -> Result<Decision<Vec<Result<(), Error>>>, Error> {
+pub(crate) fn create_acls(
+    image: &Image,
+    request: &CreateAcls,
+) -> Result<Decision<Vec<Result<(), Error>>>, Error> {
     check_count("ACLs in one request", request.0.len(), PER_REQUEST_MAX)?;
     let outcomes: Vec<_> = request.0.iter().map(check_acl).collect();
-    let valid = request.0.iter().zip(&outcomes).filter_map(|(acl, outcome)| outcome.is_ok().then_some(acl));
+    let valid = request
+        .0
+        .iter()
+        .zip(&outcomes)
+        .filter_map(|(acl, outcome)| outcome.is_ok().then_some(acl));
     let new: BTreeSet<&Acl> = valid.filter(|acl| !image.access().contains(acl)).collect();
-    check_count("ACLs", image.access().acls().count() + new.len(), STORED_MAX)?;
+    check_count(
+        "ACLs",
+        image.access().acls().count() + new.len(),
+        STORED_MAX,
+    )?;
     let first = enforce(image).filter(|_| !new.is_empty());
-    Ok(Decision::new(first.into_iter().chain(new.into_iter().cloned().map(Record::Acl)).collect(), outcomes))
+    Ok(Decision::new(
+        first
+            .into_iter()
+            .chain(new.into_iter().cloned().map(Record::Acl))
+            .collect(),
+        outcomes,
+    ))
 }
 
-pub(crate) fn delete_acls(image: &Image, request: &DeleteAcls) -> Result<Decision<Vec<Vec<Acl>>>, Error> {
+pub(crate) fn delete_acls(
+    image: &Image,
+    request: &DeleteAcls,
+) -> Result<Decision<Vec<Vec<Acl>>>, Error> {
     check_count("filters in one request", request.0.len(), PER_REQUEST_MAX)?;
-    let (mut answer, mut count) = (Vec::new(), 0);
+    let mut answer = Vec::new();
+    let mut count = 0;
     for filter in &request.0 {
-        let matches: Vec<Acl> = image.access().acls().filter(|acl| filter.matches(acl)).cloned().collect();
+        let matches: Vec<Acl> = image
+            .access()
+            .acls()
+            .filter(|acl| filter.matches(acl))
+            .cloned()
+            .collect();
         count += matches.len();
         check_count("matching ACLs in one request", count, PER_REQUEST_MAX)?;
         answer.push(matches);
     }
     let distinct: BTreeSet<&Acl> = answer.iter().flatten().collect();
-    Ok(Decision::new(distinct.into_iter().cloned().map(Record::RemoveAcl).collect(), answer))
+    Ok(Decision::new(
+        distinct
+            .into_iter()
+            .cloned()
+            .map(Record::RemoveAcl)
+            .collect(),
+        answer,
+    ))
 }
 
 pub(crate) fn set_role(image: &Image, request: &SetRole) -> Result<Decision<()>, Error> {
@@ -76,54 +111,114 @@ pub(crate) fn set_role(image: &Image, request: &SetRole) -> Result<Decision<()>,
     if before == request.role {
         return Ok(Decision::unchanged(()));
     }
-    check_count("roles", image.access().roles().count() + usize::from(before.is_none()), STORED_MAX)?;
-    let record = Record::Role { user: request.user.clone(), role: request.role };
-    Ok(Decision::new(enforce(image).into_iter().chain([record]).collect(), ()))
+    check_count(
+        "roles",
+        image.access().roles().count() + usize::from(before.is_none()),
+        STORED_MAX,
+    )?;
+    let record = Record::Role {
+        user: request.user.clone(),
+        role: request.role,
+    };
+    Ok(Decision::new(
+        enforce(image).into_iter().chain([record]).collect(),
+        (),
+    ))
 }
 
-pub(crate) fn create_token(image: &Image, CreateToken(new): &CreateToken) -> Result<Decision<()>, Error> {
+pub(crate) fn create_token(
+    image: &Image,
+    CreateToken(new): &CreateToken,
+) -> Result<Decision<()>, Error> {
     check_name("token name", &new.name)?;
     check_name("user name", &new.user)?;
-    let (mut gone, live): (Vec<&Token>, Vec<&Token>) =
-        image.access().tokens().partition(|token| token.is_expired(new.created_ms));
-    if live.iter().any(|token| token.name == new.name || token.sha256 == new.sha256) {
-        return Err(invalid(format!("token {:?} already exists: delete it, or choose another name", new.name)));
+    let (mut gone, live): (Vec<&Token>, Vec<&Token>) = image
+        .access()
+        .tokens()
+        .partition(|token| token.is_expired(new.created_ms));
+    if live
+        .iter()
+        .any(|token| token.name == new.name || token.sha256 == new.sha256)
+    {
+        return Err(invalid(format!(
+            "token {:?} already exists: delete it, or choose another name",
+            new.name
+        )));
     }
-    let alike = || live.iter().copied().filter(|token| token.user == new.user && token.is_session == new.is_session);
+    let alike = || {
+        live.iter()
+            .copied()
+            .filter(|token| token.user == new.user && token.is_session == new.is_session)
+    };
     if new.is_session && alike().count() >= TOKENS_PER_USER_MAX {
         gone.extend(alike().min_by_key(|token| token.created_ms));
     } else {
-        check_count("tokens of one user", alike().count() + 1, TOKENS_PER_USER_MAX)?;
+        check_count(
+            "tokens of one user",
+            alike().count() + 1,
+            TOKENS_PER_USER_MAX,
+        )?;
         check_count("tokens", live.len() + 1, STORED_MAX)?;
     }
-    Ok(Decision::new(gone.into_iter().map(removal).chain([Record::Token(new.clone())]).collect(), ()))
+    Ok(Decision::new(
+        gone.into_iter()
+            .map(removal)
+            .chain([Record::Token(new.clone())])
+            .collect(),
+        (),
+    ))
 }
 
 pub(crate) fn delete_token(image: &Image, request: &DeleteToken) -> Decision<bool> {
-    deletion(image.access().tokens().filter(|token| token.name == request.name).map(removal).collect())
+    deletion(
+        image
+            .access()
+            .tokens()
+            .filter(|token| token.name == request.name)
+            .map(removal)
+            .collect(),
+    )
 }
 
 pub(crate) fn delete_user(image: &Image, DeleteUser { user }: &DeleteUser) -> Decision<bool> {
-    let credentials =
-        mechanisms(image, user).map(|mechanism| Record::RemoveUserScramCredential { user: user.clone(), mechanism });
-    let role = image.access().role(user).map(|_| Record::Role { user: user.clone(), role: None });
-    let tokens = image.access().tokens().filter(|token| token.user == *user).map(removal);
+    let credentials = mechanisms(image, user).map(|mechanism| Record::RemoveUserScramCredential {
+        user: user.clone(),
+        mechanism,
+    });
+    let role = image.access().role(user).map(|_| Record::Role {
+        user: user.clone(),
+        role: None,
+    });
+    let tokens = image
+        .access()
+        .tokens()
+        .filter(|token| token.user == *user)
+        .map(removal);
     deletion(credentials.chain(role).chain(tokens).collect())
 }
 
-/// Removes the tokens that a credential change revokes: the user's sessions, and all its tokens when its last
-/// credential is deleted.
+/// Removes the tokens that a credential change revokes: the user's sessions, and all its tokens
+/// when its last credential is deleted.
 pub(crate) fn revocations(image: &Image, change: &Record) -> Vec<Record> {
     let (user, is_last) = match change {
         Record::UserScramCredential(record) => (&record.user, false),
-        Record::RemoveUserScramCredential { user, .. } => (user, mechanisms(image, user).count() == 1),
+        Record::RemoveUserScramCredential { user, .. } => {
+            (user, mechanisms(image, user).count() == 1)
+        }
         _ => return Vec::new(),
     };
-    image.access().tokens().filter(|token| token.user == *user && (token.is_session || is_last)).map(removal).collect()
+    image
+        .access()
+        .tokens()
+        .filter(|token| token.user == *user && (token.is_session || is_last))
+        .map(removal)
+        .collect()
 }
 
 fn mechanisms(image: &Image, user: &str) -> impl Iterator<Item = Scram> {
-    Scram::ALL.into_iter().filter(move |scram| image.scram_credential(user, *scram).is_some())
+    Scram::ALL
+        .into_iter()
+        .filter(move |scram| image.scram_credential(user, *scram).is_some())
 }
 
 fn enforce(image: &Image) -> Option<Record> {
@@ -131,26 +226,43 @@ fn enforce(image: &Image) -> Option<Record> {
 }
 
 fn removal(token: &Token) -> Record {
-    Record::RemoveToken { sha256: token.sha256.clone() }
+    Record::RemoveToken {
+        sha256: token.sha256.clone(),
+    }
 }
 
 fn deletion(records: Vec<Record>) -> Decision<bool> {
-    Decision { answer: !records.is_empty(), records }
+    Decision {
+        answer: !records.is_empty(),
+        records,
+    }
 }
 
-/// Unlike Kafka, this also refuses principals and hosts that no client can have: such an ACL would never be enforced.
+/// Unlike Kafka, this also refuses principals and hosts that no client can have: such an ACL would
+/// never be enforced.
 fn check_acl(acl: &Acl) -> Result<(), Error> {
-    let Acl { name, principal, host, .. } = acl;
+    let Acl {
+        name,
+        principal,
+        host,
+        ..
+    } = acl;
     check_name("resource name", name)?;
     check_name("principal", principal)?;
     if acl.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
-        return Err(invalid(format!("the only valid name for the cluster resource is {CLUSTER_NAME}, not {name:?}")));
+        return Err(invalid(format!(
+            "the only valid name for the cluster resource is {CLUSTER_NAME}, not {name:?}"
+        )));
     }
     if !principal.starts_with("User:") {
-        return Err(invalid(format!("invalid principal {principal:?}: expected User:NAME, or User:* for all users")));
+        return Err(invalid(format!(
+            "invalid principal {principal:?}: expected User:NAME, or User:* for all users"
+        )));
     }
     if host != WILDCARD && host.parse::<IpAddr>().is_err() {
-        return Err(invalid(format!("invalid host {host:?}: expected one IP address, or * for all")));
+        return Err(invalid(format!(
+            "invalid host {host:?}: expected one IP address, or * for all"
+        )));
     }
     Ok(())
 }
@@ -158,12 +270,20 @@ fn check_acl(acl: &Acl) -> Result<(), Error> {
 fn check_name(what: &str, name: &str) -> Result<(), Error> {
     match name.len() {
         1..=NAME_BYTES_MAX => Ok(()),
-        len => Err(invalid(format!("the {what} has {len} bytes: expected 1 to {NAME_BYTES_MAX}"))),
+        len => Err(invalid(format!(
+            "the {what} has {len} bytes: expected 1 to {NAME_BYTES_MAX}"
+        ))),
     }
 }
 
 fn check_count(what: &str, count: usize, max: usize) -> Result<(), Error> {
-    if count <= max { Ok(()) } else { Err(invalid(format!("too many {what}: {count}, expected at most {max}"))) }
+    if count <= max {
+        Ok(())
+    } else {
+        Err(invalid(format!(
+            "too many {what}: {count}, expected at most {max}"
+        )))
+    }
 }
 
 const fn invalid(reason: String) -> Error {

@@ -1,8 +1,8 @@
 //! Decides what one caller may do, by the rules of Kafka's StandardAuthorizer and by roles.
 
 use super::{
-    AUDIT_TOPIC, AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType, Permission, Resource,
-    ResourceType, Role, WILDCARD,
+    AUDIT_TOPIC, AccessState, Acl, AuditEvent, Authorizer, Operation, Outcome, PatternType,
+    Permission, Resource, ResourceType, Role, WILDCARD,
 };
 use std::fmt;
 use std::net::IpAddr;
@@ -29,7 +29,13 @@ pub struct Denied {
 
 impl Denied {
     fn advice(&self) -> &'static str {
-        match changes_audit_log(self.operation, Resource { kind: self.kind, name: &self.name }) {
+        match changes_audit_log(
+            self.operation,
+            Resource {
+                kind: self.kind,
+                name: &self.name,
+            },
+        ) {
             true => "only the node changes the audit log",
             false => "ask an administrator for a role or an ACL that allows it",
         }
@@ -54,7 +60,8 @@ impl Permissions {
         &self.caller
     }
 
-    /// Returns whether the operation is allowed. A refusal is not audited, so this suits the filtering of listings.
+    /// Returns whether the operation is allowed. A refusal is not audited, so this suits the
+    /// filtering of listings.
     #[must_use]
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         if changes_audit_log(operation, resource) {
@@ -63,9 +70,12 @@ impl Permissions {
         if self.is_unlimited {
             return true;
         }
-        // The node's own topics hold copies of records, which a wildcard or the default would reveal despite a denial.
-        let is_own = resource.kind == ResourceType::Topic && resource.name.starts_with("__millstream_");
-        let (mut has_acls, mut is_allowed) = (false, false);
+        // The node's own topics hold copies of records, which a wildcard or the default would
+        // reveal despite a denial.
+        let is_own =
+            resource.kind == ResourceType::Topic && resource.name.starts_with("__millstream_");
+        let mut has_acls = false;
+        let mut is_allowed = false;
         for acl in self.state.acls_of(resource) {
             has_acls = true;
             match acl.permission {
@@ -75,7 +85,10 @@ impl Permissions {
             }
         }
         let is_open = !has_acls && !is_own && self.authorizer.policy.allows_without_acl;
-        is_allowed || self.role.map_or(is_open, |role| role.allows(operation, resource))
+        is_allowed
+            || self
+                .role
+                .map_or(is_open, |role| role.allows(operation, resource))
     }
 
     /// Checks an operation and audits a refusal.
@@ -87,26 +100,41 @@ impl Permissions {
             return Ok(());
         }
         self.audit(Outcome::Denied, operation.name(), &resource.to_string());
-        Err(Denied { user: self.caller.user.clone(), operation, kind: resource.kind, name: resource.name.to_owned() })
+        Err(Denied {
+            user: self.caller.user.clone(),
+            operation,
+            kind: resource.kind,
+            name: resource.name.to_owned(),
+        })
     }
 
-    /// Returns whether the operation is allowed on at least one possible resource of a type (KIP-679).
+    /// Returns whether the operation is allowed on at least one possible resource of a type
+    /// (KIP-679).
     #[must_use]
     pub fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
         // No ACL has an empty name, so this covers roles, wildcards and the default.
         if self.allows(operation, Resource { kind, name: "" }) {
             return true;
         }
-        let applies = |acl: &Acl, permission| acl.permission == permission && acl.applies(&self.caller, operation);
-        let mut allowing = self.state.acls().filter(|acl| acl.resource_type == kind && applies(acl, Permission::Allow));
+        let applies = |acl: &Acl, permission| {
+            acl.permission == permission && acl.applies(&self.caller, operation)
+        };
+        let mut allowing = self
+            .state
+            .acls()
+            .filter(|acl| acl.resource_type == kind && applies(acl, Permission::Allow));
         allowing.any(|allow| {
-            // If a prefix is allowed, denying one literal name leaves the other names with that prefix allowed.
+            // If a prefix is allowed, denying one literal name leaves the other names with that
+            // prefix allowed.
             let is_as_wide = |deny: &Acl| {
                 allow.pattern_type == PatternType::Literal
                     || deny.pattern_type == PatternType::Prefixed
                     || deny.name == WILDCARD
             };
-            let mut others = self.state.acls_of(Resource { kind, name: &allow.name });
+            let mut others = self.state.acls_of(Resource {
+                kind,
+                name: &allow.name,
+            });
             !others.any(|acl| applies(acl, Permission::Deny) && is_as_wide(acl))
         })
     }
@@ -120,18 +148,29 @@ impl Permissions {
     /// Adds an event to the audit log. The texts must not contain secrets.
     pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
         if let Some(log) = self.authorizer.audit.as_ref().filter(|_| self.is_audited) {
-            log.record(AuditEvent { caller: &self.caller, outcome, action, resource });
+            log.record(AuditEvent {
+                caller: &self.caller,
+                outcome,
+                action,
+                resource,
+            });
         }
     }
 }
 
 impl fmt::Debug for Permissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Permissions").field("caller", &self.caller).field("role", &self.role).finish_non_exhaustive()
+        f.debug_struct("Permissions")
+            .field("caller", &self.caller)
+            .field("role", &self.role)
+            .finish_non_exhaustive()
     }
 }
 
 fn changes_audit_log(operation: Operation, resource: Resource<'_>) -> bool {
     resource == Resource::topic(AUDIT_TOPIC)
-        && !matches!(operation, Operation::Read | Operation::Describe | Operation::DescribeConfigs)
+        && !matches!(
+            operation,
+            Operation::Read | Operation::Describe | Operation::DescribeConfigs
+        )
 }

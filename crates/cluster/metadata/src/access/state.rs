@@ -23,7 +23,8 @@ pub struct Token {
 impl Token {
     #[must_use]
     pub fn is_expired(&self, now_ms: i64) -> bool {
-        self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+        self.expires_ms
+            .is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 }
 
@@ -33,7 +34,8 @@ type ByName = Map<Arc<str>, Map<Arc<Acl>, ()>>;
 /// ACLs, roles and tokens. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessState {
-    /// Set with the first ACL or role and never cleared, so that deleting the last one does not open the cluster.
+    /// Set with the first ACL or role and never cleared, so that deleting the last one does not
+    /// open the cluster.
     pub(crate) is_enforced: bool,
     acls: Map<(ResourceType, PatternType), ByName>,
     roles: Map<Arc<str>, Role>,
@@ -44,7 +46,11 @@ pub struct AccessState {
 impl AccessState {
     /// All ACLs in their sort order.
     pub fn acls(&self) -> impl Iterator<Item = &Acl> {
-        self.acls.values().flat_map(Map::values).flat_map(Map::keys).map(|acl| &**acl)
+        self.acls
+            .values()
+            .flat_map(Map::values)
+            .flat_map(Map::keys)
+            .map(|acl| &**acl)
     }
 
     /// Stored roles, sorted by user.
@@ -66,23 +72,34 @@ impl AccessState {
     /// Returns the token whose secret has this hash, unless it has expired.
     #[must_use]
     pub fn token(&self, sha256: &str, now_ms: i64) -> Option<&Token> {
-        self.tokens.get(sha256).map(|token| &**token).filter(|token| !token.is_expired(now_ms))
+        self.tokens
+            .get(sha256)
+            .map(|token| &**token)
+            .filter(|token| !token.is_expired(now_ms))
     }
 
     /// ACLs of all principals that apply to a resource. Costs one lookup per character of its name.
     pub(super) fn acls_of<'a>(&'a self, resource: Resource<'a>) -> impl Iterator<Item = &'a Acl> {
         let Resource { kind, name } = resource;
         let literal = self.acls.get(&(kind, PatternType::Literal)).into_iter();
-        let literal = literal.flat_map(move |by_name| [by_name.get(name), by_name.get(WILDCARD)]).flatten();
+        let literal = literal
+            .flat_map(move |by_name| [by_name.get(name), by_name.get(WILDCARD)])
+            .flatten();
         let prefixed = self.acls.get(&(kind, PatternType::Prefixed)).into_iter();
-        let prefixed =
-            prefixed.flat_map(move |by_name| (1..=name.len()).filter_map(move |len| by_name.get(name.get(..len)?)));
-        literal.chain(prefixed).flat_map(Map::keys).map(|acl| &**acl)
+        let prefixed = prefixed.flat_map(move |by_name| {
+            (1..=name.len()).filter_map(move |len| by_name.get(name.get(..len)?))
+        });
+        literal
+            .chain(prefixed)
+            .flat_map(Map::keys)
+            .map(|acl| &**acl)
     }
 
     pub(super) fn contains(&self, acl: &Acl) -> bool {
         let by_name = self.acls.get(&(acl.resource_type, acl.pattern_type));
-        by_name.and_then(|by_name| by_name.get(&*acl.name)).is_some_and(|acls| acls.contains_key(acl))
+        by_name
+            .and_then(|by_name| by_name.get(&*acl.name))
+            .is_some_and(|acls| acls.contains_key(acl))
     }
 
     /// Adds or removes an ACL. Empty maps are dropped, so that equal states compare equal.
@@ -110,7 +127,8 @@ impl AccessState {
     }
 
     pub(crate) fn add_token(&mut self, token: &Token) {
-        self.tokens.insert(token.sha256.as_str().into(), Arc::new(token.clone()));
+        self.tokens
+            .insert(token.sha256.as_str().into(), Arc::new(token.clone()));
     }
 
     pub(crate) fn remove_token(&mut self, sha256: &str) {
@@ -120,8 +138,12 @@ impl AccessState {
     /// Records that create this state from an empty one.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         let enforced = self.is_enforced.then_some(Record::EnforcePermissions {});
-        let roles = self.roles().map(|(user, role)| Record::Role { user: user.to_owned(), role: Some(role) });
-        let (acls, tokens) = (self.acls().cloned().map(Record::Acl), self.tokens().cloned().map(Record::Token));
+        let roles = self.roles().map(|(user, role)| Record::Role {
+            user: user.to_owned(),
+            role: Some(role),
+        });
+        let acls = self.acls().cloned().map(Record::Acl);
+        let tokens = self.tokens().cloned().map(Record::Token);
         enforced.into_iter().chain(acls).chain(roles).chain(tokens)
     }
 }

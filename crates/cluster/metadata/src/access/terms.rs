@@ -1,4 +1,5 @@
-//! The enumerations of permissions. Their names are stored, and their codes are those of Kafka's protocol.
+//! The enumerations of permissions. Their names are stored, and their codes are those of Kafka's
+//! protocol.
 
 use super::Resource;
 use crate::Error;
@@ -109,8 +110,10 @@ impl Operation {
     pub(super) const fn implies(self, other: Self) -> bool {
         matches!(
             (self, other),
-            (Self::Read | Self::Write | Self::Delete | Self::Alter, Self::Describe)
-                | (Self::AlterConfigs, Self::DescribeConfigs)
+            (
+                Self::Read | Self::Write | Self::Delete | Self::Alter,
+                Self::Describe
+            ) | (Self::AlterConfigs, Self::DescribeConfigs)
         )
     }
 }
@@ -124,12 +127,19 @@ impl Role {
             (_, ResourceType::Topic) if resource.name.starts_with("__") => false,
             (_, ResourceType::DelegationToken | ResourceType::User) => false,
             (Self::ReadOnly, _) => describes || operation == Operation::Read,
-            (Self::Write, ResourceType::Cluster) => describes || operation == Operation::IdempotentWrite,
-            (Self::Write, ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId) => true,
+            (Self::Write, ResourceType::Cluster) => {
+                describes || operation == Operation::IdempotentWrite
+            }
+            (
+                Self::Write,
+                ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId,
+            ) => true,
         }
     }
 }
 
 fn letters(text: &str) -> impl Iterator<Item = u8> {
-    text.bytes().filter(|byte| !b"-_".contains(byte)).map(|byte| byte.to_ascii_lowercase())
+    text.bytes()
+        .filter(|byte| !b"-_".contains(byte))
+        .map(|byte| byte.to_ascii_lowercase())
 }

@@ -1,11 +1,13 @@
 //! Replays records into an image. Records state facts, so no decisions are made here.
 
 use super::{
-    Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic, collision_key,
+    Broker, Deployment, DeploymentKey, Image, Partition, Schema, SchemaVersion, Subject, Topic,
+    collision_key,
 };
 use crate::record::{
-    BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord, GroupConfigRecord,
-    PartitionChange, PartitionRecord, Record, SchemaRecord, ScramCredentialRecord, TopicConfigRecord, TopicRecord,
+    BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
+    GroupConfigRecord, PartitionChange, PartitionRecord, Record, SchemaRecord,
+    ScramCredentialRecord, TopicConfigRecord, TopicRecord,
 };
 use crate::{Error, Pages};
 use millstream_sasl::Scram;
@@ -17,19 +19,32 @@ impl Image {
     /// Applies a record.
     ///
     /// # Errors
-    /// [`Error::Contradiction`] if the record refers to something that does not exist. No decision writes such a
-    /// record, so the log is damaged. The image is unchanged.
+    /// [`Error::Contradiction`] if the record refers to something that does not exist. No decision
+    /// writes such a record, so the log is damaged. The image is unchanged.
+    #[expect(clippy::too_many_lines, reason = "one arm per record")]
     pub fn replay(&mut self, record: &Record) -> Result<(), Error> {
         match record {
-            Record::Cluster { cluster_id, feature_level } => self.cluster = Some((*cluster_id, *feature_level)),
-            Record::Controller { epoch } => self.controller_epoch = self.controller_epoch.max(*epoch),
-            Record::Counters { broker_epoch, schema_id } => {
+            Record::Cluster {
+                cluster_id,
+                feature_level,
+            } => self.cluster = Some((*cluster_id, *feature_level)),
+            Record::Controller { epoch } => {
+                self.controller_epoch = self.controller_epoch.max(*epoch)
+            }
+            Record::Counters {
+                broker_epoch,
+                schema_id,
+            } => {
                 self.broker_epoch = self.broker_epoch.max(*broker_epoch);
                 self.schema_id = self.schema_id.max(*schema_id);
             }
             Record::RegisterBroker(record) => self.register_broker(record),
-            Record::FenceBroker { broker, epoch } => self.registered(*broker, *epoch)?.fenced = true,
-            Record::UnfenceBroker { broker, epoch } => self.registered(*broker, *epoch)?.fenced = false,
+            Record::FenceBroker { broker, epoch } => {
+                self.registered(*broker, *epoch)?.fenced = true
+            }
+            Record::UnfenceBroker { broker, epoch } => {
+                self.registered(*broker, *epoch)?.fenced = false
+            }
             Record::UnregisterBroker { broker, epoch } => {
                 self.registered(*broker, *epoch)?;
                 self.brokers.remove(broker);
@@ -38,16 +53,36 @@ impl Image {
             Record::Partition(record) => self.add_partition(record)?,
             Record::PartitionChange(change) => self.change_partition(change)?,
             Record::EligibleLeaders(record) => {
-                self.partition_mut(record.topic, record.partition)?.elr.clone_from(&record.replicas);
+                self.partition_mut(record.topic, record.partition)?
+                    .elr
+                    .clone_from(&record.replicas);
             }
-            Record::LogReports { topic, partition, reports } => {
-                self.partition_mut(*topic, *partition)?.log_reports.clone_from(reports);
+            Record::LogReports {
+                topic,
+                partition,
+                reports,
+            } => {
+                self.partition_mut(*topic, *partition)?
+                    .log_reports
+                    .clone_from(reports);
             }
-            Record::OfflineReplicas { topic, partition, replicas } => {
-                self.partition_mut(*topic, *partition)?.offline.clone_from(replicas);
+            Record::OfflineReplicas {
+                topic,
+                partition,
+                replicas,
+            } => {
+                self.partition_mut(*topic, *partition)?
+                    .offline
+                    .clone_from(replicas);
             }
-            Record::AddingReplicas { topic, partition, replicas } => {
-                self.partition_mut(*topic, *partition)?.adding.clone_from(replicas);
+            Record::AddingReplicas {
+                topic,
+                partition,
+                replicas,
+            } => {
+                self.partition_mut(*topic, *partition)?
+                    .adding
+                    .clone_from(replicas);
             }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
             Record::Home { broker } => self.home = *broker,
@@ -60,7 +95,9 @@ impl Image {
             Record::ClientQuota(record) => self.set_client_quota(record),
             Record::GroupConfig(record) => self.set_group_config(record),
             Record::UserScramCredential(record) => self.set_scram_credential(record),
-            Record::RemoveUserScramCredential { user, mechanism } => self.remove_scram_credential(user, *mechanism)?,
+            Record::RemoveUserScramCredential { user, mechanism } => {
+                self.remove_scram_credential(user, *mechanism)?
+            }
             Record::EnforcePermissions {} => self.access.is_enforced = true,
             Record::Acl(acl) => self.access.set_acl(acl, true),
             Record::RemoveAcl(acl) => self.access.set_acl(acl, false),
@@ -68,16 +105,20 @@ impl Image {
             Record::Token(token) => self.access.add_token(token),
             Record::RemoveToken { sha256 } => self.access.remove_token(sha256),
             Record::RemoveTopic { topic } => self.remove_topic(*topic)?,
-            Record::ProducerIdBlock { next, .. } => self.next_producer_id = self.next_producer_id.max(*next),
+            Record::ProducerIdBlock { next, .. } => {
+                self.next_producer_id = self.next_producer_id.max(*next)
+            }
             Record::Deployment(record) => self.put_deployment(record),
             Record::RemoveDeployment { kind, name } => self.remove_deployment(kind, name)?,
             Record::Schema(record) => self.add_schema(record)?,
             Record::SchemaCompatibility { subject, level } => {
                 self.set_compatibility(subject.as_deref(), level.as_deref())
             }
-            Record::SchemaDeleted { subject, version, permanent } => {
-                self.delete_schema(subject, *version, *permanent)?
-            }
+            Record::SchemaDeleted {
+                subject,
+                version,
+                permanent,
+            } => self.delete_schema(subject, *version, *permanent)?,
         }
         Ok(())
     }
@@ -86,45 +127,69 @@ impl Image {
     ///
     /// # Errors
     /// As [`Image::replay`], for the first invalid record.
-    pub fn replay_all<'a>(&mut self, records: impl IntoIterator<Item = &'a Record>) -> Result<(), Error> {
-        records.into_iter().try_for_each(|record| self.replay(record))
+    pub fn replay_all<'a>(
+        &mut self,
+        records: impl IntoIterator<Item = &'a Record>,
+    ) -> Result<(), Error> {
+        records
+            .into_iter()
+            .try_for_each(|record| self.replay(record))
     }
 
     fn register_broker(&mut self, record: &BrokerRecord) {
         self.broker_epoch = self.broker_epoch.max(record.epoch);
-        self.brokers.insert(record.broker, Arc::new(Broker::from(record.clone())));
+        self.brokers
+            .insert(record.broker, Arc::new(Broker::from(record.clone())));
     }
 
     fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch) -> Result<&mut Broker, Error> {
         match self.brokers.get_mut(&id) {
             Some(broker) if broker.epoch == epoch => Ok(Arc::make_mut(broker)),
-            _ => Err(contradiction(format!("broker {id} is not registered with epoch {epoch}"))),
+            _ => Err(contradiction(format!(
+                "broker {id} is not registered with epoch {epoch}"
+            ))),
         }
     }
 
     fn add_topic(&mut self, record: &TopicRecord) -> Result<(), Error> {
         if self.names.contains_key(record.name.as_str()) || self.topics.contains_key(&record.id) {
-            return Err(contradiction(format!("the topic {:?} ({}) exists already", record.name, record.id)));
+            return Err(contradiction(format!(
+                "the topic {:?} ({}) exists already",
+                record.name, record.id
+            )));
         }
         let config = Arc::new(self.topic_config(&BTreeMap::new())?);
         let name: Arc<str> = record.name.as_str().into();
         self.names.insert(name.clone(), record.id);
         self.collisions.insert(collision_key(&name), record.id);
-        let (id, partitions, overrides) = (record.id, Pages::default(), BTreeMap::new());
-        let topic = Topic { id, name, partitions, fixed_replication: false, overrides, config };
+        let id = record.id;
+        let partitions = Pages::default();
+        let overrides = BTreeMap::new();
+        let topic = Topic {
+            id,
+            name,
+            partitions,
+            fixed_replication: false,
+            overrides,
+            config,
+        };
         self.topics.insert(record.id, Arc::new(topic));
         Ok(())
     }
 
     fn topic_mut(&mut self, id: TopicId) -> Result<&mut Topic, Error> {
-        let topic = self.topics.get_mut(&id).ok_or_else(|| contradiction(format!("there is no topic {id}")))?;
+        let topic = self
+            .topics
+            .get_mut(&id)
+            .ok_or_else(|| contradiction(format!("there is no topic {id}")))?;
         Ok(Arc::make_mut(topic))
     }
 
     fn add_partition(&mut self, record: &PartitionRecord) -> Result<(), Error> {
         let topic = self.topic_mut(record.topic)?;
         if usize::try_from(record.partition.0) != Ok(topic.partitions.len()) {
-            let (name, count) = (&topic.name, topic.partitions.len());
+            let name = &topic.name;
+            let count = topic.partitions.len();
             return Err(contradiction(format!(
                 "{name} has {count} partitions; the next one can't be {}",
                 record.partition
@@ -144,7 +209,11 @@ impl Image {
         Ok(())
     }
 
-    fn partition_mut(&mut self, topic: TopicId, index: PartitionIndex) -> Result<&mut Partition, Error> {
+    fn partition_mut(
+        &mut self,
+        topic: TopicId,
+        index: PartitionIndex,
+    ) -> Result<&mut Partition, Error> {
         let topic = self.topic_mut(topic)?;
         let name = topic.name.clone();
         let place = usize::try_from(index.0).ok();
@@ -179,15 +248,20 @@ impl Image {
     }
 
     fn set_broker_config(&mut self, record: &BrokerConfigRecord) -> Result<(), Error> {
-        let mut options = self.broker_configs.get(&record.broker).map(|shared| (**shared).clone()).unwrap_or_default();
+        let mut options = self
+            .broker_configs
+            .get(&record.broker)
+            .map(|shared| (**shared).clone())
+            .unwrap_or_default();
         set(&mut options, &record.name, record.value.as_deref());
         if options.is_empty() {
             self.broker_configs.remove(&record.broker);
         } else {
             self.broker_configs.insert(record.broker, Arc::new(options));
         }
-        let is_topic_default =
-            millstream_types::TOPIC_CONFIGS.iter().any(|def| def.inherited().any(|(name, _)| name == record.name));
+        let is_topic_default = millstream_types::TOPIC_CONFIGS
+            .iter()
+            .any(|def| def.inherited().any(|(name, _)| name == record.name));
         let applies_to_this_node = record.broker.is_none() || record.broker == self.node;
         if !applies_to_this_node || !is_topic_default {
             return Ok(());
@@ -197,7 +271,11 @@ impl Image {
 
     fn set_client_metrics(&mut self, record: &ClientMetricsRecord) {
         let name: Arc<str> = record.name.as_str().into();
-        let mut options = self.client_metrics.get(&name).map(|shared| (**shared).clone()).unwrap_or_default();
+        let mut options = self
+            .client_metrics
+            .get(&name)
+            .map(|shared| (**shared).clone())
+            .unwrap_or_default();
         set(&mut options, &record.option, record.value.as_deref());
         if options.is_empty() {
             self.client_metrics.remove(&name);
@@ -207,7 +285,11 @@ impl Image {
     }
 
     fn set_client_quota(&mut self, record: &ClientQuotaRecord) {
-        let mut limits = self.client_quotas.get(&record.entity).map(|shared| (**shared).clone()).unwrap_or_default();
+        let mut limits = self
+            .client_quotas
+            .get(&record.entity)
+            .map(|shared| (**shared).clone())
+            .unwrap_or_default();
         match record.value {
             Some(value) => limits.insert(record.key.clone(), value),
             None => limits.remove(&record.key),
@@ -215,13 +297,18 @@ impl Image {
         if limits.is_empty() {
             self.client_quotas.remove(&record.entity);
         } else {
-            self.client_quotas.insert(record.entity.clone(), Arc::new(limits));
+            self.client_quotas
+                .insert(record.entity.clone(), Arc::new(limits));
         }
     }
 
     fn set_group_config(&mut self, record: &GroupConfigRecord) {
         let group: Arc<str> = record.group.as_str().into();
-        let mut options = self.group_configs.get(&group).map(|shared| (**shared).clone()).unwrap_or_default();
+        let mut options = self
+            .group_configs
+            .get(&group)
+            .map(|shared| (**shared).clone())
+            .unwrap_or_default();
         set(&mut options, &record.name, record.value.as_deref());
         if options.is_empty() {
             self.group_configs.remove(&group);
@@ -232,12 +319,18 @@ impl Image {
 
     fn set_scram_credential(&mut self, record: &ScramCredentialRecord) {
         let whose = (record.user.clone(), record.mechanism);
-        self.scram_credentials.insert(whose, Arc::new(record.credential.clone()));
+        self.scram_credentials
+            .insert(whose, Arc::new(record.credential.clone()));
     }
 
     fn remove_scram_credential(&mut self, user: &str, mechanism: Scram) -> Result<(), Error> {
         let removed = self.scram_credentials.remove(&(user.to_owned(), mechanism));
-        let unknown = || contradiction(format!("the user {user:?} has no credential of {}", mechanism.name()));
+        let unknown = || {
+            contradiction(format!(
+                "the user {user:?} has no credential of {}",
+                mechanism.name()
+            ))
+        };
         removed.map(|_| ()).ok_or_else(unknown)
     }
 
@@ -253,21 +346,38 @@ impl Image {
     }
 
     fn remove_topic(&mut self, id: TopicId) -> Result<(), Error> {
-        let topic = self.topics.remove(&id).ok_or_else(|| contradiction(format!("there is no topic {id}")))?;
+        let topic = self
+            .topics
+            .remove(&id)
+            .ok_or_else(|| contradiction(format!("there is no topic {id}")))?;
         self.names.remove(&*topic.name);
         self.collisions.remove(&*collision_key(&topic.name));
         Ok(())
     }
 
     fn put_deployment(&mut self, record: &DeploymentRecord) {
-        let key = DeploymentKey { kind: record.kind.clone(), name: record.name.clone() };
-        self.deployments
-            .insert(key, Arc::new(Deployment { generation: record.generation, value: record.value.clone() }));
+        let key = DeploymentKey {
+            kind: record.kind.clone(),
+            name: record.name.clone(),
+        };
+        self.deployments.insert(
+            key,
+            Arc::new(Deployment {
+                generation: record.generation,
+                value: record.value.clone(),
+            }),
+        );
     }
 
     fn remove_deployment(&mut self, kind: &str, name: &str) -> Result<(), Error> {
-        let key = DeploymentKey { kind: kind.to_owned(), name: name.to_owned() };
-        self.deployments.remove(&key).map(|_| ()).ok_or_else(|| contradiction(format!("there is no {kind} {name:?}")))
+        let key = DeploymentKey {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+        };
+        self.deployments
+            .remove(&key)
+            .map(|_| ())
+            .ok_or_else(|| contradiction(format!("there is no {kind} {name:?}")))
     }
 
     fn add_schema(&mut self, record: &SchemaRecord) -> Result<(), Error> {
@@ -278,15 +388,31 @@ impl Image {
         };
         let schema = match self.schemas.get(&record.id) {
             Some(stored) if **stored == content => stored.clone(),
-            Some(_) => return Err(contradiction(format!("schema {} already has another content", record.id))),
+            Some(_) => {
+                return Err(contradiction(format!(
+                    "schema {} already has another content",
+                    record.id
+                )));
+            }
             None => Arc::new(content),
         };
         self.schemas.insert(record.id, schema.clone());
         self.schema_ids.insert(schema, record.id);
         self.schema_id = self.schema_id.max(record.id);
-        let mut subject = self.subjects.get(record.subject.as_str()).cloned().unwrap_or_default();
-        Arc::make_mut(&mut subject).versions.insert(record.version, SchemaVersion { id: record.id, deleted: false });
-        self.subjects.insert(record.subject.as_str().into(), subject);
+        let mut subject = self
+            .subjects
+            .get(record.subject.as_str())
+            .cloned()
+            .unwrap_or_default();
+        Arc::make_mut(&mut subject).versions.insert(
+            record.version,
+            SchemaVersion {
+                id: record.id,
+                deleted: false,
+            },
+        );
+        self.subjects
+            .insert(record.subject.as_str().into(), subject);
         Ok(())
     }
 
@@ -294,7 +420,8 @@ impl Image {
         match (subject, level) {
             (None, level) => self.compatibility = level.map(str::to_owned),
             (Some(subject), Some(level)) => {
-                self.subject_compatibility.insert(subject.into(), level.to_owned());
+                self.subject_compatibility
+                    .insert(subject.into(), level.to_owned());
             }
             (Some(subject), None) => {
                 self.subject_compatibility.remove(subject);
@@ -315,7 +442,11 @@ impl Image {
         if subject.versions.is_empty() {
             self.subjects.remove(name);
         }
-        let used = self.subjects.values().flat_map(|subject| subject.versions.values()).any(|version| version.id == id);
+        let used = self
+            .subjects
+            .values()
+            .flat_map(|subject| subject.versions.values())
+            .any(|version| version.id == id);
         if !used && let Some(schema) = self.schemas.remove(&id) {
             self.schema_ids.remove(&schema);
         }

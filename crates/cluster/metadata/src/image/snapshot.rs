@@ -2,19 +2,33 @@
 
 use super::{Broker, Image, Topic};
 use crate::record::{
-    BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord, EligibleLeaders,
-    GroupConfigRecord, PartitionRecord, Record, SchemaRecord, ScramCredentialRecord, TopicConfigRecord, TopicRecord,
+    BrokerConfigRecord, BrokerRecord, ClientMetricsRecord, ClientQuotaRecord, DeploymentRecord,
+    EligibleLeaders, GroupConfigRecord, PartitionRecord, Record, SchemaRecord,
+    ScramCredentialRecord, TopicConfigRecord, TopicRecord,
 };
 use millstream_types::BrokerId;
 
 impl Image {
     /// Records that create this image from an empty one.
     pub fn records(&self) -> impl Iterator<Item = Record> {
-        let cluster = self.cluster.map(|(cluster_id, feature_level)| Record::Cluster { cluster_id, feature_level });
+        let cluster = self
+            .cluster
+            .map(|(cluster_id, feature_level)| Record::Cluster {
+                cluster_id,
+                feature_level,
+            });
         let head = [
-            Record::Controller { epoch: self.controller_epoch },
-            Record::Counters { broker_epoch: self.broker_epoch, schema_id: self.schema_id },
-            Record::ProducerIdBlock { broker: BrokerId::NONE, next: self.next_producer_id },
+            Record::Controller {
+                epoch: self.controller_epoch,
+            },
+            Record::Counters {
+                broker_epoch: self.broker_epoch,
+                schema_id: self.schema_id,
+            },
+            Record::ProducerIdBlock {
+                broker: BrokerId::NONE,
+                next: self.next_producer_id,
+            },
         ];
         cluster
             .into_iter()
@@ -32,12 +46,18 @@ impl Image {
 
     fn node_records(&self) -> impl Iterator<Item = Record> {
         let home = (self.home != BrokerId::NONE).then_some(Record::Home { broker: self.home });
-        let nodes = self.nodes.iter().map(|(node, directory)| Record::Node { node: *node, directory: *directory });
+        let nodes = self.nodes.iter().map(|(node, directory)| Record::Node {
+            node: *node,
+            directory: *directory,
+        });
         home.into_iter().chain(nodes)
     }
 
     fn broker_records(&self) -> impl Iterator<Item = Record> {
-        let brokers = self.brokers.values().map(|broker| Record::RegisterBroker(broker_record(broker)));
+        let brokers = self
+            .brokers
+            .values()
+            .map(|broker| Record::RegisterBroker(broker_record(broker)));
         let configs = self.broker_configs.iter().flat_map(|(broker, options)| {
             options.iter().map(|(name, value)| {
                 Record::BrokerConfig(BrokerConfigRecord {
@@ -49,7 +69,9 @@ impl Image {
         });
         let of_groups = self.group_configs.iter().flat_map(|(group, options)| {
             options.iter().map(|(name, value)| {
-                let (group, name, value) = (group.to_string(), name.clone(), Some(value.clone()));
+                let group = group.to_string();
+                let name = name.clone();
+                let value = Some(value.clone());
                 Record::GroupConfig(GroupConfigRecord { group, name, value })
             })
         });
@@ -59,8 +81,14 @@ impl Image {
     fn client_metrics_records(&self) -> impl Iterator<Item = Record> {
         self.client_metrics.iter().flat_map(|(name, options)| {
             options.iter().map(|(option, value)| {
-                let (name, option, value) = (name.to_string(), option.clone(), Some(value.clone()));
-                Record::ClientMetrics(ClientMetricsRecord { name, option, value })
+                let name = name.to_string();
+                let option = option.clone();
+                let value = Some(value.clone());
+                Record::ClientMetrics(ClientMetricsRecord {
+                    name,
+                    option,
+                    value,
+                })
             })
         })
     }
@@ -68,29 +96,49 @@ impl Image {
     fn quota_records(&self) -> impl Iterator<Item = Record> {
         self.client_quotas.iter().flat_map(|(entity, limits)| {
             limits.iter().map(|(key, value)| {
-                let record = ClientQuotaRecord { entity: entity.clone(), key: key.clone(), value: Some(*value) };
+                let record = ClientQuotaRecord {
+                    entity: entity.clone(),
+                    key: key.clone(),
+                    value: Some(*value),
+                };
                 Record::ClientQuota(record)
             })
         })
     }
 
     fn scram_records(&self) -> impl Iterator<Item = Record> {
-        self.scram_credentials.iter().map(|((user, mechanism), credential)| {
-            let (user, mechanism, credential) = (user.clone(), *mechanism, (**credential).clone());
-            Record::UserScramCredential(ScramCredentialRecord { user, mechanism, credential })
-        })
+        self.scram_credentials
+            .iter()
+            .map(|((user, mechanism), credential)| {
+                let user = user.clone();
+                let mechanism = *mechanism;
+                let credential = (**credential).clone();
+                Record::UserScramCredential(ScramCredentialRecord {
+                    user,
+                    mechanism,
+                    credential,
+                })
+            })
     }
 
     fn topic_records(&self) -> impl Iterator<Item = Record> {
         self.topics.values().flat_map(|topic| {
-            let head = Record::Topic(TopicRecord { id: topic.id, name: topic.name.to_string() });
-            let fixed = topic.fixed_replication.then_some(Record::FixedReplication { topic: topic.id });
+            let head = Record::Topic(TopicRecord {
+                id: topic.id,
+                name: topic.name.to_string(),
+            });
+            let fixed = topic
+                .fixed_replication
+                .then_some(Record::FixedReplication { topic: topic.id });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
                 .chain(crate::log_reports::records(topic))
                 .chain(crate::offline_replicas::records(topic));
-            std::iter::once(head).chain(fixed).chain(partitions).chain(config_records(topic))
+            std::iter::once(head)
+                .chain(fixed)
+                .chain(partitions)
+                .chain(config_records(topic))
         })
     }
 
@@ -127,9 +175,16 @@ impl Image {
             })
         });
         let all = self.compatibility.iter().map(|level| (None, level));
-        let own = self.subject_compatibility.iter().map(|(subject, level)| (Some(subject.to_string()), level));
-        let levels =
-            all.chain(own).map(|(subject, level)| Record::SchemaCompatibility { subject, level: Some(level.clone()) });
+        let own = self
+            .subject_compatibility
+            .iter()
+            .map(|(subject, level)| (Some(subject.to_string()), level));
+        let levels = all
+            .chain(own)
+            .map(|(subject, level)| Record::SchemaCompatibility {
+                subject,
+                level: Some(level.clone()),
+            });
         versions.chain(levels)
     }
 }
@@ -161,14 +216,22 @@ fn partition_records(topic: &Topic) -> impl Iterator<Item = Record> {
 }
 
 fn eligible_records(topic: &Topic) -> impl Iterator<Item = Record> {
-    let some = topic.partitions().filter(|(_, partition)| !partition.elr.is_empty());
+    let some = topic
+        .partitions()
+        .filter(|(_, partition)| !partition.elr.is_empty());
     some.map(|(index, partition)| {
-        Record::EligibleLeaders(EligibleLeaders { topic: topic.id, partition: index, replicas: partition.elr.clone() })
+        Record::EligibleLeaders(EligibleLeaders {
+            topic: topic.id,
+            partition: index,
+            replicas: partition.elr.clone(),
+        })
     })
 }
 
 fn adding_records(topic: &Topic) -> impl Iterator<Item = Record> {
-    let growing = topic.partitions().filter(|(_, state)| !state.adding.is_empty());
+    let growing = topic
+        .partitions()
+        .filter(|(_, state)| !state.adding.is_empty());
     growing.map(|(partition, state)| Record::AddingReplicas {
         topic: topic.id,
         partition,
@@ -178,6 +241,10 @@ fn adding_records(topic: &Topic) -> impl Iterator<Item = Record> {
 
 fn config_records(topic: &Topic) -> impl Iterator<Item = Record> {
     topic.overrides.iter().map(|(name, value)| {
-        Record::TopicConfig(TopicConfigRecord { topic: topic.id, name: name.clone(), value: Some(value.clone()) })
+        Record::TopicConfig(TopicConfigRecord {
+            topic: topic.id,
+            name: name.clone(),
+            value: Some(value.clone()),
+        })
     })
 }

@@ -1,10 +1,12 @@
-//! Roles, tokens and the start of enforcement. The differential test compares the rules of ACLs with Kafka's.
+//! Roles, tokens and the start of enforcement. The differential test compares the rules of ACLs
+//! with Kafka's.
 
 use super::commit;
 use crate::access::Operation::{Alter, Describe, Read, Write};
 use crate::access::{
-    ANONYMOUS, AUDIT_TOPIC, Acl, AclFilter, Authorizer, Caller, CreateAcls, CreateToken, DeleteAcls, DeleteUser,
-    PatternType, Permission, Permissions, Policy, Resource, ResourceType, Role, SetRole, Token,
+    ANONYMOUS, AUDIT_TOPIC, Acl, AclFilter, Authorizer, Caller, CreateAcls, CreateToken,
+    DeleteAcls, DeleteUser, PatternType, Permission, Permissions, Policy, Resource, ResourceType,
+    Role, SetRole, Token,
 };
 use crate::scram::{AlterCredentials, Deletion, Upsertion};
 use crate::{Command, Image, decode, encode};
@@ -16,23 +18,42 @@ fn run<C: Command>(image: &mut Image, command: C) -> C::Answer {
     let decision = command.decide(image);
     let answer = commit(image, decision);
     let mut restored = Image::default();
-    restored.replay_all(&decode(&encode(&image.records().collect::<Vec<_>>())).unwrap()).unwrap();
+    restored
+        .replay_all(&decode(&encode(&image.records().collect::<Vec<_>>())).unwrap())
+        .unwrap();
     assert_eq!(restored.access(), image.access());
     answer
 }
 
 fn of(policy: &Policy, image: &Image, user: &str) -> Permissions {
-    let caller = Caller { user: user.into(), host: "::ffff:10.0.0.1".parse().unwrap(), protocol: "kafka" };
+    let caller = Caller {
+        user: user.into(),
+        host: "::ffff:10.0.0.1".parse().unwrap(),
+        protocol: "kafka",
+    };
     Authorizer::new(policy.clone(), None).permissions(image, caller)
 }
 
 fn writing(permission: Permission, pattern_type: PatternType, name: &str) -> Acl {
-    let (name, principal, host) = (name.into(), "User:ann".into(), "10.0.0.1".into());
-    Acl { resource_type: ResourceType::Topic, pattern_type, name, principal, host, operation: Write, permission }
+    let name = name.into();
+    let principal = "User:ann".into();
+    let host = "10.0.0.1".into();
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type,
+        name,
+        principal,
+        host,
+        operation: Write,
+        permission,
+    }
 }
 
 fn role(user: &str, role: Role) -> SetRole {
-    SetRole { user: user.into(), role: Some(role) }
+    SetRole {
+        user: user.into(),
+        role: Some(role),
+    }
 }
 
 fn token(name: &str, created_ms: i64, is_session: bool) -> CreateToken {
@@ -49,27 +70,57 @@ fn token(name: &str, created_ms: i64, is_session: bool) -> CreateToken {
 
 #[test]
 fn the_first_role_enables_enforcement_permanently() {
-    let (image, policy) =
-        (&mut Image::default(), Policy { initial_users: ["root".into()].into(), ..Policy::default() });
+    let image = &mut Image::default();
+    let policy = Policy {
+        initial_users: ["root".into()].into(),
+        ..Policy::default()
+    };
     assert!(Authorizer::default().require_available(image).is_err());
     assert!(of(&policy, image, "ann").is_admin());
     run(image, role("ann", Role::ReadOnly));
     assert!(run(image, DeleteUser { user: "ann".into() }));
     assert!(of(&policy, image, "root").is_admin());
     assert!(!of(&Policy::default(), image, "ann").allows(Describe, T));
-    assert!(!of(&Policy { has_authorizer: true, ..policy }, image, "root").is_admin());
+    assert!(
+        !of(
+            &Policy {
+                has_authorizer: true,
+                ..policy
+            },
+            image,
+            "root"
+        )
+        .is_admin()
+    );
 }
 
 #[test]
 fn roles_allow_what_their_names_say() {
     let image = &mut Image::default();
     let audit = Resource::topic(AUDIT_TOPIC);
-    let asked = [(Read, T), (Write, T), (Alter, Resource::CLUSTER), (Read, audit), (Write, audit)];
+    let asked = [
+        (Read, T),
+        (Write, T),
+        (Alter, Resource::CLUSTER),
+        (Read, audit),
+        (Write, audit),
+    ];
     for (given, allowed) in [(Role::ReadOnly, 1), (Role::Write, 2), (Role::Admin, 4)] {
         run(image, role("*", given));
-        let ann = of(&Policy { allows_without_acl: true, ..Policy::default() }, image, "ann");
+        let ann = of(
+            &Policy {
+                allows_without_acl: true,
+                ..Policy::default()
+            },
+            image,
+            "ann",
+        );
         for (at, (operation, resource)) in asked.into_iter().enumerate() {
-            assert_eq!(ann.allows(operation, resource), at < allowed, "{given} {operation} {resource}");
+            assert_eq!(
+                ann.allows(operation, resource),
+                at < allowed,
+                "{given} {operation} {resource}"
+            );
         }
         assert!(!of(&Policy::default(), image, ANONYMOUS).allows(Read, T));
     }
@@ -79,15 +130,35 @@ fn roles_allow_what_their_names_say() {
 fn a_denial_limits_a_role_but_no_super_user() {
     let image = &mut Image::default();
     run(image, role("ann", Role::Admin));
-    run(image, CreateAcls(vec![writing(Permission::Deny, PatternType::Literal, "t")]));
+    run(
+        image,
+        CreateAcls(vec![writing(Permission::Deny, PatternType::Literal, "t")]),
+    );
     assert!(!of(&Policy::default(), image, "ann").allows(Write, T));
-    assert!(of(&Policy { super_users: ["ann".into()].into(), ..Policy::default() }, image, "ann").allows(Write, T));
+    assert!(
+        of(
+            &Policy {
+                super_users: ["ann".into()].into(),
+                ..Policy::default()
+            },
+            image,
+            "ann"
+        )
+        .allows(Write, T)
+    );
 }
 
 #[test]
 fn any_acl_of_a_resource_ends_the_open_default() {
-    let (image, policy) = (&mut Image::default(), Policy { allows_without_acl: true, ..Policy::default() });
-    run(image, CreateAcls(vec![writing(Permission::Allow, PatternType::Prefixed, "t")]));
+    let image = &mut Image::default();
+    let policy = Policy {
+        allows_without_acl: true,
+        ..Policy::default()
+    };
+    run(
+        image,
+        CreateAcls(vec![writing(Permission::Allow, PatternType::Prefixed, "t")]),
+    );
     let bob = of(&policy, image, "bob");
     assert!(!bob.allows(Read, Resource::topic("té")) && bob.allows(Read, Resource::topic("ét")));
 }
@@ -96,22 +167,45 @@ fn any_acl_of_a_resource_ends_the_open_default() {
 fn only_a_denial_of_the_whole_prefix_leaves_no_topic() {
     use PatternType::{Literal, Prefixed};
     let image = &mut Image::default();
-    for (pattern, name, is_left) in
-        [(Literal, "ab", true), (Prefixed, "abc", true), (Prefixed, "a", false), (Literal, "*", false)]
-    {
+    for (pattern, name, is_left) in [
+        (Literal, "ab", true),
+        (Prefixed, "abc", true),
+        (Prefixed, "a", false),
+        (Literal, "*", false),
+    ] {
         run(
             image,
-            CreateAcls(vec![writing(Permission::Allow, Prefixed, "ab"), writing(Permission::Deny, pattern, name)]),
+            CreateAcls(vec![
+                writing(Permission::Allow, Prefixed, "ab"),
+                writing(Permission::Deny, pattern, name),
+            ]),
         );
-        assert_eq!(of(&Policy::default(), image, "ann").allows_any(Write, ResourceType::Topic), is_left, "{name}");
-        assert_eq!(run(image, DeleteAcls(vec![AclFilter::default()]))[0].len(), 2);
+        assert_eq!(
+            of(&Policy::default(), image, "ann").allows_any(Write, ResourceType::Topic),
+            is_left,
+            "{name}"
+        );
+        assert_eq!(
+            run(image, DeleteAcls(vec![AclFilter::default()]))[0].len(),
+            2
+        );
     }
 }
 
 #[test]
 fn acls_that_no_client_can_match_are_refused() {
-    let (image, acl) = (&mut Image::default(), writing(Permission::Deny, PatternType::Literal, "t"));
-    let acls = vec![Acl { host: "10.0.0.0/8".into(), ..acl.clone() }, Acl { principal: "user:ann".into(), ..acl }];
+    let image = &mut Image::default();
+    let acl = writing(Permission::Deny, PatternType::Literal, "t");
+    let acls = vec![
+        Acl {
+            host: "10.0.0.0/8".into(),
+            ..acl.clone()
+        },
+        Acl {
+            principal: "user:ann".into(),
+            ..acl
+        },
+    ];
     assert!(run(image, CreateAcls(acls)).iter().all(Result::is_err));
     assert!(!Authorizer::default().is_enforced(image));
 }
@@ -131,10 +225,38 @@ fn a_new_password_ends_sessions_and_a_deleted_one_all_tokens() {
     let image = &mut Image::default();
     run(image, token("session", 0, true));
     run(image, token("machine", 0, false));
-    let new = Upsertion { user: "ann".into(), mechanism: 1, iterations: 4096, salt: vec![1], salted_password: vec![2] };
-    run(image, AlterCredentials { deletions: Vec::new(), upsertions: vec![new] });
-    assert_eq!(image.access().tokens().map(|token| &*token.name).collect::<Vec<_>>(), ["machine"]);
-    let deletions = vec![Deletion { user: "ann".into(), mechanism: 1 }];
-    run(image, AlterCredentials { deletions, upsertions: Vec::new() });
+    let new = Upsertion {
+        user: "ann".into(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: vec![1],
+        salted_password: vec![2],
+    };
+    run(
+        image,
+        AlterCredentials {
+            deletions: Vec::new(),
+            upsertions: vec![new],
+        },
+    );
+    assert_eq!(
+        image
+            .access()
+            .tokens()
+            .map(|token| &*token.name)
+            .collect::<Vec<_>>(),
+        ["machine"]
+    );
+    let deletions = vec![Deletion {
+        user: "ann".into(),
+        mechanism: 1,
+    }];
+    run(
+        image,
+        AlterCredentials {
+            deletions,
+            upsertions: Vec::new(),
+        },
+    );
     assert_eq!(image.access().tokens().count(), 0);
 }

@@ -1,4 +1,5 @@
-//! Commands as data: a forwarded command must give the same decision as the original, and its answer must survive serialization.
+//! Commands as data: a forwarded command must give the same decision as the original, and its
+//! answer must survive serialization.
 
 use super::{create, one_broker};
 use crate::quotas::{AlterQuotas, REQUEST_PERCENTAGE};
@@ -41,11 +42,30 @@ fn forwarded_commands_decide_like_local_ones() {
     let image = &mut one_broker();
     let created = run(image, create("t", 1)).unwrap();
     assert_eq!(run(image, Ensure(create("t", 2))).unwrap(), created);
-    assert_eq!(run(image, create("t", 3)), Err(Error::TopicExists { name: "t".into() }));
+    assert_eq!(
+        run(image, create("t", 3)),
+        Err(Error::TopicExists { name: "t".into() })
+    );
     let topic = TopicRef::Name("t".into());
-    assert_eq!(run(image, Delete { topic: topic.clone() }).unwrap().id, created.id);
-    assert_eq!(run(image, Delete { topic }), Err(Error::UnknownTopic { name: "t".into() }));
-    let deletion = Deletion { user: "u".into(), mechanism: 1 };
+    assert_eq!(
+        run(
+            image,
+            Delete {
+                topic: topic.clone()
+            }
+        )
+        .unwrap()
+        .id,
+        created.id
+    );
+    assert_eq!(
+        run(image, Delete { topic }),
+        Err(Error::UnknownTopic { name: "t".into() })
+    );
+    let deletion = Deletion {
+        user: "u".into(),
+        mechanism: 1,
+    };
     let upsertion = Upsertion {
         user: "v".into(),
         mechanism: 1,
@@ -53,8 +73,21 @@ fn forwarded_commands_decide_like_local_ones() {
         salt: vec![1, 2, 255],
         salted_password: vec![3; 32],
     };
-    let outcomes = run(image, AlterCredentials { deletions: vec![deletion], upsertions: vec![upsertion] }).unwrap();
-    assert!(matches!(&*outcomes, [(_, Err(Error::UnknownCredential { .. })), (_, Ok(()))]), "{outcomes:?}");
+    let outcomes = run(
+        image,
+        AlterCredentials {
+            deletions: vec![deletion],
+            upsertions: vec![upsertion],
+        },
+    )
+    .unwrap();
+    assert!(
+        matches!(
+            &*outcomes,
+            [(_, Err(Error::UnknownCredential { .. })), (_, Ok(()))]
+        ),
+        "{outcomes:?}"
+    );
 }
 
 #[test]
@@ -66,16 +99,32 @@ fn values_that_json_lacks_are_forwarded_unchanged() {
         validate_only: false,
     };
     run(image, quota(Some(5.0))).unwrap();
-    assert!(matches!(run(image, quota(Some(f64::NAN))), Err(Error::InvalidRequest { .. })));
-    assert!(matches!(run(image, quota(Some(f64::INFINITY))), Err(Error::InvalidRequest { .. })));
+    assert!(matches!(
+        run(image, quota(Some(f64::NAN))),
+        Err(Error::InvalidRequest { .. })
+    ));
+    assert!(matches!(
+        run(image, quota(Some(f64::INFINITY))),
+        Err(Error::InvalidRequest { .. })
+    ));
     assert_eq!(image.client_quotas().len(), 1, "the limit is still set");
     let schema = |text: &str, checked_against| schemas::Register {
         subject: "s".into(),
-        schema: Schema { schema_type: SchemaType::Json, text: text.into(), references: Vec::new() },
+        schema: Schema {
+            schema_type: SchemaType::Json,
+            text: text.into(),
+            references: Vec::new(),
+        },
         checked_against,
     };
-    assert_eq!(run(image, schema("1", Some(None))).unwrap(), Registered { id: 1, version: 1 });
-    assert!(matches!(run(image, schema("2", Some(None))), Err(Error::SubjectChanged { .. })));
+    assert_eq!(
+        run(image, schema("1", Some(None))).unwrap(),
+        Registered { id: 1, version: 1 }
+    );
+    assert!(matches!(
+        run(image, schema("2", Some(None))),
+        Err(Error::SubjectChanged { .. })
+    ));
     assert_eq!(run(image, schema("2", None)).unwrap().version, 2);
 }
 
@@ -83,15 +132,33 @@ fn values_that_json_lacks_are_forwarded_unchanged() {
 fn a_recovered_topic_starts_above_the_epochs_of_its_copy() {
     let image = &mut one_broker();
     let leader_epochs = vec![(PartitionIndex(1), LeaderEpoch(7))];
-    let created = run(image, Recover { create: create("t", 1), leader_epochs }).unwrap();
-    let epochs = image.topic(created.id).unwrap().partitions.iter().map(|partition| partition.leader_epoch.0);
+    let created = run(
+        image,
+        Recover {
+            create: create("t", 1),
+            leader_epochs,
+        },
+    )
+    .unwrap();
+    let epochs = image
+        .topic(created.id)
+        .unwrap()
+        .partitions
+        .iter()
+        .map(|partition| partition.leader_epoch.0);
     assert_eq!(epochs.collect::<Vec<_>>(), [0, 7, 0]);
 }
 
 #[test]
 fn an_answer_fits_only_its_own_command() {
-    assert_eq!(crate::partitions::Grow::from_answer(Answer::DeleteSchemaVersion(1)), None);
+    assert_eq!(
+        crate::partitions::Grow::from_answer(Answer::DeleteSchemaVersion(1)),
+        None
+    );
     let request: Request = Ensure(create("secret", 1)).into_request();
     assert_eq!(format!("{request:?}"), "Request(\"EnsureTopic\")");
-    assert!(matches!(request.decide(&one_broker()).unwrap().records[0], Record::Topic(_)));
+    assert!(matches!(
+        request.decide(&one_broker()).unwrap().records[0],
+        Record::Topic(_)
+    ));
 }

@@ -20,11 +20,18 @@ fn only_a_deploy_raises_the_generation() {
         let stored = put(&image, deployment(generation, value));
         commit(&mut image, stored);
         let now = image.deployment("function", "f").unwrap();
-        assert_eq!((now.generation, &now.value), (generation, &serde_json::json!({ "value": value })));
+        assert_eq!(
+            (now.generation, &now.value),
+            (generation, &serde_json::json!({ "value": value }))
+        );
     }
     for generation in [0, 1, 2, 5, u32::MAX] {
-        let conflict =
-            Error::DeploymentConflict { kind: "function".into(), name: "f".into(), stored: 3, given: generation };
+        let conflict = Error::DeploymentConflict {
+            kind: "function".into(),
+            name: "f".into(),
+            stored: 3,
+            given: generation,
+        };
         assert_eq!(put(&image, deployment(generation, 9)), Err(conflict));
     }
     assert!(put(&image, deployment(3, 5)).unwrap().records.is_empty());
@@ -34,18 +41,36 @@ fn only_a_deploy_raises_the_generation() {
 fn a_first_deploy_is_generation_one() {
     let image = Image::default();
     for generation in [0, 2] {
-        assert!(matches!(put(&image, deployment(generation, 1)), Err(Error::DeploymentConflict { stored: 0, .. })));
+        assert!(matches!(
+            put(&image, deployment(generation, 1)),
+            Err(Error::DeploymentConflict { stored: 0, .. })
+        ));
     }
-    let nameless = DeploymentRecord { name: String::new(), ..deployment(1, 1) };
-    assert!(matches!(put(&image, nameless), Err(Error::InvalidRequest { .. })));
-    let huge = DeploymentRecord { value: "x".repeat(VALUE_LEN_MAX).into(), ..deployment(1, 1) };
-    assert!(matches!(put(&image, huge), Err(Error::InvalidRequest { .. })));
+    let nameless = DeploymentRecord {
+        name: String::new(),
+        ..deployment(1, 1)
+    };
+    assert!(matches!(
+        put(&image, nameless),
+        Err(Error::InvalidRequest { .. })
+    ));
+    let huge = DeploymentRecord {
+        value: "x".repeat(VALUE_LEN_MAX).into(),
+        ..deployment(1, 1)
+    };
+    assert!(matches!(
+        put(&image, huge),
+        Err(Error::InvalidRequest { .. })
+    ));
 }
 
 #[test]
 fn a_deleted_deployment_starts_over() {
     let mut image = Image::default();
-    assert!(matches!(delete(&image, "function", "f"), Err(Error::UnknownDeployment { .. })));
+    assert!(matches!(
+        delete(&image, "function", "f"),
+        Err(Error::UnknownDeployment { .. })
+    ));
     let stored = put(&image, deployment(1, 1));
     commit(&mut image, stored);
     assert!(delete(&image, "connector", "f").is_err(), "kinds are apart");

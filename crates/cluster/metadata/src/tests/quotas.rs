@@ -1,7 +1,9 @@
 //! Quotas are set by Kafka's rules, and the most specific one applies.
 
 use super::{commit, one_broker};
-use crate::quotas::{self, CONSUMER_BYTE_RATE, Limit, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, alter};
+use crate::quotas::{
+    self, CONSUMER_BYTE_RATE, Limit, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, alter,
+};
 use crate::record::ClientQuotaRecord;
 use crate::{Error, Image, Record, decode, encode};
 use std::collections::BTreeMap;
@@ -9,7 +11,10 @@ use std::collections::BTreeMap;
 type Parts<'a> = &'a [(&'a str, Option<&'a str>)];
 
 fn parts(parts: Parts<'_>) -> BTreeMap<String, Option<String>> {
-    parts.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned))).collect()
+    parts
+        .iter()
+        .map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)))
+        .collect()
 }
 
 fn set(image: &mut Image, whose: Parts<'_>, key: &str, value: Option<f64>) {
@@ -18,7 +23,12 @@ fn set(image: &mut Image, whose: Parts<'_>, key: &str, value: Option<f64>) {
 }
 
 fn reason(whose: Parts<'_>, key: &str, value: f64) -> String {
-    let refused = alter(&Image::default(), &parts(whose), &[(key.to_owned(), Some(value))], false);
+    let refused = alter(
+        &Image::default(),
+        &parts(whose),
+        &[(key.to_owned(), Some(value))],
+        false,
+    );
     match refused {
         Err(Error::InvalidRequest { reason }) => reason,
         other => panic!("{whose:?} {key} {value}: {other:?}"),
@@ -30,12 +40,42 @@ fn invalid_quotas_are_refused_with_a_reason() {
     let user: Parts<'_> = &[("user", Some("u"))];
     let table: [(Parts<'_>, &str, f64, &str); 12] = [
         (&[], PRODUCER_BYTE_RATE, 1.0, "is empty"),
-        (&[("group", Some("g"))], PRODUCER_BYTE_RATE, 1.0, "entity type"),
-        (&[("user", Some(""))], PRODUCER_BYTE_RATE, 1.0, "user of a quota is empty"),
-        (&[("ip", Some("nowhere"))], "connection_creation_rate", 1.0, "not a valid IP address"),
-        (&[("ip", Some("1.2.3.4")), ("user", None)], "connection_creation_rate", 1.0, "can't be combined"),
-        (&[("ip", None)], PRODUCER_BYTE_RATE, 1.0, "invalid configuration key"),
-        (user, "connection_creation_rate", 1.0, "invalid configuration key"),
+        (
+            &[("group", Some("g"))],
+            PRODUCER_BYTE_RATE,
+            1.0,
+            "entity type",
+        ),
+        (
+            &[("user", Some(""))],
+            PRODUCER_BYTE_RATE,
+            1.0,
+            "user of a quota is empty",
+        ),
+        (
+            &[("ip", Some("nowhere"))],
+            "connection_creation_rate",
+            1.0,
+            "not a valid IP address",
+        ),
+        (
+            &[("ip", Some("1.2.3.4")), ("user", None)],
+            "connection_creation_rate",
+            1.0,
+            "can't be combined",
+        ),
+        (
+            &[("ip", None)],
+            PRODUCER_BYTE_RATE,
+            1.0,
+            "invalid configuration key",
+        ),
+        (
+            user,
+            "connection_creation_rate",
+            1.0,
+            "invalid configuration key",
+        ),
         (user, PRODUCER_BYTE_RATE, 0.0, "greater than 0"),
         (user, PRODUCER_BYTE_RATE, -1.0, "greater than 0"),
         (user, PRODUCER_BYTE_RATE, f64::NAN, "greater than 0"),
@@ -50,8 +90,17 @@ fn invalid_quotas_are_refused_with_a_reason() {
 
 #[test]
 fn a_quota_named_twice_is_refused() {
-    let changes = [(REQUEST_PERCENTAGE.to_owned(), Some(1.0)), (REQUEST_PERCENTAGE.to_owned(), Some(2.0))];
-    let refused = alter(&Image::default(), &parts(&[("user", None)]), &changes, false).unwrap_err();
+    let changes = [
+        (REQUEST_PERCENTAGE.to_owned(), Some(1.0)),
+        (REQUEST_PERCENTAGE.to_owned(), Some(2.0)),
+    ];
+    let refused = alter(
+        &Image::default(),
+        &parts(&[("user", None)]),
+        &changes,
+        false,
+    )
+    .unwrap_err();
     assert!(refused.to_string().contains("appears twice"), "{refused}");
 }
 
@@ -74,8 +123,21 @@ fn the_most_specific_quota_applies() {
         let value = f64::from(value);
         set(&mut image, whose, PRODUCER_BYTE_RATE, Some(value));
         // A different quota of a more specific entity does not affect this one.
-        set(&mut image, &[("user", Some("u")), ("client-id", Some("c"))], CONSUMER_BYTE_RATE, Some(value));
-        assert_eq!(find(&image), Some(Limit { value, per_user, per_client }), "{whose:?}");
+        set(
+            &mut image,
+            &[("user", Some("u")), ("client-id", Some("c"))],
+            CONSUMER_BYTE_RATE,
+            Some(value),
+        );
+        assert_eq!(
+            find(&image),
+            Some(Limit {
+                value,
+                per_user,
+                per_client
+            }),
+            "{whose:?}"
+        );
     }
 }
 
@@ -85,13 +147,31 @@ fn an_entity_is_removed_with_its_last_quota() {
     let whose: Parts<'_> = &[("user", Some("u"))];
     set(&mut image, whose, PRODUCER_BYTE_RATE, Some(5.0));
     set(&mut image, whose, REQUEST_PERCENTAGE, Some(0.5));
-    let again = alter(&image, &parts(whose), &[(PRODUCER_BYTE_RATE.to_owned(), Some(5.0))], false).unwrap();
+    let again = alter(
+        &image,
+        &parts(whose),
+        &[(PRODUCER_BYTE_RATE.to_owned(), Some(5.0))],
+        false,
+    )
+    .unwrap();
     assert_eq!(again.records, [], "an unchanged quota is not written again");
-    let only_checked = alter(&image, &parts(whose), &[(PRODUCER_BYTE_RATE.to_owned(), None)], true).unwrap();
+    let only_checked = alter(
+        &image,
+        &parts(whose),
+        &[(PRODUCER_BYTE_RATE.to_owned(), None)],
+        true,
+    )
+    .unwrap();
     assert_eq!(only_checked.records, []);
     let mut restored = Image::default();
-    restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
-    assert_eq!(restored.client_quotas(), image.client_quotas(), "a snapshot keeps them");
+    restored
+        .replay_all(&image.records().collect::<Vec<_>>())
+        .unwrap();
+    assert_eq!(
+        restored.client_quotas(),
+        image.client_quotas(),
+        "a snapshot keeps them"
+    );
     set(&mut image, whose, PRODUCER_BYTE_RATE, None);
     set(&mut image, whose, REQUEST_PERCENTAGE, None);
     set(&mut image, whose, "unheard_of", None);
@@ -102,14 +182,22 @@ fn an_entity_is_removed_with_its_last_quota() {
 fn the_stored_text_is_golden() {
     let mut image = one_broker();
     let whose: Parts<'_> = &[("user", None), ("client-id", Some("c"))];
-    let decision = alter(&image, &parts(whose), &[(REQUEST_PERCENTAGE.to_owned(), Some(12.5))], false).unwrap();
-    let text =
-        r#"[{"client-quota.1":{"entity":{"client-id":"c","user":null},"key":"request_percentage","value":12.5}}]"#;
+    let decision = alter(
+        &image,
+        &parts(whose),
+        &[(REQUEST_PERCENTAGE.to_owned(), Some(12.5))],
+        false,
+    )
+    .unwrap();
+    let text = r#"[{"client-quota.1":{"entity":{"client-id":"c","user":null},"key":"request_percentage","value":12.5}}]"#;
     assert_eq!(String::from_utf8(encode(&decision.records)).unwrap(), text);
     assert_eq!(decode(text.as_bytes()), Ok(decision.records.clone()));
     image.replay_all(&decision.records).unwrap();
     let [Record::ClientQuota(ClientQuotaRecord { entity, .. })] = &decision.records[..] else {
         panic!("{decision:?}");
     };
-    assert_eq!(image.client_quota(entity).unwrap()[REQUEST_PERCENTAGE], 12.5);
+    assert_eq!(
+        image.client_quota(entity).unwrap()[REQUEST_PERCENTAGE],
+        12.5
+    );
 }

@@ -13,7 +13,10 @@ fn stored_texts_are_golden() {
     let id = TopicId(Uuid::from_u128(1));
     let table = [
         (
-            Record::Topic(TopicRecord { id, name: "t".into() }),
+            Record::Topic(TopicRecord {
+                id,
+                name: "t".into(),
+            }),
             r#"[{"topic.1":{"id":"00000000-0000-0000-0000-000000000001","name":"t"}}]"#,
         ),
         (
@@ -29,11 +32,17 @@ fn stored_texts_are_golden() {
             r#"[{"partition.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"leader":1,"leader_epoch":2,"partition_epoch":3,"replicas":[1],"isr":[1]}}]"#,
         ),
         (
-            Record::FenceBroker { broker: BrokerId(1), epoch: BrokerEpoch(7) },
+            Record::FenceBroker {
+                broker: BrokerId(1),
+                epoch: BrokerEpoch(7),
+            },
             r#"[{"fence-broker.1":{"broker":1,"epoch":7}}]"#,
         ),
         (
-            Record::ProducerIdBlock { broker: BrokerId(1), next: ProducerId(1000) },
+            Record::ProducerIdBlock {
+                broker: BrokerId(1),
+                next: ProducerId(1000),
+            },
             r#"[{"producer-id-block.1":{"broker":1,"next":1000}}]"#,
         ),
         (
@@ -53,7 +62,10 @@ fn stored_texts_are_golden() {
 
 fn check_golden<const N: usize>(table: [(Record, &str); N]) {
     for (record, text) in table {
-        assert_eq!(String::from_utf8(encode(std::slice::from_ref(&record))).unwrap(), text);
+        assert_eq!(
+            String::from_utf8(encode(std::slice::from_ref(&record))).unwrap(),
+            text
+        );
         assert_eq!(decode(text.as_bytes()), Ok(vec![record]));
     }
 }
@@ -62,9 +74,17 @@ fn check_golden<const N: usize>(table: [(Record, &str); N]) {
 fn stored_texts_of_clusters_are_golden() {
     let id = TopicId(Uuid::from_u128(1));
     check_golden([
-        (Record::Home { broker: BrokerId(2) }, r#"[{"home.1":{"broker":2}}]"#),
         (
-            Record::Node { node: BrokerId(2), directory: DirectoryId(Uuid::from_u128(3)) },
+            Record::Home {
+                broker: BrokerId(2),
+            },
+            r#"[{"home.1":{"broker":2}}]"#,
+        ),
+        (
+            Record::Node {
+                node: BrokerId(2),
+                directory: DirectoryId(Uuid::from_u128(3)),
+            },
             r#"[{"node.1":{"node":2,"directory":"00000000-0000-0000-0000-000000000003"}}]"#,
         ),
         (
@@ -83,11 +103,19 @@ fn stored_texts_of_clusters_are_golden() {
             r#"[{"log-reports.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"reports":[{"broker":3,"last_epoch":1,"log_end":7,"high_watermark":6,"has_lost_records":true}]}}]"#,
         ),
         (
-            Record::OfflineReplicas { topic: id, partition: PartitionIndex(0), replicas: vec![BrokerId(2)] },
+            Record::OfflineReplicas {
+                topic: id,
+                partition: PartitionIndex(0),
+                replicas: vec![BrokerId(2)],
+            },
             r#"[{"offline-replicas.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"replicas":[2]}}]"#,
         ),
         (
-            Record::AddingReplicas { topic: id, partition: PartitionIndex(0), replicas: vec![BrokerId(2)] },
+            Record::AddingReplicas {
+                topic: id,
+                partition: PartitionIndex(0),
+                replicas: vec![BrokerId(2)],
+            },
             r#"[{"adding-replicas.1":{"topic":"00000000-0000-0000-0000-000000000001","partition":0,"replicas":[2]}}]"#,
         ),
         (
@@ -110,11 +138,20 @@ fn records_of_a_newer_version_are_refused() {
     let known = r#"{"fence-broker.1":{"broker":1,"epoch":7}}"#;
     for (unknown, tag) in [
         (r#"{"topic.2":{"id":"x","shards":9}}"#, "topic.2"),
-        (r#"{"fence-broker.1":{"broker":1,"epoch":7,"why":"quiet"}}"#, "fence-broker.1"),
-        (r#"{"remove-topic.1":{"topic":"00000000-0000-0000-0000-000000000001","by":1}}"#, "remove-topic.1"),
+        (
+            r#"{"fence-broker.1":{"broker":1,"epoch":7,"why":"quiet"}}"#,
+            "fence-broker.1",
+        ),
+        (
+            r#"{"remove-topic.1":{"topic":"00000000-0000-0000-0000-000000000001","by":1}}"#,
+            "remove-topic.1",
+        ),
     ] {
         let error = decode(format!("[{known},{unknown}]").as_bytes()).unwrap_err();
-        assert!(matches!(&error, Error::NewerRecord { tag: named, .. } if named == tag), "{error}");
+        assert!(
+            matches!(&error, Error::NewerRecord { tag: named, .. } if named == tag),
+            "{error}"
+        );
         assert!(error.to_string().contains("start that version"));
     }
     for garbage in [&b"[{"[..], b"", b"7", &[0xff, 0xfe]] {
@@ -142,15 +179,34 @@ fn a_contradictory_record_is_refused() {
     };
     let before = image.clone();
     for record in [
-        Record::Topic(TopicRecord { id: elsewhere, name: "t".into() }),
-        Record::Topic(TopicRecord { id, name: "u".into() }),
+        Record::Topic(TopicRecord {
+            id: elsewhere,
+            name: "t".into(),
+        }),
+        Record::Topic(TopicRecord {
+            id,
+            name: "u".into(),
+        }),
         partition(id, 7),
         partition(elsewhere, 0),
         Record::RemoveTopic { topic: elsewhere },
-        Record::FenceBroker { broker: BrokerId(1), epoch: BrokerEpoch(99) },
-        Record::UnregisterBroker { broker: BrokerId(9), epoch: BrokerEpoch(1) },
-        Record::RemoveDeployment { kind: "function".into(), name: "none".into() },
-        Record::SchemaDeleted { subject: "none".into(), version: 1, permanent: true },
+        Record::FenceBroker {
+            broker: BrokerId(1),
+            epoch: BrokerEpoch(99),
+        },
+        Record::UnregisterBroker {
+            broker: BrokerId(9),
+            epoch: BrokerEpoch(1),
+        },
+        Record::RemoveDeployment {
+            kind: "function".into(),
+            name: "none".into(),
+        },
+        Record::SchemaDeleted {
+            subject: "none".into(),
+            version: 1,
+            permanent: true,
+        },
     ] {
         let error = image.replay(&record).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{record:?}: {error}");
@@ -161,5 +217,12 @@ fn a_contradictory_record_is_refused() {
 #[test]
 fn an_empty_image_is_empty() {
     let image = Image::default();
-    assert_eq!((image.topic_count(), image.brokers().count(), image.cluster_id()), (0, 0, None));
+    assert_eq!(
+        (
+            image.topic_count(),
+            image.brokers().count(),
+            image.cluster_id()
+        ),
+        (0, 0, None)
+    );
 }

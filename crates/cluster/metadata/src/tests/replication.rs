@@ -12,11 +12,13 @@ use crate::join::join;
 use crate::leaders::{Elect, elect};
 use crate::topics::{Create, Layout, TopicRef};
 use crate::{
-    AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, GrowReplicas, Image, IsrChange, IsrRefused, Join, Listener,
-    LogReport, Partition, Record, ReplicaHealth, ReportLogs, ReportOffline, encode, topics,
+    AUTOMATIC, AlterIsr, AwaitedBrokers, Command, Error, GrowReplicas, Image, IsrChange,
+    IsrRefused, Join, Listener, LogReport, Partition, Record, ReplicaHealth, ReportLogs,
+    ReportOffline, encode, topics,
 };
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
+    TopicPartition,
 };
 use uuid::Uuid;
 
@@ -28,7 +30,11 @@ fn directory(id: i32) -> DirectoryId {
 }
 
 fn joining(id: i32) -> Join {
-    Join { directory: directory(id), cluster_address: format!("node{id}:9093"), node: None }
+    Join {
+        directory: directory(id),
+        cluster_address: format!("node{id}:9093"),
+        node: None,
+    }
 }
 
 /// Formed cluster in which broker 1 is home and the others have joined.
@@ -57,8 +63,18 @@ fn add_node(image: &mut Image, id: i32) {
 }
 
 fn topic(image: &mut Image, layout: Layout, options: &[(&str, &str)]) {
-    let configs = options.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
-    let created = topics::create(image, &Create { layout, configs, ..create("t", 1) });
+    let configs = options
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned())))
+        .collect();
+    let created = topics::create(
+        image,
+        &Create {
+            layout,
+            configs,
+            ..create("t", 1)
+        },
+    );
     commit(image, created);
 }
 
@@ -103,10 +119,21 @@ fn request(image: &Image, isr: &[i32]) -> AlterIsr {
         partition_epoch: now.partition_epoch,
         isr: isr
             .iter()
-            .map(|id| (BrokerId(*id), image.broker(BrokerId(*id)).map_or(BrokerEpoch(1), |one| one.epoch)))
+            .map(|id| {
+                (
+                    BrokerId(*id),
+                    image
+                        .broker(BrokerId(*id))
+                        .map_or(BrokerEpoch(1), |one| one.epoch),
+                )
+            })
             .collect(),
     };
-    AlterIsr { broker: now.leader, broker_epoch: epoch(image, now.leader.0), changes: vec![change] }
+    AlterIsr {
+        broker: now.leader,
+        broker_epoch: epoch(image, now.leader.0),
+        changes: vec![change],
+    }
 }
 
 fn alter_isr(image: &mut Image, request: &AlterIsr) -> Result<(), IsrRefused> {
@@ -120,54 +147,114 @@ fn a_data_folder_gets_the_same_node_id_again() {
     assert_eq!((image.home(), image.feature_level()), (HOME, 2));
     for known in [1, 2] {
         let again = join(&image, &joining(known)).unwrap();
-        assert_eq!((again.answer.node, again.records.len()), (BrokerId(known), 0));
+        assert_eq!(
+            (again.answer.node, again.records.len()),
+            (BrokerId(known), 0)
+        );
     }
     stop(&mut image, 2);
     let gone = unregister(&image, BrokerId(2));
     commit(&mut image, gone);
     let joined = join(&image, &joining(3));
-    assert_eq!(commit(&mut image, joined).node, BrokerId(3), "the id of a removed node is not given away");
-    assert!(matches!(join(&Image::default(), &joining(1)), Err(Error::InvalidRequest { .. })));
+    assert_eq!(
+        commit(&mut image, joined).node,
+        BrokerId(3),
+        "the id of a removed node is not given away"
+    );
+    assert!(matches!(
+        join(&Image::default(), &joining(1)),
+        Err(Error::InvalidRequest { .. })
+    ));
 }
 
 #[test]
 fn no_id_is_assigned_before_the_first_node_has_registered() {
-    assert!(matches!(join(&cluster(0), &joining(2)), Err(Error::InvalidRequest { .. })));
+    assert!(matches!(
+        join(&cluster(0), &joining(2)),
+        Err(Error::InvalidRequest { .. })
+    ));
 }
 
 #[test]
 fn a_requested_node_id_must_be_free() {
     let mut image = cluster(2);
-    let wanting = |folder, id| Join { node: Some(BrokerId(id)), ..joining(folder) };
+    let wanting = |folder, id| Join {
+        node: Some(BrokerId(id)),
+        ..joining(folder)
+    };
     let joined = join(&image, &wanting(3, 7));
     assert_eq!(commit(&mut image, joined).node, BrokerId(7));
     for used in [1, 2, 7] {
-        assert!(join(&image, &wanting(4, used)).unwrap_err().to_string().contains("is used by another node"));
+        assert!(
+            join(&image, &wanting(4, used))
+                .unwrap_err()
+                .to_string()
+                .contains("is used by another node")
+        );
     }
-    assert!(join(&image, &wanting(3, 8)).unwrap_err().to_string().contains("has joined as node 7"));
+    assert!(
+        join(&image, &wanting(3, 8))
+            .unwrap_err()
+            .to_string()
+            .contains("has joined as node 7")
+    );
 }
 
 #[test]
 fn a_running_nodes_address_is_refused() {
     let mut image = cluster(1);
-    let listener = Listener { name: crate::CLUSTER_LISTENER.into(), host: "a".into(), port: 9093 };
+    let listener = Listener {
+        name: crate::CLUSTER_LISTENER.into(),
+        host: "a".into(),
+        port: 9093,
+    };
     restart(&mut image, 1, |request| request.listeners.push(listener));
-    let taken = Join { cluster_address: "a:9093".into(), ..joining(2) };
+    let taken = Join {
+        cluster_address: "a:9093".into(),
+        ..joining(2)
+    };
     let refused = join(&image, &taken).unwrap_err().to_string();
-    assert!(refused.contains("node 1 runs with the cluster address a:9093"), "{refused}");
-    assert!(join(&image, &Join { directory: directory(1), ..taken }).is_ok(), "its own address");
+    assert!(
+        refused.contains("node 1 runs with the cluster address a:9093"),
+        "{refused}"
+    );
+    assert!(
+        join(
+            &image,
+            &Join {
+                directory: directory(1),
+                ..taken
+            }
+        )
+        .is_ok(),
+        "its own address"
+    );
 }
 
 #[test]
 fn a_single_node_writes_only_records_that_older_versions_know() {
     let mut image = cluster(1);
-    topic(&mut image, Layout::Counts { partitions: 2, replication_factor: 1, draw: 1 }, &[]);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 2,
+            replication_factor: 1,
+            draw: 1,
+        },
+        &[],
+    );
     restart(&mut image, 1, |request| request.lost_writes = true);
     let grown = GrowReplicas.decide(&image);
     assert_eq!(commit(&mut image, grown), 0);
     assert_eq!(leadership(&image), (1, vec![1], vec![]));
     let text = String::from_utf8(encode(&image.records().collect::<Vec<_>>())).unwrap();
-    for tag in ["home.1", "node.1", "fixed-replication.1", "eligible-leaders.1", "\"feature_level\":2"] {
+    for tag in [
+        "home.1",
+        "node.1",
+        "fixed-replication.1",
+        "eligible-leaders.1",
+        "\"feature_level\":2",
+    ] {
         assert!(!text.contains(tag), "{tag} in {text}");
     }
 }
@@ -175,36 +262,81 @@ fn a_single_node_writes_only_records_that_older_versions_know() {
 #[test]
 fn the_home_broker_leads_and_a_failure_moves_the_home() {
     let mut image = cluster(3);
-    topic(&mut image, Layout::Counts { partitions: 9, replication_factor: AUTOMATIC, draw: 4 }, &[]);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 9,
+            replication_factor: AUTOMATIC,
+            draw: 4,
+        },
+        &[],
+    );
     let leaders = |image: &Image| {
-        let mut leaders: Vec<i32> =
-            image.topics().flat_map(|topic| &topic.partitions).map(|one| one.leader.0).collect();
+        let mut leaders: Vec<i32> = image
+            .topics()
+            .flat_map(|topic| &topic.partitions)
+            .map(|one| one.leader.0)
+            .collect();
         leaders.dedup();
         leaders
     };
-    assert_eq!((leaders(&image), state(&image).replicas.len()), (vec![1], 3));
+    assert_eq!(
+        (leaders(&image), state(&image).replicas.len()),
+        (vec![1], 3)
+    );
     stop(&mut image, 1);
     assert_eq!((image.home(), leaders(&image)), (BrokerId(2), vec![2]));
     restart(&mut image, 1, |_| {});
-    assert_eq!((image.home(), leaders(&image)), (BrokerId(2), vec![2]), "the old home follows");
+    assert_eq!(
+        (image.home(), leaders(&image)),
+        (BrokerId(2), vec![2]),
+        "the old home follows"
+    );
 }
 
 #[test]
 fn the_next_home_of_five_brokers_leads_every_partition() {
     let mut image = cluster(5);
-    topic(&mut image, Layout::Counts { partitions: 9, replication_factor: 3, draw: 4 }, &[]);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 9,
+            replication_factor: 3,
+            draw: 4,
+        },
+        &[],
+    );
     for id in [1, 2] {
         stop(&mut image, id);
-        assert!(image.topics().flat_map(|topic| &topic.partitions).all(|one| one.leader == image.home()));
+        assert!(
+            image
+                .topics()
+                .flat_map(|topic| &topic.partitions)
+                .all(|one| one.leader == image.home())
+        );
     }
 }
 
 #[test]
 fn a_home_broker_gets_the_replicas_that_it_lacks() {
     let mut image = cluster(4);
-    topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 4 }, MINIMUM_OF_ONE);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 1,
+            replication_factor: AUTOMATIC,
+            draw: 4,
+        },
+        MINIMUM_OF_ONE,
+    );
     // With these partitions, broker 4 stays the better home.
-    let other = topics::create(&image, &Create { layout: assigned(&[&[4, 1], &[4, 2]]), ..create("other", 2) });
+    let other = topics::create(
+        &image,
+        &Create {
+            layout: assigned(&[&[4, 1], &[4, 2]]),
+            ..create("other", 2)
+        },
+    );
     commit(&mut image, other);
     for id in [1, 2, 3] {
         stop(&mut image, id);
@@ -223,19 +355,33 @@ fn a_home_broker_gets_the_replicas_that_it_lacks() {
 fn a_home_broker_that_gets_in_sync_takes_over() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[2, 3, 1]]), MINIMUM_OF_ONE);
-    assert_eq!(leadership(&image).0, 2, "an assignment decides the first leader");
+    assert_eq!(
+        leadership(&image).0,
+        2,
+        "an assignment decides the first leader"
+    );
     stop(&mut image, 3);
-    assert_eq!(leadership(&image).0, 1, "the next change moves the leadership home");
+    assert_eq!(
+        leadership(&image).0,
+        1,
+        "the next change moves the leadership home"
+    );
     let without = request(&image, &[1]);
     alter_isr(&mut image, &without).unwrap();
     stop(&mut image, 1);
-    assert_eq!((image.home(), leadership(&image)), (BrokerId(2), (-1, vec![1], vec![])));
+    assert_eq!(
+        (image.home(), leadership(&image)),
+        (BrokerId(2), (-1, vec![1], vec![]))
+    );
     restart(&mut image, 1, |_| {});
     assert_eq!(leadership(&image).0, 1, "only broker 1 has all records");
     let both = request(&image, &[1, 2]);
     let before = state(&image).leader_epoch;
     alter_isr(&mut image, &both).unwrap();
-    assert_eq!((leadership(&image), state(&image).leader_epoch), ((2, vec![1, 2], vec![]), before.next()));
+    assert_eq!(
+        (leadership(&image), state(&image).leader_epoch),
+        ((2, vec![1, 2], vec![]), before.next())
+    );
 }
 
 #[test]
@@ -245,27 +391,60 @@ fn wrong_isr_changes_are_refused() {
     let shrunk = request(&image, &[1]);
     let stale = shrunk.clone();
     alter_isr(&mut image, &shrunk).unwrap();
-    assert_eq!(alter_isr(&mut image, &stale), Err(IsrRefused::StalePartitionEpoch { current: 1 }));
+    assert_eq!(
+        alter_isr(&mut image, &stale),
+        Err(IsrRefused::StalePartitionEpoch { current: 1 })
+    );
     let old_epoch = request(&image, &[1, 2]);
     restart(&mut image, 2, |_| {});
-    assert_eq!(alter_isr(&mut image, &old_epoch), Err(IsrRefused::Ineligible { broker: BrokerId(2) }), "KIP-903");
+    assert_eq!(
+        alter_isr(&mut image, &old_epoch),
+        Err(IsrRefused::Ineligible {
+            broker: BrokerId(2)
+        }),
+        "KIP-903"
+    );
     stop(&mut image, 3);
     let fenced = request(&image, &[1, 3]);
-    assert_eq!(alter_isr(&mut image, &fenced), Err(IsrRefused::Ineligible { broker: BrokerId(3) }), "KIP-841");
+    assert_eq!(
+        alter_isr(&mut image, &fenced),
+        Err(IsrRefused::Ineligible {
+            broker: BrokerId(3)
+        }),
+        "KIP-841"
+    );
     for isr in [&[1, 4][..], &[1, 2, 2], &[2], &[]] {
         let wrong = request(&image, isr);
-        assert!(matches!(alter_isr(&mut image, &wrong), Err(IsrRefused::Invalid { .. })), "{isr:?}");
+        assert!(
+            matches!(
+                alter_isr(&mut image, &wrong),
+                Err(IsrRefused::Invalid { .. })
+            ),
+            "{isr:?}"
+        );
     }
     let mut other = request(&image, &[1, 2]);
     (other.broker, other.broker_epoch) = (BrokerId(2), epoch(&image, 2));
-    assert!(matches!(alter_isr(&mut image, &other), Err(IsrRefused::NotLeader { leader: HOME, .. })));
+    assert!(matches!(
+        alter_isr(&mut image, &other),
+        Err(IsrRefused::NotLeader { leader: HOME, .. })
+    ));
     other.broker_epoch = BrokerEpoch(1);
-    assert!(matches!(other.decide(&image), Err(Error::StaleBrokerEpoch { .. })));
+    assert!(matches!(
+        other.decide(&image),
+        Err(Error::StaleBrokerEpoch { .. })
+    ));
     let mut twice = request(&image, &[1, 2]);
     twice.changes.push(twice.changes[0].clone());
     let decided = twice.decide(&image);
     let outcomes = commit(&mut image, decided);
-    assert!(matches!(&*outcomes, [(_, Ok(())), (_, Err(IsrRefused::Invalid { .. }))]), "{outcomes:?}");
+    assert!(
+        matches!(
+            &*outcomes,
+            [(_, Ok(())), (_, Err(IsrRefused::Invalid { .. }))]
+        ),
+        "{outcomes:?}"
+    );
     assert_eq!(leadership(&image), (1, vec![1, 2], vec![]));
 }
 
@@ -275,9 +454,17 @@ fn a_late_copy_of_a_refused_isr_change_is_refused() {
     topic(&mut image, assigned(&[&[1, 2]]), &[]);
     stop(&mut image, 2);
     let both = request(&image, &[1, 2]);
-    assert_eq!(alter_isr(&mut image, &both), Err(IsrRefused::Ineligible { broker: BrokerId(2) }));
+    assert_eq!(
+        alter_isr(&mut image, &both),
+        Err(IsrRefused::Ineligible {
+            broker: BrokerId(2)
+        })
+    );
     unfence(&mut image, 2);
-    assert!(matches!(alter_isr(&mut image, &both), Err(IsrRefused::StalePartitionEpoch { .. })));
+    assert!(matches!(
+        alter_isr(&mut image, &both),
+        Err(IsrRefused::StalePartitionEpoch { .. })
+    ));
 }
 
 #[test]
@@ -285,7 +472,11 @@ fn replicas_that_leave_below_the_minimum_stay_eligible() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     stop(&mut image, 3);
-    assert_eq!(leadership(&image), (1, vec![1, 2], vec![]), "the high watermark still moves, so broker 3 falls behind");
+    assert_eq!(
+        leadership(&image),
+        (1, vec![1, 2], vec![]),
+        "the high watermark still moves, so broker 3 falls behind"
+    );
     stop(&mut image, 2);
     assert_eq!(leadership(&image), (1, vec![1], vec![2]));
     stop(&mut image, 1);
@@ -295,7 +486,9 @@ fn replicas_that_leave_below_the_minimum_stay_eligible() {
     restart(&mut image, 2, |_| {});
     assert_eq!(leadership(&image), (2, vec![2], vec![1]));
     let mut restored = Image::default();
-    restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
+    restored
+        .replay_all(&image.records().collect::<Vec<_>>())
+        .unwrap();
     assert_eq!(restored, image, "a snapshot keeps eligible replicas");
     let both = request(&image, &[2, 3]);
     alter_isr(&mut image, &both).unwrap();
@@ -305,40 +498,77 @@ fn replicas_that_leave_below_the_minimum_stay_eligible() {
 #[test]
 fn a_lower_minimum_ends_the_eligibility() {
     let mut image = cluster(2);
-    topic(&mut image, assigned(&[&[1, 2]]), &[("min.insync.replicas", "2")]);
+    topic(
+        &mut image,
+        assigned(&[&[1, 2]]),
+        &[("min.insync.replicas", "2")],
+    );
     stop(&mut image, 2);
     assert_eq!(leadership(&image), (1, vec![1], vec![2]));
     set(&mut image, "min.insync.replicas", "1");
-    assert_eq!(leadership(&image), (1, vec![1], vec![]), "the high watermark moves again");
+    assert_eq!(
+        leadership(&image),
+        (1, vec![1], vec![]),
+        "the high watermark moves again"
+    );
 }
 
 fn set(image: &mut Image, option: &str, value: &str) {
-    let change = Alter { name: option.into(), operation: Operation::Set(value.into()) };
-    let altered = incremental_alter(image, &Resource::Topic(TopicRef::Name("t".into())), &[change], false);
+    let change = Alter {
+        name: option.into(),
+        operation: Operation::Set(value.into()),
+    };
+    let altered = incremental_alter(
+        image,
+        &Resource::Topic(TopicRef::Name("t".into())),
+        &[change],
+        false,
+    );
     commit(image, altered);
 }
 
 #[test]
 fn a_broker_that_lost_records_is_not_eligible_while_another_one_is() {
     let mut image = cluster(2);
-    topic(&mut image, assigned(&[&[1, 2]]), &[("min.insync.replicas", "2")]);
+    topic(
+        &mut image,
+        assigned(&[&[1, 2]]),
+        &[("min.insync.replicas", "2")],
+    );
     stop(&mut image, 2);
     restart(&mut image, 1, |request| request.lost_writes = true);
-    assert_eq!(leadership(&image), (-1, vec![2], vec![]), "broker 2 has everything and is awaited");
+    assert_eq!(
+        leadership(&image),
+        (-1, vec![2], vec![]),
+        "broker 2 has everything and is awaited"
+    );
     restart(&mut image, 2, |request| request.lost_writes = true);
-    assert_eq!(leadership(&image), (2, vec![2], vec![]), "nobody has more than the last one");
+    assert_eq!(
+        leadership(&image),
+        (2, vec![2], vec![]),
+        "nobody has more than the last one"
+    );
 }
 
 #[test]
 fn a_synced_topic_continues_when_two_of_three_return_from_a_power_failure() {
-    for (is_synced, expected) in [(true, (2, vec![2], vec![3])), (false, (-1, vec![3], vec![]))] {
+    for (is_synced, expected) in [
+        (true, (2, vec![2], vec![3])),
+        (false, (-1, vec![3], vec![])),
+    ] {
         let mut image = cluster(3);
-        topic(&mut image, assigned(&[&[1, 2, 3]]), &[("flush.messages", "1")]);
+        topic(
+            &mut image,
+            assigned(&[&[1, 2, 3]]),
+            &[("flush.messages", "1")],
+        );
         for id in [1, 2] {
             restart(&mut image, id, |request| {
                 request.lost_writes = true;
                 // The option alone does not count: the broker may have failed before it applied it.
-                request.synced_topics.extend(is_synced.then_some(first().topic));
+                request
+                    .synced_topics
+                    .extend(is_synced.then_some(first().topic));
             });
         }
         stop(&mut image, 3);
@@ -365,14 +595,27 @@ fn a_broker_with_a_new_disk_starts_without_records() {
     let new_disk = |request: &mut Register| request.directory = DirectoryId(Uuid::from_u128(77));
     let mut running = registration(1, 99, None);
     new_disk(&mut running);
-    assert!(matches!(register(&image, &running), Err(Error::DirectoryChanged { .. })), "it still runs");
+    assert!(
+        matches!(
+            register(&image, &running),
+            Err(Error::DirectoryChanged { .. })
+        ),
+        "it still runs"
+    );
     stop(&mut image, 2);
     stop(&mut image, 1);
     restart(&mut image, 1, new_disk);
     assert_eq!(leadership(&image), (-1, vec![], vec![]));
     restart(&mut image, 2, |_| {});
-    assert_eq!(leadership(&image).0, -1, "broker 2 misses acknowledged records");
-    let request = Elect { partition: first(), unclean: true };
+    assert_eq!(
+        leadership(&image).0,
+        -1,
+        "broker 2 misses acknowledged records"
+    );
+    let request = Elect {
+        partition: first(),
+        unclean: true,
+    };
     let elected = elect(&image, request);
     commit(&mut image, elected);
     assert_eq!(leadership(&image), (2, vec![2], vec![]));
@@ -394,21 +637,46 @@ fn an_unclean_leader_needs_the_topics_permission() {
 #[test]
 fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
     let mut image = cluster(1);
-    topic(&mut image, Layout::Counts { partitions: 2, replication_factor: 1, draw: 1 }, &[]);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 2,
+            replication_factor: 1,
+            draw: 1,
+        },
+        &[],
+    );
     for id in [2, 3, 4] {
         add_node(&mut image, id);
         if id == 2 {
-            let fixed = Create { name: "fixed".into(), ..create("fixed", 2) };
+            let fixed = Create {
+                name: "fixed".into(),
+                ..create("fixed", 2)
+            };
             let created = topics::create(&image, &fixed);
             commit(&mut image, created);
         }
         let grown = GrowReplicas.decide(&image);
         assert_eq!(commit(&mut image, grown), if id == 4 { 0 } else { 2 });
-        assert_eq!(state(&image).replicas.len(), usize::try_from(id.min(3)).unwrap());
-        assert_eq!(leadership(&image), (1, vec![1], vec![]), "new replicas have to catch up");
+        assert_eq!(
+            state(&image).replicas.len(),
+            usize::try_from(id.min(3)).unwrap()
+        );
+        assert_eq!(
+            leadership(&image),
+            (1, vec![1], vec![]),
+            "new replicas have to catch up"
+        );
     }
-    assert_eq!(image.topic_named("fixed").unwrap().partitions[0].replicas, [HOME]);
-    assert!(image.records().any(|record| matches!(record, Record::FixedReplication { .. })));
+    assert_eq!(
+        image.topic_named("fixed").unwrap().partitions[0].replicas,
+        [HOME]
+    );
+    assert!(
+        image
+            .records()
+            .any(|record| matches!(record, Record::FixedReplication { .. }))
+    );
 }
 
 #[test]
@@ -423,5 +691,8 @@ fn a_removed_broker_leaves_its_replicas_to_others() {
     alter_isr(&mut image, &alone).unwrap();
     stop(&mut image, 1);
     let refused = unregister(&image, HOME).unwrap_err().to_string();
-    assert!(refused.contains("broker 1 has the only complete copy of t-0"), "{refused}");
+    assert!(
+        refused.contains("broker 1 has the only complete copy of t-0"),
+        "{refused}"
+    );
 }

@@ -22,7 +22,9 @@ impl Log {
     /// Newest epoch up to `epoch` and its end offset (Kafka's `endOffsetForEpoch`).
     pub fn end_of(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let count = self.0.partition_point(|entry| entry.0 <= epoch);
-        let found = count.checked_sub(1).map_or(LeaderEpoch::NONE, |last| self.0[last].0);
+        let found = count
+            .checked_sub(1)
+            .map_or(LeaderEpoch::NONE, |last| self.0[last].0);
         (found, Offset(i64::try_from(count).unwrap()))
     }
 
@@ -64,7 +66,8 @@ pub struct Node {
     pub process: Option<Process>,
     /// A fetch request that the network delivers late.
     pub delayed: Option<Fetch>,
-    /// An earlier attempt of a request to the controller, which the network delivers after its time limit.
+    /// An earlier attempt of a request to the controller, which the network delivers after its time
+    /// limit.
     pub copy: Option<AlterIsr>,
 }
 

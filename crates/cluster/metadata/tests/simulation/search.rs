@@ -8,7 +8,8 @@ const STEPS: usize = 80;
 /// Length at which a searched history counts as endless.
 const DEPTH_MAX: usize = 200;
 
-/// Runs a random history and returns the number of committed records. A failure names its seed and events.
+/// Runs a random history and returns the number of committed records. A failure names its seed and
+/// events.
 pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
     // With one replica in sync, a power failure can lose records for certain.
     let power_failures = if min_isr == (2, 2) { 3 } else { 0 };
@@ -24,7 +25,11 @@ pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
     };
     let mut world = Simulation::new(min_isr, faults);
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let mut history = History { seed, min_isr, events: Vec::new() };
+    let mut history = History {
+        seed,
+        min_isr,
+        events: Vec::new(),
+    };
     for _ in 0..STEPS {
         let events = world.events();
         let mut event = events[random.below(events.len())];
@@ -42,16 +47,33 @@ pub fn run(seed: u64, min_isr: (usize, usize)) -> u64 {
 pub fn explore(min_isr: (usize, usize), faults: Faults, prefix: &[Event]) -> usize {
     let mut start = Simulation::new(min_isr, faults);
     for event in prefix {
-        assert!(start.events().contains(event) && start.step(*event), "{event:?} is not possible");
+        assert!(
+            start.events().contains(event) && start.step(*event),
+            "{event:?} is not possible"
+        );
     }
     let mut seen = BTreeSet::from([start.key()]);
-    visit(&start, &mut seen, &mut History { seed: 0, min_isr, events: prefix.to_vec() });
-    println!("min.insync.replicas {min_isr:?}, {faults:?}: all {} states", seen.len());
+    visit(
+        &start,
+        &mut seen,
+        &mut History {
+            seed: 0,
+            min_isr,
+            events: prefix.to_vec(),
+        },
+    );
+    println!(
+        "min.insync.replicas {min_isr:?}, {faults:?}: all {} states",
+        seen.len()
+    );
     seen.len()
 }
 
 fn visit(world: &Simulation, seen: &mut BTreeSet<u64>, history: &mut History) {
-    assert!(history.events.len() < DEPTH_MAX, "the replicas do not come to rest");
+    assert!(
+        history.events.len() < DEPTH_MAX,
+        "the replicas do not come to rest"
+    );
     for event in world.events() {
         let mut next = world.clone();
         history.events.push(event);
@@ -72,7 +94,10 @@ struct History {
 impl Drop for History {
     fn drop(&mut self) {
         if std::thread::panicking() && !self.events.is_empty() {
-            eprintln!("seed {}, min.insync.replicas {:?}: {:?}", self.seed, self.min_isr, self.events);
+            eprintln!(
+                "seed {}, min.insync.replicas {:?}: {:?}",
+                self.seed, self.min_isr, self.events
+            );
             self.events.clear();
         }
     }

@@ -4,11 +4,13 @@ use crate::node::{Brokers, Fetch, Log, Node, Process, assignment};
 use millstream_metadata::brokers::{self, Fence, Heartbeat, Register};
 use millstream_metadata::topics::{Create, Layout};
 use millstream_metadata::{
-    AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReplicaHealth, ReportLogs, ReportOffline,
+    AlterIsr, Command, Image, IsrChange, Listener, LogReport, Partition, ReplicaHealth, ReportLogs,
+    ReportOffline,
 };
 use millstream_replica::{Acks, Change, Fetched};
 use millstream_types::{
-    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, ClusterId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
+    TopicPartition,
 };
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
@@ -25,7 +27,8 @@ pub struct Faults {
     pub records: u8,
     pub crashes: u8,
     pub power_failures: u8,
-    /// Power failures of brokers that sync every record. They are not limited to one broker at a time.
+    /// Power failures of brokers that sync every record. They are not limited to one broker at a
+    /// time.
     pub synced_power_failures: u8,
     /// Checks that find followers late.
     pub lags: u8,
@@ -101,7 +104,9 @@ fn partition() -> TopicPartition {
 }
 
 fn commit<C: Command>(image: &mut Rc<Image>, command: &C) -> C::Answer {
-    let decision = command.decide(image).unwrap_or_else(|error| panic!("{error}"));
+    let decision = command
+        .decide(image)
+        .unwrap_or_else(|error| panic!("{error}"));
     Rc::make_mut(image).replay_all(&decision.records).unwrap();
     decision.answer
 }
@@ -123,8 +128,9 @@ impl Event {
 }
 
 impl Simulation {
-    /// Creates a simulation where the controller and the brokers have these values of `min.insync.replicas`. They differ
-    /// while a change of the option spreads, and if nodes were started with different options.
+    /// Creates a simulation where the controller and the brokers have these values of
+    /// `min.insync.replicas`. They differ while a change of the option spreads, and if nodes were
+    /// started with different options.
     pub fn new((controllers, min_isr): (usize, usize), left: Faults) -> Self {
         let mut world = Self {
             image: Rc::default(),
@@ -135,12 +141,20 @@ impl Simulation {
             left,
             incarnation: 0,
         };
-        commit(&mut world.image, &brokers::FormCluster { cluster_id: ClusterId(Uuid::from_u128(9)) });
+        commit(
+            &mut world.image,
+            &brokers::FormCluster {
+                cluster_id: ClusterId(Uuid::from_u128(9)),
+            },
+        );
         for node in 0..NODES {
             world.restart(node);
             world.unfence(node);
         }
-        let option = ("min.insync.replicas".to_owned(), Some(controllers.to_string()));
+        let option = (
+            "min.insync.replicas".to_owned(),
+            Some(controllers.to_string()),
+        );
         let create = Create {
             name: "t".into(),
             id: partition().topic,
@@ -162,7 +176,8 @@ impl Simulation {
     /// Events that are possible now and can change something.
     pub fn events(&self) -> Vec<Event> {
         let mut events = Vec::with_capacity(32);
-        let (state, brokers) = (self.state(), brokers(&self.image));
+        let state = self.state();
+        let brokers = brokers(&self.image);
         for (place, node) in self.nodes.iter().enumerate() {
             let fenced = brokers[place].is_none();
             events.extend(node.copy.as_ref().map(|_| Event::DeliverIsr(place)));
@@ -180,23 +195,45 @@ impl Simulation {
                 (leads && self.left.records > 0, Event::Produce(place)),
                 (self.leader_of(place).is_some(), Event::Fetch(place)),
                 (
-                    self.left.delays > 0 && self.leader_of(place).is_some() && node.delayed.is_none(),
+                    self.left.delays > 0
+                        && self.leader_of(place).is_some()
+                        && node.delayed.is_none(),
                     Event::Delay(place),
                 ),
                 (node.delayed.is_some(), Event::Deliver(place)),
                 (leads && self.left.lags > 0, Event::Lag(place)),
-                (leads && process.isr_request.is_none(), Event::RequestIsr(place)),
+                (
+                    leads && process.isr_request.is_none(),
+                    Event::RequestIsr(place),
+                ),
                 (process.isr_request.is_some(), Event::DecideIsr(place)),
-                (self.left.delays > 0 && process.isr_request.is_some() && node.copy.is_none(), Event::DelayIsr(place)),
+                (
+                    self.left.delays > 0 && process.isr_request.is_some() && node.copy.is_none(),
+                    Event::DelayIsr(place),
+                ),
                 (!is_current, Event::Apply(place)),
-                (self.left.reports > 0 && is_current && state.needs_log_reports(), Event::Report(place)),
+                (
+                    self.left.reports > 0 && is_current && state.needs_log_reports(),
+                    Event::Report(place),
+                ),
                 (self.left.crashes > 0, Event::Crash(place)),
-                (self.left.power_failures > 0 && self.has_other_copy(place), Event::PowerFailure(place)),
-                (self.left.synced_power_failures > 0, Event::SyncedPowerFailure(place)),
+                (
+                    self.left.power_failures > 0 && self.has_other_copy(place),
+                    Event::PowerFailure(place),
+                ),
+                (
+                    self.left.synced_power_failures > 0,
+                    Event::SyncedPowerFailure(place),
+                ),
                 (self.left.crashes > 0 && !fenced, Event::Fence(place)),
                 (fenced, Event::Unfence(place)),
             ];
-            events.extend(candidates.into_iter().filter(|(possible, _)| *possible).map(|(_, event)| event));
+            events.extend(
+                candidates
+                    .into_iter()
+                    .filter(|(possible, _)| *possible)
+                    .map(|(_, event)| event),
+            );
             events.extend(self.disk_changes(place));
         }
         events
@@ -208,15 +245,24 @@ impl Simulation {
             let is_covered = *health != ReplicaHealth::Failed || self.has_other_copy(node);
             self.left.disk_changes > 0 && is_covered && health.changes(self.state(), id(node))
         };
-        let states = [ReplicaHealth::Online, ReplicaHealth::ReadOnly, ReplicaHealth::Failed];
-        states.into_iter().filter(is_possible).map(move |health| Event::DiskChange(node, health))
+        let states = [
+            ReplicaHealth::Online,
+            ReplicaHealth::ReadOnly,
+            ReplicaHealth::Failed,
+        ];
+        states
+            .into_iter()
+            .filter(is_possible)
+            .map(move |health| Event::DiskChange(node, health))
     }
 
-    /// Returns whether a power failure is within the guarantee of KIP-966 for `min.insync.replicas=2`: another replica may
-    /// lead, and the controller knows of all earlier losses. With two unknown losses it can drop the only intact replica.
+    /// Returns whether a power failure is within the guarantee of KIP-966 for
+    /// `min.insync.replicas=2`: another replica may lead, and the controller knows of all earlier
+    /// losses. With two unknown losses it can drop the only intact replica.
     fn has_other_copy(&self, node: usize) -> bool {
         let mut eligible = self.state().isr.iter().chain(&self.state().elr);
-        eligible.any(|broker| *broker != id(node)) && !self.nodes.iter().any(|other| other.lost_writes)
+        eligible.any(|broker| *broker != id(node))
+            && !self.nodes.iter().any(|other| other.lost_writes)
     }
 
     /// Performs an event and checks the replicas. Returns whether the event changed something.
@@ -240,7 +286,12 @@ impl Simulation {
             Event::DecideIsr(node) => self.decide_isr(node),
             Event::DelayIsr(node) => {
                 self.left.delays -= 1;
-                self.nodes[node].copy = self.nodes[node].process.as_ref().unwrap().isr_request.clone();
+                self.nodes[node].copy = self.nodes[node]
+                    .process
+                    .as_ref()
+                    .unwrap()
+                    .isr_request
+                    .clone();
             }
             Event::DeliverIsr(node) => {
                 let request = self.nodes[node].copy.take().unwrap();
@@ -267,7 +318,13 @@ impl Simulation {
             Event::Fence(node) => {
                 self.left.crashes -= u8::from(self.nodes[node].process.is_some());
                 let epoch = self.image.broker(id(node)).unwrap().epoch;
-                commit(&mut self.image, &Fence { broker: id(node), epoch });
+                commit(
+                    &mut self.image,
+                    &Fence {
+                        broker: id(node),
+                        epoch,
+                    },
+                );
             }
             Event::Restart(node) => {
                 self.restart(node);
@@ -281,7 +338,9 @@ impl Simulation {
     fn produce(&mut self, node: usize) -> bool {
         let Node { process, log, .. } = &mut self.nodes[node];
         let replica = &mut process.as_mut().unwrap().replica;
-        let Ok(epoch) = replica.check_append(Acks::All) else { return false };
+        let Ok(epoch) = replica.check_append(Acks::All) else {
+            return false;
+        };
         self.left.records -= 1;
         log.0.push((epoch, self.left.records));
         replica.appended(log.end());
@@ -302,22 +361,38 @@ impl Simulation {
     }
 
     fn request(&self, node: usize) -> Option<Fetch> {
-        let (process, log) = (self.nodes[node].process.as_ref()?, &self.nodes[node].log);
+        let process = self.nodes[node].process.as_ref()?;
+        let log = &self.nodes[node].log;
         let leader_epoch = process.replica.leader_epoch();
-        Some(Fetch { broker_epoch: process.epoch, leader_epoch, last_epoch: log.last_epoch(), end: log.end() })
+        Some(Fetch {
+            broker_epoch: process.epoch,
+            leader_epoch,
+            last_epoch: log.last_epoch(),
+            end: log.end(),
+        })
     }
 
     fn fetch(&mut self, node: usize) {
-        let (leader, request) = (self.leader_of(node).unwrap(), self.request(node).unwrap());
+        let leader = self.leader_of(node).unwrap();
+        let request = self.request(node).unwrap();
         if let Some(end) = self.serve(leader, node, request) {
             let log = &mut self.nodes[node].log;
             log.truncate(end);
             let end = log.end();
-            self.nodes[node].process.as_mut().unwrap().replica.truncated(end);
+            self.nodes[node]
+                .process
+                .as_mut()
+                .unwrap()
+                .replica
+                .truncated(end);
             return;
         }
         let source = &self.nodes[leader];
-        let next = source.log.0.get(usize::try_from(request.end.0).unwrap()).copied();
+        let next = source
+            .log
+            .0
+            .get(usize::try_from(request.end.0).unwrap())
+            .copied();
         let high_watermark = source.process.as_ref().unwrap().replica.high_watermark();
         let Node { process, log, .. } = &mut self.nodes[node];
         let replica = &mut process.as_mut().unwrap().replica;
@@ -327,11 +402,14 @@ impl Simulation {
         self.check(node);
     }
 
-    /// The leader's half of a fetch. If the logs differ, returns the offset to which the follower has to truncate.
+    /// The leader's half of a fetch. If the logs differ, returns the offset to which the follower
+    /// has to truncate.
     fn serve(&mut self, leader: usize, follower: usize, request: Fetch) -> Option<Offset> {
         let end = request.end;
         let (epoch, epoch_end) = self.nodes[leader].log.end_of(request.last_epoch);
-        if request.last_epoch != LeaderEpoch::NONE && (epoch != request.last_epoch || epoch_end < end) {
+        if request.last_epoch != LeaderEpoch::NONE
+            && (epoch != request.last_epoch || epoch_end < end)
+        {
             return Some(epoch_end.min(self.nodes[follower].log.end_of(epoch).1));
         }
         let process = self.nodes[leader].process.as_mut().unwrap();
@@ -348,11 +426,15 @@ impl Simulation {
     }
 
     fn deliver(&mut self, node: usize) {
-        let Some(request) = self.nodes[node].delayed.take() else { return };
+        let Some(request) = self.nodes[node].delayed.take() else {
+            return;
+        };
         let accepts = |place: &usize| {
             let process = self.nodes[*place].process.as_ref();
             process.is_some_and(|process| {
-                process.replica.is_leader() && process.replica.leader_epoch() == request.leader_epoch && *place != node
+                process.replica.is_leader()
+                    && process.replica.leader_epoch() == request.leader_epoch
+                    && *place != node
             })
         };
         if let Some(leader) = (0..NODES).find(accepts) {
@@ -370,35 +452,53 @@ impl Simulation {
         let now = self.now;
         let process = self.nodes[node].process.as_mut().unwrap();
         let brokers = &process.brokers;
-        process.replica.check_followers(Duration::ZERO, now, |broker, epoch| is_eligible(brokers, broker, epoch));
+        process
+            .replica
+            .check_followers(Duration::ZERO, now, |broker, epoch| {
+                is_eligible(brokers, broker, epoch)
+            });
         self.check(node);
     }
 
     fn request_isr(&mut self, node: usize) -> bool {
         let process = self.nodes[node].process.as_mut().unwrap();
-        let Some(request) = process.replica.request_isr() else { return false };
+        let Some(request) = process.replica.request_isr() else {
+            return false;
+        };
         let change = IsrChange {
             partition: partition(),
             leader_epoch: request.leader_epoch,
             partition_epoch: request.partition_epoch,
             isr: request.isr,
         };
-        process.isr_request = Some(AlterIsr { broker: id(node), broker_epoch: process.epoch, changes: vec![change] });
+        process.isr_request = Some(AlterIsr {
+            broker: id(node),
+            broker_epoch: process.epoch,
+            changes: vec![change],
+        });
         true
     }
 
     fn decide(&mut self, request: &AlterIsr) {
         if let Ok(decision) = request.decide(&self.image) {
-            Rc::make_mut(&mut self.image).replay_all(&decision.records).unwrap();
+            Rc::make_mut(&mut self.image)
+                .replay_all(&decision.records)
+                .unwrap();
         }
     }
 
     fn decide_isr(&mut self, node: usize) {
-        let request = self.nodes[node].process.as_mut().unwrap().isr_request.take().unwrap();
+        let request = self.nodes[node]
+            .process
+            .as_mut()
+            .unwrap()
+            .isr_request
+            .take()
+            .unwrap();
         let change = &request.changes[0];
         self.decide(&request);
-        // The answer comes after the metadata on which it is based. A new state of the partition ends the request when the
-        // replica applies it, and not before.
+        // The answer comes after the metadata on which it is based. A new state of the partition
+        // ends the request when the replica applies it, and not before.
         if self.state().partition_epoch == change.partition_epoch {
             let replica = &mut self.nodes[node].process.as_mut().unwrap().replica;
             replica.forget_isr_request(change.leader_epoch, change.partition_epoch);
@@ -406,16 +506,28 @@ impl Simulation {
     }
 
     fn apply(&mut self, node: usize) {
-        let Some(state) = self.image.partition(partition()).map(|state| assignment(state, self.min_isr)) else {
+        let Some(state) = self
+            .image
+            .partition(partition())
+            .map(|state| assignment(state, self.min_isr))
+        else {
             return;
         };
         let process = self.nodes[node].process.as_mut().unwrap();
-        let current = if state.leader == id(node) { brokers(&self.image) } else { Brokers::default() };
+        let current = if state.leader == id(node) {
+            brokers(&self.image)
+        } else {
+            Brokers::default()
+        };
         let have_brokers_changed = std::mem::replace(&mut process.brokers, current) != current;
         let change = process.replica.assign(&state).unwrap();
         if matches!(change, Change::Leads { .. }) {
             let log = &self.nodes[node].log.0;
-            assert!(log.starts_with(&self.committed.0), "leader {} misses committed records", id(node));
+            assert!(
+                log.starts_with(&self.committed.0),
+                "leader {} misses committed records",
+                id(node)
+            );
         }
         if have_brokers_changed {
             self.check_followers(node);
@@ -424,24 +536,58 @@ impl Simulation {
     }
 
     fn report(&mut self, node: usize) -> bool {
-        let (Node { log, process, .. }, broker) = (&self.nodes[node], id(node));
-        let Process { epoch: broker_epoch, replica, .. } = process.as_ref().unwrap();
-        let (last_epoch, log_end, high_watermark) = (log.last_epoch(), log.end(), replica.high_watermark());
-        let mut epochs: Vec<_> = log.0.iter().zip(0..).map(|(entry, offset)| (entry.0, Offset(offset))).collect();
+        let Node { log, process, .. } = &self.nodes[node];
+        let broker = id(node);
+        let Process {
+            epoch: broker_epoch,
+            replica,
+            ..
+        } = process.as_ref().unwrap();
+        let last_epoch = log.last_epoch();
+        let log_end = log.end();
+        let high_watermark = replica.high_watermark();
+        let mut epochs: Vec<_> = log
+            .0
+            .iter()
+            .zip(0..)
+            .map(|(entry, offset)| (entry.0, Offset(offset)))
+            .collect();
         epochs.dedup_by_key(|(epoch, _)| *epoch);
-        let report = LogReport { broker, last_epoch, log_end, high_watermark, has_lost_records: false, epochs };
+        let report = LogReport {
+            broker,
+            last_epoch,
+            log_end,
+            high_watermark,
+            has_lost_records: false,
+            epochs,
+        };
         if self.state().log_reports.contains(&report) {
             return false;
         }
         self.left.reports -= 1;
         let logs = vec![(partition(), replica.leader_epoch(), report)];
-        commit(&mut self.image, &ReportLogs { broker, broker_epoch: *broker_epoch, logs })
+        commit(
+            &mut self.image,
+            &ReportLogs {
+                broker,
+                broker_epoch: *broker_epoch,
+                logs,
+            },
+        )
     }
 
     fn change_disk(&mut self, node: usize, health: ReplicaHealth) {
         self.left.disk_changes -= 1;
-        let (broker, broker_epoch) = (id(node), self.nodes[node].process.as_ref().unwrap().epoch);
-        commit(&mut self.image, &ReportOffline { broker, broker_epoch, replicas: vec![(partition(), health)] });
+        let broker = id(node);
+        let broker_epoch = self.nodes[node].process.as_ref().unwrap().epoch;
+        commit(
+            &mut self.image,
+            &ReportOffline {
+                broker,
+                broker_epoch,
+                replicas: vec![(partition(), health)],
+            },
+        );
     }
 
     fn crash(&mut self, node: usize) {
@@ -456,22 +602,46 @@ impl Simulation {
             broker: id(node),
             incarnation: Uuid::from_u128(self.incarnation),
             directory: DirectoryId(Uuid::from_u128(100 + u128::try_from(node).unwrap())),
-            listeners: vec![Listener { name: "A".into(), host: "a".into(), port: 1 }],
+            listeners: vec![Listener {
+                name: "A".into(),
+                host: "a".into(),
+                port: 1,
+            }],
             rack: None,
             predecessor_alive: false,
             lost_writes: std::mem::take(&mut self.nodes[node].lost_writes) || is_synced,
             synced_topics: is_synced.then_some(partition().topic).into_iter().collect(),
         };
         let epoch = commit(&mut self.image, &register);
-        let Node { log, high_watermark, .. } = &mut self.nodes[node];
-        let replica =
-            millstream_replica::Replica::new(id(node), Offset::ZERO, log.end(), std::mem::take(high_watermark));
-        self.nodes[node].process = Some(Process { epoch, brokers: Brokers::default(), replica, isr_request: None });
+        let Node {
+            log,
+            high_watermark,
+            ..
+        } = &mut self.nodes[node];
+        let replica = millstream_replica::Replica::new(
+            id(node),
+            Offset::ZERO,
+            log.end(),
+            std::mem::take(high_watermark),
+        );
+        self.nodes[node].process = Some(Process {
+            epoch,
+            brokers: Brokers::default(),
+            replica,
+            isr_request: None,
+        });
     }
 
     fn unfence(&mut self, node: usize) {
         let epoch = self.nodes[node].process.as_ref().unwrap().epoch;
-        commit(&mut self.image, &Heartbeat { broker: id(node), epoch, want_fence: false });
+        commit(
+            &mut self.image,
+            &Heartbeat {
+                broker: id(node),
+                epoch,
+                want_fence: false,
+            },
+        );
     }
 
     /// Checks that every replica that the controller may elect has the committed records.
@@ -481,14 +651,19 @@ impl Simulation {
             let node = &self.nodes[index(*broker)];
             // After a power failure, the next registration decides.
             let has_all = node.lost_writes || node.log.0.starts_with(&self.committed.0);
-            assert!(has_all, "broker {broker} is eligible and misses committed records");
+            assert!(
+                has_all,
+                "broker {broker} is eligible and misses committed records"
+            );
         }
     }
 
-    /// Checks that the records below the node's high watermark are those that others have seen as committed.
+    /// Checks that the records below the node's high watermark are those that others have seen as
+    /// committed.
     fn check(&mut self, node: usize) {
         let Node { log, process, .. } = &self.nodes[node];
-        let visible = usize::try_from(process.as_ref().unwrap().replica.high_watermark().0).unwrap();
+        let visible =
+            usize::try_from(process.as_ref().unwrap().replica.high_watermark().0).unwrap();
         let visible = &log.0[..visible];
         let known = &self.committed.0;
         assert!(
@@ -509,14 +684,29 @@ impl Simulation {
     /// Hash of everything that influences later events.
     pub fn key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.state(), self.image.home(), self.left, self.now, &self.committed, &self.nodes).hash(&mut hasher);
-        self.image.brokers().for_each(|broker| (broker.epoch, broker.fenced).hash(&mut hasher));
+        (
+            self.state(),
+            self.image.home(),
+            self.left,
+            self.now,
+            &self.committed,
+            &self.nodes,
+        )
+            .hash(&mut hasher);
+        self.image
+            .brokers()
+            .for_each(|broker| (broker.epoch, broker.fenced).hash(&mut hasher));
         hasher.finish()
     }
 }
 
 fn brokers(image: &Image) -> Brokers {
-    std::array::from_fn(|node| image.broker(id(node)).filter(|broker| !broker.fenced).map(|broker| broker.epoch))
+    std::array::from_fn(|node| {
+        image
+            .broker(id(node))
+            .filter(|broker| !broker.fenced)
+            .map(|broker| broker.epoch)
+    })
 }
 
 /// Returns whether the broker may join the in-sync replicas.

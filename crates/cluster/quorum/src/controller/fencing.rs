@@ -20,7 +20,8 @@ const PAUSED_AFTER: Duration = Duration::from_millis(100);
 pub(crate) async fn watch_sessions(quorum: Handle) {
     let shared = quorum.shared();
     let clock = &shared.runtime.clock;
-    let (mut images, mut leaders) = (quorum.watch(), shared.raft.server_metrics());
+    let mut images = quorum.watch();
+    let mut leaders = shared.raft.server_metrics();
     loop {
         images.borrow_and_update();
         if quorum.leader_term().is_none() || quorum.active_others().is_empty() {
@@ -44,12 +45,17 @@ pub(crate) async fn watch_sessions(quorum: Handle) {
 impl Handle {
     /// Other brokers that are not fenced.
     fn active_others(&self) -> Vec<Arc<Broker>> {
-        self.image().brokers().filter(|broker| broker.id != self.node_id() && !broker.fenced).cloned().collect()
+        self.image()
+            .brokers()
+            .filter(|broker| broker.id != self.node_id() && !broker.fenced)
+            .cloned()
+            .collect()
     }
 
-    /// Delays the registration of a restarted controller until each other broker was heard or is fenced.
-    /// A registration leaves the in-sync replicas. After all nodes were killed, a node that never returns would otherwise
-    /// be the last in-sync replica, and its partitions would stay offline.
+    /// Delays the registration of a restarted controller until each other broker was heard or is
+    /// fenced. A registration leaves the in-sync replicas. After all nodes were killed, a node that
+    /// never returns would otherwise be the last in-sync replica, and its partitions would stay
+    /// offline.
     pub(crate) async fn wait_for_fencing_before_registration(&self) {
         let shared = self.shared();
         let is_registered = shared.broker_epoch.borrow().is_some();
@@ -58,47 +64,77 @@ impl Handle {
         }
         let clock = &shared.runtime.clock;
         let deadline = clock.elapsed() + shared.config.session_timeout * 2;
-        while !(self.leader_term().is_some() && self.has_heard_all_others()) && clock.elapsed() < deadline {
+        while !(self.leader_term().is_some() && self.has_heard_all_others())
+            && clock.elapsed() < deadline
+        {
             clock.sleep(TICK).await;
         }
     }
 
-    /// Returns whether another restarted broker has to repeat its registration later, for the reason given at
-    /// [`Self::wait_for_fencing_before_registration`]. The controller does not fence it meanwhile.
+    /// Returns whether another restarted broker has to repeat its registration later, for the
+    /// reason given at [`Self::wait_for_fencing_before_registration`]. The controller does not
+    /// fence it meanwhile.
     pub(crate) fn defers_registration(&self, request: &brokers::Register) -> bool {
-        let (image, shared) = (self.image(), self.shared());
-        let Some(previous) = image.broker(request.broker).filter(|previous| !previous.fenced) else { return false };
+        let image = self.image();
+        let shared = self.shared();
+        let Some(previous) = image
+            .broker(request.broker)
+            .filter(|previous| !previous.fenced)
+        else {
+            return false;
+        };
         let has_all_records = previous.directory == request.directory && !request.lost_writes;
         let is_restart = previous.incarnation != request.incarnation && !request.predecessor_alive;
-        let Some(term) = self.leader_term().filter(|_| has_all_records && is_restart) else { return false };
+        let Some(term) = self.leader_term().filter(|_| has_all_records && is_restart) else {
+            return false;
+        };
         let mut sessions = shared.sessions.lock();
         sessions.begin_term(term);
-        sessions.note_returning(request.broker, previous.epoch, shared.runtime.clock.elapsed());
+        sessions.note_returning(
+            request.broker,
+            previous.epoch,
+            shared.runtime.clock.elapsed(),
+        );
         drop(sessions);
         !self.has_heard_all_others()
     }
 
     fn has_heard_all_others(&self) -> bool {
         let shared = self.shared();
-        let (now, timeout) = (shared.runtime.clock.elapsed(), shared.config.session_timeout);
-        self.active_others().iter().all(|broker| shared.sessions.lock().was_heard_recently(broker.id, now, timeout))
+        let now = shared.runtime.clock.elapsed();
+        let timeout = shared.config.session_timeout;
+        self.active_others().iter().all(|broker| {
+            shared
+                .sessions
+                .lock()
+                .was_heard_recently(broker.id, now, timeout)
+        })
     }
 
     async fn fence_dead_brokers(&self) {
-        let Some(term) = self.leader_term() else { return };
+        let Some(term) = self.leader_term() else {
+            return;
+        };
         let shared = self.shared();
         let timeout = shared.config.session_timeout;
         let states: Vec<_> = {
             let now = shared.runtime.clock.elapsed();
             let mut sessions = shared.sessions.lock();
             sessions.begin_term(term);
-            let judge = |broker: Arc<Broker>| (sessions.liveness(broker.id, broker.epoch, now, timeout), broker);
+            let judge = |broker: Arc<Broker>| {
+                (
+                    sessions.liveness(broker.id, broker.epoch, now, timeout),
+                    broker,
+                )
+            };
             self.active_others().into_iter().map(judge).collect()
         };
         let dead = join_all(states.into_iter().map(|(liveness, broker)| async move {
             let reason = match (liveness, cluster_address(&broker)) {
                 (Liveness::Expired, _) => "it sent no heartbeat in time, or has a disk fault",
-                (Liveness::Suspicious, Some(address)) if shared.config.peers.is_dead(&address).await => {
+                (Liveness::Suspicious, Some(address))
+                    if shared.config.peers.is_dead(&address).await =>
+                {
                     "its process has ended"
                 }
                 (Liveness::Suspicious | Liveness::Regular, _) => return None,
@@ -106,23 +142,39 @@ impl Handle {
             Some((broker, reason))
         }));
         let mut dead: Vec<_> = dead.await.into_iter().flatten().collect();
-        // The replica that is fenced last stays in sync. Nodes that still answer Raft's calls are therefore fenced last.
+        // The replica that is fenced last stays in sync. Nodes that still answer Raft's calls are
+        // therefore fenced last.
         dead.sort_by_cached_key(|(broker, _)| {
-            self.describe_locally().members.iter().any(|one| one.node == broker.id && one.silence < timeout)
+            self.describe_locally()
+                .members
+                .iter()
+                .any(|one| one.node == broker.id && one.silence < timeout)
         });
         for (broker, reason) in dead {
-            match self.decide(|image| brokers::fence(image, broker.id, broker.epoch)).await {
+            match self
+                .decide(|image| brokers::fence(image, broker.id, broker.epoch))
+                .await
+            {
                 Ok(()) => tracing::warn!(broker = %broker.id, reason, "fenced a broker"),
-                // Either the broker has registered again and is alive, or this controller has no majority and its successor decides.
-                Err(error) => tracing::debug!(broker = %broker.id, %error, "a dead broker was not fenced"),
+                // Either the broker has registered again and is alive, or this controller has no
+                // majority and its successor decides.
+                Err(error) => {
+                    tracing::debug!(broker = %broker.id, %error, "a dead broker was not fenced")
+                }
             }
         }
     }
 
-    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender's registration is current.
+    /// Notes a heartbeat. Returns whether this controller has a majority, and the sender's
+    /// registration is current.
     pub(crate) fn note_heartbeat(&self, heartbeat: BrokerHeartbeat) -> Result<bool, Error> {
         let shared = self.shared();
-        let term = shared.raft.as_leader().map_err(|_| Error::Superseded)?.leader_id().term;
+        let term = shared
+            .raft
+            .as_leader()
+            .map_err(|_| Error::Superseded)?
+            .leader_id()
+            .term;
         let has_majority = self.has_majority_contact(None);
         if has_majority {
             self.note_majority();
@@ -130,32 +182,56 @@ impl Handle {
         let mut sessions = shared.sessions.lock();
         sessions.begin_term(term);
         if !heartbeat.is_withdrawn {
-            sessions.heartbeat(heartbeat.broker, heartbeat.epoch, shared.runtime.clock.elapsed());
+            sessions.heartbeat(
+                heartbeat.broker,
+                heartbeat.epoch,
+                shared.runtime.clock.elapsed(),
+            );
         }
-        let ahead_ms = heartbeat.sent_at_ms.map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
-        if let Some(ahead_ms) = ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(heartbeat.broker, *ahead_ms)) {
+        let ahead_ms = heartbeat
+            .sent_at_ms
+            .map(|sent| sent.saturating_sub(shared.runtime.clock.now().0));
+        if let Some(ahead_ms) =
+            ahead_ms.filter(|ahead_ms| sessions.needs_clock_warning(heartbeat.broker, *ahead_ms))
+        {
             warn_of_clock(heartbeat.broker, ahead_ms);
         }
-        Ok(has_majority && self.image().broker(heartbeat.broker).is_some_and(|known| known.epoch == heartbeat.epoch))
+        Ok(has_majority
+            && self
+                .image()
+                .broker(heartbeat.broker)
+                .is_some_and(|known| known.epoch == heartbeat.epoch))
     }
 
-    /// Returns whether another process of the registering broker is alive. A process that has the same data folder *and*
-    /// the same address as its predecessor has replaced it, because two processes cannot share either.
+    /// Returns whether another process of the registering broker is alive. A process that has the
+    /// same data folder *and* the same address as its predecessor has replaced it, because two
+    /// processes cannot share either.
     pub(crate) fn is_predecessor_alive(&self, request: &brokers::Register) -> bool {
         let image = self.image();
-        let Some(previous) = image.broker(request.broker).filter(|previous| !previous.fenced) else { return false };
+        let Some(previous) = image
+            .broker(request.broker)
+            .filter(|previous| !previous.fenced)
+        else {
+            return false;
+        };
         let address = cluster_address(previous);
         let has_replaced = previous.directory == request.directory
             && address.is_some()
             && address == crate::rpc::network::listener_address(&request.listeners);
         let shared = self.shared();
-        let (now, timeout) = (shared.runtime.clock.elapsed(), shared.config.session_timeout);
-        !has_replaced && shared.sessions.lock().is_alive(request.broker, now, timeout)
+        let now = shared.runtime.clock.elapsed();
+        let timeout = shared.config.session_timeout;
+        !has_replaced
+            && shared
+                .sessions
+                .lock()
+                .is_alive(request.broker, now, timeout)
     }
 }
 
 fn warn_of_clock(node: BrokerId, ahead_ms: i64) {
-    let (seconds, direction) = (ahead_ms.unsigned_abs() / 1_000, if ahead_ms > 0 { "ahead of" } else { "behind" });
+    let seconds = ahead_ms.unsigned_abs() / 1_000;
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     tracing::warn!(
         "the clock of node {node} is {seconds} s {direction} the clock of this node; synchronize the clocks, for example with NTP. Otherwise a failover can abort open transactions, and retention can delete records too early"
     );

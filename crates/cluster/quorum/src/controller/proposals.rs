@@ -1,12 +1,14 @@
-//! The controller makes one decision after another, against a speculative image that includes decisions that are not
-//! committed yet.
+//! The controller makes one decision after another, against a speculative image that includes
+//! decisions that are not committed yet.
 //!
-//! Decisions enter the log in the order in which they were made, because each is queued before the next begins. The
-//! speculative image lives for one term. A new term starts from the committed image.
+//! Decisions enter the log in the order in which they were made, because each is queued before the
+//! next begins. The speculative image lives for one term. A new term starts from the committed
+//! image.
 //!
-//! The Raft library rejects proposals while the leader hears no majority, and accepts later ones in the same term. A proposal
-//! is therefore passed on only after the library has accepted the one before it. A rejection takes the speculative image back
-//! to the last accepted proposal, and voids the queued decisions, which may depend on the rejected one.
+//! The Raft library rejects proposals while the leader hears no majority, and accepts later ones in
+//! the same term. A proposal is therefore passed on only after the library has accepted the one
+//! before it. A rejection takes the speculative image back to the last accepted proposal, and voids
+//! the queued decisions, which may depend on the rejected one.
 
 use crate::raft_types::{Outcome, Proposal, TypeConfig};
 use crate::{Error, Handle};
@@ -54,16 +56,16 @@ struct Speculative {
 pub(crate) enum Wait {
     /// The records of the decision are applied.
     Applied(Reply),
-    /// This number of proposals in the term is applied. For a decision without records, which may depend on earlier
-    /// proposals.
+    /// This number of proposals in the term is applied. For a decision without records, which may
+    /// depend on earlier proposals.
     Proposals(u64),
     /// The library has already answered the proposal.
     Answered(ClientWriteResult<TypeConfig>),
 }
 
 impl Controller {
-    /// Makes a decision as the controller of `term`. `committed` must include everything before the start of that term.
-    /// The receiver fails if the decision does not enter the log.
+    /// Makes a decision as the controller of `term`. `committed` must include everything before the
+    /// start of that term. The receiver fails if the decision does not enter the log.
     pub(crate) fn decide<T>(
         &mut self,
         term: u64,
@@ -76,20 +78,36 @@ impl Controller {
             Some(speculative) if speculative.term > term => return Err(Error::Superseded),
             outdated => {
                 self.generation += 1;
-                outdated.insert(Speculative { term, image: (**committed).clone(), proposed: 0 })
+                outdated.insert(Speculative {
+                    term,
+                    image: (**committed).clone(),
+                    proposed: 0,
+                })
             }
         };
         let Decision { records, answer } = decide(&speculative.image)?;
-        let (proposed, mut change) = (speculative.proposed, None);
+        let proposed = speculative.proposed;
+        let mut change = None;
         if !records.is_empty() {
             let mut next = speculative.image.clone();
             next.replay_all(&records)?;
             let before = std::mem::replace(&mut speculative.image, next);
             speculative.proposed += 1;
-            change = Some((Proposal { term, records: Arc::new(records) }, before));
+            change = Some((
+                Proposal {
+                    term,
+                    records: Arc::new(records),
+                },
+                before,
+            ));
         }
         let (accepted, wait) = oneshot::channel();
-        queue.send(QueuedDecision { generation: self.generation, proposed, change, accepted });
+        queue.send(QueuedDecision {
+            generation: self.generation,
+            proposed,
+            change,
+            accepted,
+        });
         Ok((answer, wait))
     }
 
@@ -102,10 +120,17 @@ impl Controller {
     }
 }
 
-/// Passes proposals to the Raft library in the order of their decisions. It does not wait for their commit.
+/// Passes proposals to the Raft library in the order of their decisions. It does not wait for their
+/// commit.
 pub(crate) async fn propose(quorum: Handle, mut queue: mpsc::Receiver<QueuedDecision>) {
     let shared = quorum.shared();
-    while let Some(QueuedDecision { generation, proposed, change, accepted }) = queue.recv().await {
+    while let Some(QueuedDecision {
+        generation,
+        proposed,
+        change,
+        accepted,
+    }) = queue.recv().await
+    {
         if generation != shared.controller.lock().generation {
             continue;
         }
@@ -114,9 +139,15 @@ pub(crate) async fn propose(quorum: Handle, mut queue: mpsc::Receiver<QueuedDeci
             let _ = accepted.send(Wait::Proposals(proposed));
             continue;
         };
-        let (term, (responder, mut reply)) = (proposal.term, ProgressResponder::complete_only());
+        let term = proposal.term;
+        let (responder, mut reply) = ProgressResponder::complete_only();
         let handled = async {
-            shared.raft.write(proposal).with_leader(term).responder(responder).await?;
+            shared
+                .raft
+                .write(proposal)
+                .with_leader(term)
+                .responder(responder)
+                .await?;
             // The library handles its messages in order, so a rejection has arrived after this one.
             shared.raft.with_raft_state(|_| ()).await
         };
@@ -127,7 +158,14 @@ pub(crate) async fn propose(quorum: Handle, mut queue: mpsc::Receiver<QueuedDeci
         let wait = match reply.try_recv() {
             Ok(answer) => {
                 if answer.is_err() {
-                    shared.controller.lock().rewind(generation, Speculative { term, image, proposed });
+                    shared.controller.lock().rewind(
+                        generation,
+                        Speculative {
+                            term,
+                            image,
+                            proposed,
+                        },
+                    );
                 }
                 Wait::Answered(answer)
             }

@@ -1,5 +1,5 @@
-//! Background work of the controller that keeps the quorum's members, and the replicas of topics, in line with the registered
-//! brokers.
+//! Background work of the controller that keeps the quorum's members, and the replicas of topics,
+//! in line with the registered brokers.
 
 use crate::Handle;
 use crate::controller::members::{Change, Member, next_change};
@@ -22,16 +22,24 @@ const LAG_MAX: u64 = 100;
 /// Changes the quorum's members while this node is the controller.
 pub(crate) async fn reconcile_members(quorum: Handle) {
     let shared = quorum.shared();
-    let (mut images, mut metrics) = (quorum.watch(), shared.raft.metrics());
+    let mut images = quorum.watch();
+    let mut metrics = shared.raft.metrics();
     // Brokers, each with its fenced flag, as of the last time that the topics had enough replicas.
     let mut grown: Vec<(BrokerId, bool)> = Vec::new();
     loop {
-        let brokers: Vec<_> = images.borrow_and_update().brokers().map(|broker| (broker.id, broker.fenced)).collect();
+        let brokers: Vec<_> = images
+            .borrow_and_update()
+            .brokers()
+            .map(|broker| (broker.id, broker.fenced))
+            .collect();
         match quorum.change_members().await {
             Ok(true) => continue,
             Ok(false) => {}
             Err(error) => {
-                tracing::warn!(error, "the members of the metadata quorum could not be changed; trying again");
+                tracing::warn!(
+                    error,
+                    "the members of the metadata quorum could not be changed; trying again"
+                );
                 shared.runtime.clock.sleep(MEMBERS_RETRY).await;
                 continue;
             }
@@ -48,7 +56,8 @@ pub(crate) async fn reconcile_members(quorum: Handle) {
 }
 
 impl Handle {
-    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is complete.
+    /// Adds replicas to topics whose replication factor can grow now. Returns whether the growth is
+    /// complete.
     async fn grow_replicas(&self, brokers: usize) -> bool {
         if brokers < 2 || self.leader_term().is_none() {
             return false;
@@ -71,27 +80,48 @@ impl Handle {
         if self.leader_term().is_none() || !image.has_several_brokers() && self.member_count() < 2 {
             return Ok(false);
         }
-        let id = |broker: &Arc<Broker>| ReplicaId { node: broker.id, directory: broker.directory };
+        let id = |broker: &Arc<Broker>| ReplicaId {
+            node: broker.id,
+            directory: broker.directory,
+        };
         let registered: Vec<ReplicaId> = image.brokers().map(id).collect();
-        let Some(change) = next_change(self.replica_id(), &self.members(), &registered) else { return Ok(false) };
+        let Some(change) = next_change(self.replica_id(), &self.members(), &registered) else {
+            return Ok(false);
+        };
         let members = match change {
             Change::Add(id) => {
                 let address = address_of(&image, id, &Peer::default()).unwrap_or_default();
                 ChangeMembers::AddNodes(BTreeMap::from([(id, Peer { address })]))
             }
             Change::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
-            Change::Remove(id) if self.members().get(&id).is_some_and(|member| member.is_voter) => {
+            Change::Remove(id)
+                if self
+                    .members()
+                    .get(&id)
+                    .is_some_and(|member| member.is_voter) =>
+            {
                 ChangeMembers::RemoveVoters(BTreeSet::from([id]))
             }
             Change::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([id])),
         };
-        self.shared().raft.change_membership(members, false).await.map_err(|error| error.to_string())?;
+        self.shared()
+            .raft
+            .change_membership(members, false)
+            .await
+            .map_err(|error| error.to_string())?;
         tracing::info!(?change, "changed the members of the metadata quorum");
         Ok(true)
     }
 
     pub(super) fn member_count(&self) -> usize {
-        self.shared().raft.metrics().borrow_watched().membership_config.membership().nodes().count()
+        self.shared()
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .nodes()
+            .count()
     }
 
     fn members(&self) -> BTreeMap<ReplicaId, Member> {
@@ -102,15 +132,33 @@ impl Handle {
         let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
         let image = self.image();
         let is_ready = |id: &ReplicaId| {
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
-            let is_near = matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
-            // A node that has just died is not fenced yet. As the second voter it would stop all decisions. It must therefore have
-            // answered recently, and since the last change of members.
-            let answers = heard.iter().any(|one| one.node == id.node && one.silence < SUSPICIOUS_AFTER)
-                && matched >= metrics.membership_config.log_id().as_ref().map(|change| change.index);
+            let matched = metrics
+                .replication
+                .as_ref()
+                .and_then(|all| all.get(id)?.as_ref().map(|last| last.index));
+            let is_near =
+                matched.is_some_and(|matched| metrics.last_log_index <= Some(matched + LAG_MAX));
+            // A node that has just died is not fenced yet. As the second voter it would stop all
+            // decisions. It must therefore have answered recently, and since the last change of
+            // members.
+            let answers = heard
+                .iter()
+                .any(|one| one.node == id.node && one.silence < SUSPICIOUS_AFTER)
+                && matched
+                    >= metrics
+                        .membership_config
+                        .log_id()
+                        .as_ref()
+                        .map(|change| change.index);
             is_near && answers && image.is_alive(id.node)
         };
-        let member = |id: &ReplicaId| Member { is_voter: voters.contains(id), is_ready: is_ready(id) };
-        membership.nodes().map(|(id, _)| (*id, member(id))).collect()
+        let member = |id: &ReplicaId| Member {
+            is_voter: voters.contains(id),
+            is_ready: is_ready(id),
+        };
+        membership
+            .nodes()
+            .map(|(id, _)| (*id, member(id)))
+            .collect()
     }
 }

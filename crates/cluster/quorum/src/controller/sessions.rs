@@ -8,14 +8,17 @@ use std::time::Duration;
 pub(crate) const INTERVAL: Duration = Duration::from_millis(300);
 /// Silence after which the controller checks whether the broker's process still exists.
 pub(crate) const SUSPICIOUS_AFTER: Duration = Duration::from_millis(450);
-/// Largest difference between two wall clocks without a warning. It is half of the clients' default transaction timeout.
+/// Largest difference between two wall clocks without a warning. It is half of the clients' default
+/// transaction timeout.
 const CLOCK_SKEW_MAX_MS: u64 = 30_000;
-/// Heartbeats in a row with a larger difference before the first warning. Fewer may only have been delayed.
+/// Heartbeats in a row with a larger difference before the first warning. Fewer may only have been
+/// delayed.
 const SKEWED_BEFORE_WARNING: u64 = 10;
 /// Heartbeats between two warnings: ten minutes.
 const SKEWED_BETWEEN_WARNINGS: u64 = 2_000;
 
-/// Heartbeats since this node became the controller. A new controller has received none yet, so all timers restart.
+/// Heartbeats since this node became the controller. A new controller has received none yet, so all
+/// timers restart.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     term: u64,
@@ -36,7 +39,12 @@ struct Session {
 
 impl Session {
     const fn silent(epoch: BrokerEpoch, now: Duration) -> Self {
-        Self { epoch, last: now, has_heartbeat: false, is_returning: false }
+        Self {
+            epoch,
+            last: now,
+            has_heartbeat: false,
+            is_returning: false,
+        }
     }
 }
 
@@ -54,33 +62,64 @@ impl Sessions {
     /// Starts all timers afresh if `term` is new.
     pub(crate) fn begin_term(&mut self, term: u64) {
         if self.term != term {
-            *self = Self { term, ..Self::default() };
+            *self = Self {
+                term,
+                ..Self::default()
+            };
         }
     }
 
     pub(crate) fn heartbeat(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) {
-        let known = self.brokers.get(&broker).is_some_and(|known| known.epoch > epoch);
+        let known = self
+            .brokers
+            .get(&broker)
+            .is_some_and(|known| known.epoch > epoch);
         if !known {
-            self.brokers.insert(broker, Session { has_heartbeat: true, ..Session::silent(epoch, now) });
+            self.brokers.insert(
+                broker,
+                Session {
+                    has_heartbeat: true,
+                    ..Session::silent(epoch, now)
+                },
+            );
         }
     }
 
-    /// Notes by how much the time of a heartbeat was ahead of this node's. Returns whether a warning is due.
+    /// Notes by how much the time of a heartbeat was ahead of this node's. Returns whether a
+    /// warning is due.
     pub(crate) fn needs_clock_warning(&mut self, broker: BrokerId, ahead_ms: i64) -> bool {
         let skewed = self.skewed.entry(broker).or_default();
-        *skewed = if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS { *skewed + 1 } else { 0 };
+        *skewed = if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS {
+            *skewed + 1
+        } else {
+            0
+        };
         *skewed % SKEWED_BETWEEN_WARNINGS == SKEWED_BEFORE_WARNING
     }
 
     /// Keeps the session of a restarted broker open while the controller defers its registration.
     pub(crate) fn note_returning(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Duration) {
-        self.brokers.insert(broker, Session { is_returning: true, ..Session::silent(epoch, now) });
+        self.brokers.insert(
+            broker,
+            Session {
+                is_returning: true,
+                ..Session::silent(epoch, now)
+            },
+        );
     }
 
-    /// Returns whether a process of this broker, the registered one or a new one, was heard within the last `timeout`.
-    pub(crate) fn was_heard_recently(&self, broker: BrokerId, now: Duration, timeout: Duration) -> bool {
+    /// Returns whether a process of this broker, the registered one or a new one, was heard within
+    /// the last `timeout`.
+    pub(crate) fn was_heard_recently(
+        &self,
+        broker: BrokerId,
+        now: Duration,
+        timeout: Duration,
+    ) -> bool {
         let is_recent = |known: &Session| now.saturating_sub(known.last) < timeout;
-        self.brokers.get(&broker).is_some_and(|known| (known.has_heartbeat || known.is_returning) && is_recent(known))
+        self.brokers
+            .get(&broker)
+            .is_some_and(|known| (known.has_heartbeat || known.is_returning) && is_recent(known))
     }
 
     /// Judges a registered broker.
@@ -91,7 +130,10 @@ impl Sessions {
         now: Duration,
         timeout: Duration,
     ) -> Liveness {
-        let session = self.brokers.entry(broker).or_insert(Session::silent(epoch, now));
+        let session = self
+            .brokers
+            .entry(broker)
+            .or_insert(Session::silent(epoch, now));
         if session.epoch < epoch {
             *session = Session::silent(epoch, now);
         }
@@ -105,10 +147,13 @@ impl Sessions {
 
     /// Returns whether a heartbeat of this broker arrived within the last `timeout`.
     pub(crate) fn is_alive(&self, broker: BrokerId, now: Duration, timeout: Duration) -> bool {
-        self.brokers.get(&broker).is_some_and(|known| known.has_heartbeat && now.saturating_sub(known.last) < timeout)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|known| known.has_heartbeat && now.saturating_sub(known.last) < timeout)
     }
 
-    /// Extends all sessions by the time for which this process was paused and could not receive heartbeats.
+    /// Extends all sessions by the time for which this process was paused and could not receive
+    /// heartbeats.
     pub(crate) fn extend_all(&mut self, time: Duration) {
         for session in self.brokers.values_mut() {
             session.last += time;
@@ -133,8 +178,17 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.begin_term(1);
         sessions.heartbeat(ONE, EPOCH, at(1_000));
-        let liveness = [1_300, 1_450, 2_999, 3_000].map(|now| sessions.liveness(ONE, EPOCH, at(now), TIMEOUT));
-        assert_eq!(liveness, [Liveness::Regular, Liveness::Suspicious, Liveness::Suspicious, Liveness::Expired]);
+        let liveness =
+            [1_300, 1_450, 2_999, 3_000].map(|now| sessions.liveness(ONE, EPOCH, at(now), TIMEOUT));
+        assert_eq!(
+            liveness,
+            [
+                Liveness::Regular,
+                Liveness::Suspicious,
+                Liveness::Suspicious,
+                Liveness::Expired
+            ]
+        );
     }
 
     #[test]
@@ -143,9 +197,18 @@ mod tests {
         sessions.begin_term(1);
         sessions.heartbeat(ONE, EPOCH, at(1_000));
         sessions.begin_term(2);
-        assert_eq!(sessions.liveness(ONE, EPOCH, at(60_000), TIMEOUT), Liveness::Suspicious);
-        assert_eq!(sessions.liveness(ONE, EPOCH, at(61_999), TIMEOUT), Liveness::Suspicious);
-        assert_eq!(sessions.liveness(ONE, EPOCH, at(62_000), TIMEOUT), Liveness::Expired);
+        assert_eq!(
+            sessions.liveness(ONE, EPOCH, at(60_000), TIMEOUT),
+            Liveness::Suspicious
+        );
+        assert_eq!(
+            sessions.liveness(ONE, EPOCH, at(61_999), TIMEOUT),
+            Liveness::Suspicious
+        );
+        assert_eq!(
+            sessions.liveness(ONE, EPOCH, at(62_000), TIMEOUT),
+            Liveness::Expired
+        );
     }
 
     #[test]
@@ -153,7 +216,10 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.heartbeat(ONE, EPOCH, at(0));
         let newer = BrokerEpoch(6);
-        assert_eq!(sessions.liveness(ONE, newer, at(9_000), TIMEOUT), Liveness::Suspicious);
+        assert_eq!(
+            sessions.liveness(ONE, newer, at(9_000), TIMEOUT),
+            Liveness::Suspicious
+        );
         sessions.heartbeat(ONE, EPOCH, at(9_500));
         assert_eq!(
             sessions.liveness(ONE, newer, at(11_000), TIMEOUT),
@@ -165,8 +231,19 @@ mod tests {
     #[test]
     fn only_a_lasting_clock_skew_gets_a_warning() {
         let mut sessions = Sessions::default();
-        let mut warnings = |ahead_ms, beats| (0..beats).filter(|_| sessions.needs_clock_warning(ONE, ahead_ms)).count();
-        assert_eq!([warnings(-90_000, 5), warnings(20_000, 100), warnings(-90_000, 5)], [0, 0, 0]);
+        let mut warnings = |ahead_ms, beats| {
+            (0..beats)
+                .filter(|_| sessions.needs_clock_warning(ONE, ahead_ms))
+                .count()
+        };
+        assert_eq!(
+            [
+                warnings(-90_000, 5),
+                warnings(20_000, 100),
+                warnings(-90_000, 5)
+            ],
+            [0, 0, 0]
+        );
         assert_eq!([warnings(-90_000, 100), warnings(90_000, 2_000)], [1, 1]);
     }
 
@@ -175,7 +252,10 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.heartbeat(ONE, EPOCH, at(0));
         sessions.extend_all(at(10_000));
-        assert_eq!(sessions.liveness(ONE, EPOCH, at(10_100), TIMEOUT), Liveness::Regular);
+        assert_eq!(
+            sessions.liveness(ONE, EPOCH, at(10_100), TIMEOUT),
+            Liveness::Regular
+        );
         assert!(sessions.is_alive(ONE, at(10_100), TIMEOUT));
     }
 }

@@ -1,4 +1,5 @@
-//! Heartbeats of this broker to the controller, and its reaction if the controller's process has ended.
+//! Heartbeats of this broker to the controller, and its reaction if the controller's process has
+//! ended.
 
 use crate::controller::sessions::INTERVAL;
 use crate::raft_types::{ReplicaId, Vote};
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 /// Maximum duration of a heartbeat call.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Difference between the times at which two voters try to replace a dead controller, so that they do not split the
-/// votes.
+/// Difference between the times at which two voters try to replace a dead controller, so that they
+/// do not split the votes.
 const STAGGER: Duration = Duration::from_millis(100);
 /// Pause before another attempt to return after the controller has fenced this broker.
 const UNFENCE_RETRY: Duration = Duration::from_millis(500);
@@ -44,8 +45,8 @@ struct Controller {
     vote: Vote,
 }
 
-/// Sends heartbeats while another node is the controller. They have a thread and connections of their own, so that a busy
-/// node does not seem dead.
+/// Sends heartbeats while another node is the controller. They have a thread and connections of
+/// their own, so that a busy node does not seem dead.
 pub(crate) async fn send_heartbeats(quorum: Handle) {
     let shared = quorum.shared();
     let mut leaders = shared.raft.server_metrics();
@@ -63,7 +64,8 @@ pub(crate) async fn send_heartbeats(quorum: Handle) {
 
 async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
     let shared = quorum.shared();
-    let (mut leaders, mut epochs) = (shared.raft.server_metrics(), shared.broker_epoch.subscribe());
+    let mut leaders = shared.raft.server_metrics();
+    let mut epochs = shared.broker_epoch.subscribe();
     loop {
         let epoch = *epochs.borrow_and_update();
         if let (Some(controller), Some(epoch)) = (quorum.other_controller(), epoch) {
@@ -83,16 +85,23 @@ async fn heartbeat_loop(quorum: Handle, peers: Arc<dyn Peers>) {
     }
 }
 
-/// Unfences the broker after the controller has fenced it, for example because this process was paused. By then the
-/// image of this node shows the broker as fenced, so the broker knows that it leads no partition.
+/// Unfences the broker after the controller has fenced it, for example because this process was
+/// paused. By then the image of this node shows the broker as fenced, so the broker knows that it
+/// leads no partition.
 pub(crate) async fn unfence_when_fenced(quorum: Handle) {
-    let (mut images, mut is_withdrawn) = (quorum.watch(), quorum.shared().is_withdrawn.subscribe());
+    let mut images = quorum.watch();
+    let mut is_withdrawn = quorum.shared().is_withdrawn.subscribe();
     loop {
         // The handle keeps the sender alive.
-        let _ = is_withdrawn.wait_for(|is_withdrawn| !is_withdrawn).await.map(drop);
+        let _ = is_withdrawn
+            .wait_for(|is_withdrawn| !is_withdrawn)
+            .await
+            .map(drop);
         let is_fenced = {
             let image = images.borrow_and_update();
-            let own = image.broker(quorum.node_id()).filter(|own| Some(own.epoch) == quorum.broker_epoch());
+            let own = image
+                .broker(quorum.node_id())
+                .filter(|own| Some(own.epoch) == quorum.broker_epoch());
             own.is_some_and(|own| own.fenced) && *quorum.shared().is_active.borrow()
         };
         if is_fenced {
@@ -110,12 +119,19 @@ pub(crate) async fn unfence_when_fenced(quorum: Handle) {
 }
 
 impl Handle {
-    /// Asks the members while this node has no majority. No controller calls a node that was removed or replaced while it was paused or cut off.
+    /// Asks the members while this node has no majority. No controller calls a node that was
+    /// removed or replaced while it was paused or cut off.
     pub(crate) async fn until_removed(&self) {
         self.until_several_brokers().await;
         loop {
-            self.shared().runtime.clock.sleep(REMOVAL_CHECK_INTERVAL).await;
-            let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else { continue };
+            self.shared()
+                .runtime
+                .clock
+                .sleep(REMOVAL_CHECK_INTERVAL)
+                .await;
+            let Some(epoch) = self.broker_epoch().filter(|_| !self.reaches_majority()) else {
+                continue;
+            };
             if self.has_registration_ended(epoch).await {
                 return;
             }
@@ -125,16 +141,37 @@ impl Handle {
     fn other_controller(&self) -> Option<Controller> {
         let metrics = self.shared().raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader.filter(|id| *id != self.replica_id())?;
-        let peer = metrics.membership_config.membership().get_node(&id).cloned().unwrap_or_default();
-        Some(Controller { id, address: address_of(&self.image(), id, &peer)?, vote: metrics.vote })
+        let id = metrics
+            .current_leader
+            .filter(|id| *id != self.replica_id())?;
+        let peer = metrics
+            .membership_config
+            .membership()
+            .get_node(&id)
+            .cloned()
+            .unwrap_or_default();
+        Some(Controller {
+            id,
+            address: address_of(&self.image(), id, &peer)?,
+            vote: metrics.vote,
+        })
     }
 
     async fn send_heartbeat(&self, peers: &dyn Peers, controller: &Controller, epoch: BrokerEpoch) {
         let sent_at_ms = Some(self.shared().runtime.clock.now().0);
-        let heartbeat = BrokerHeartbeat { broker: self.node_id(), epoch, is_withdrawn: self.wants_fence(), sent_at_ms };
-        let Ok(body) = wire::to_json(&heartbeat) else { return };
-        let error = match peers.call(&controller.address, wire::HEARTBEAT, body, TIMEOUT).await {
+        let heartbeat = BrokerHeartbeat {
+            broker: self.node_id(),
+            epoch,
+            is_withdrawn: self.wants_fence(),
+            sent_at_ms,
+        };
+        let Ok(body) = wire::to_json(&heartbeat) else {
+            return;
+        };
+        let error = match peers
+            .call(&controller.address, wire::HEARTBEAT, body, TIMEOUT)
+            .await
+        {
             Ok(answer) => {
                 // A controller of an older version does not say whether it has a majority.
                 if wire::from_json::<Option<bool>>(&answer) != Ok(Some(false)) {
@@ -150,10 +187,12 @@ impl Handle {
         }
     }
 
-    /// Starts an election without waiting for the timeout, because the controller's process has ended.
+    /// Starts an election without waiting for the timeout, because the controller's process has
+    /// ended.
     ///
-    /// The library lets a leader name its successor, who is then elected at once. Each voter does this in the name of
-    /// the dead leader, one after the other. The voters still elect only a member whose log has all committed entries.
+    /// The library lets a leader name its successor, who is then elected at once. Each voter does
+    /// this in the name of the dead leader, one after the other. The voters still elect only a
+    /// member whose log has all committed entries.
     async fn replace_controller(&self, dead: &Controller) {
         let raft = &self.shared().raft;
         let clock = &self.shared().runtime.clock;
@@ -161,9 +200,16 @@ impl Handle {
         let rank = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().voter_ids().filter(|id| *id != dead.id).position(|id| id == own)
+            metrics
+                .membership_config
+                .membership()
+                .voter_ids()
+                .filter(|id| *id != dead.id)
+                .position(|id| id == own)
         };
-        let Some(rank) = rank.and_then(|rank| u32::try_from(rank).ok()) else { return };
+        let Some(rank) = rank.and_then(|rank| u32::try_from(rank).ok()) else {
+            return;
+        };
         clock.sleep(STAGGER * rank).await;
         if raft.server_metrics().borrow_watched().vote != dead.vote {
             return;
@@ -175,7 +221,12 @@ impl Handle {
         }
         // Another voter may have voted for itself at the same time, or may have the longer log.
         clock.sleep(STAGGER * (rank + 2)).await;
-        if raft.server_metrics().borrow_watched().current_leader.is_none() {
+        if raft
+            .server_metrics()
+            .borrow_watched()
+            .current_leader
+            .is_none()
+        {
             // This call fails only if the node is stopping.
             let _ = raft.trigger().elect(false).await;
         }

@@ -1,4 +1,5 @@
-//! Identity of a data folder in Kafka's `meta.properties`, and the lock that a process holds on the folder.
+//! Identity of a data folder in Kafka's `meta.properties`, and the lock that a process holds on the
+//! folder.
 
 use crate::Error;
 use crate::error::DiskContext;
@@ -22,8 +23,12 @@ pub(crate) struct ExpectedIdentity {
 
 /// Locks the folder for this process until the returned file is dropped.
 pub(crate) async fn lock(disk: &dyn Disk, data_dir: &Path) -> Result<Arc<dyn DiskFile>, Error> {
-    let locked = lock_folder(disk, data_dir).await.disk_context("lock", &data_dir.join(LOCK_FILE))?;
-    locked.ok_or_else(|| Error::FolderInUse { path: data_dir.to_owned() })
+    let locked = lock_folder(disk, data_dir)
+        .await
+        .disk_context("lock", &data_dir.join(LOCK_FILE))?;
+    locked.ok_or_else(|| Error::FolderInUse {
+        path: data_dir.to_owned(),
+    })
 }
 
 /// Reads the identity of the folder and checks it. A new folder gets its identity here.
@@ -39,12 +44,23 @@ pub(crate) async fn load_or_create(
         return check(&path, parse(&path, &content)?, expected);
     }
     let log = data_dir.join(crate::lifecycle::service::FOLDER);
-    if disk.exists(&log.join(crate::log::hard_state::FILE)).await.disk_context("look for", &log)? {
-        let reason = "the folder has a metadata log, but this file with its identity is missing".to_owned();
-        return Err(Error::Corrupt { path, position: 0, reason });
+    if disk
+        .exists(&log.join(crate::log::hard_state::FILE))
+        .await
+        .disk_context("look for", &log)?
+    {
+        let reason =
+            "the folder has a metadata log, but this file with its identity is missing".to_owned();
+        return Err(Error::Corrupt {
+            path,
+            position: 0,
+            reason,
+        });
     }
     if expected.cluster_id.is_none() && !expected.form {
-        return Err(Error::NoClusterId { path: data_dir.to_owned() });
+        return Err(Error::NoClusterId {
+            path: data_dir.to_owned(),
+        });
     }
     let fresh = || Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid();
     let identity = FolderIdentity {
@@ -52,7 +68,9 @@ pub(crate) async fn load_or_create(
         node_id: expected.node_id,
         directory: expected.directory.unwrap_or_else(|| DirectoryId(fresh())),
     };
-    disk.write_atomic(&path, Bytes::from(identity.text())).await.disk_context("write", &path)?;
+    disk.write_atomic(&path, Bytes::from(identity.text()))
+        .await
+        .disk_context("write", &path)?;
     Ok(identity)
 }
 
@@ -64,30 +82,57 @@ pub(crate) async fn renew(
     identity: FolderIdentity,
 ) -> Result<FolderIdentity, Error> {
     let path = data_dir.join(FolderIdentity::FILE);
-    let directory = DirectoryId(Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid());
-    let renewed = FolderIdentity { directory, ..identity };
-    disk.write_atomic(&path, Bytes::from(renewed.text())).await.disk_context("write", &path)?;
+    let directory =
+        DirectoryId(Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid());
+    let renewed = FolderIdentity {
+        directory,
+        ..identity
+    };
+    disk.write_atomic(&path, Bytes::from(renewed.text()))
+        .await
+        .disk_context("write", &path)?;
     Ok(renewed)
 }
 
-fn check(path: &Path, found: FolderIdentity, expected: ExpectedIdentity) -> Result<FolderIdentity, Error> {
+fn check(
+    path: &Path,
+    found: FolderIdentity,
+    expected: ExpectedIdentity,
+) -> Result<FolderIdentity, Error> {
     let wrong = |what: &'static str, stored: String, given: String| {
-        Err(Error::WrongFolder { path: path.to_owned(), what, stored, given })
+        Err(Error::WrongFolder {
+            path: path.to_owned(),
+            what,
+            stored,
+            given,
+        })
     };
     if found.node_id != expected.node_id {
-        return wrong("node", found.node_id.to_string(), expected.node_id.to_string());
+        return wrong(
+            "node",
+            found.node_id.to_string(),
+            expected.node_id.to_string(),
+        );
     }
     match expected.cluster_id {
-        Some(given) if given != found.cluster_id => wrong("cluster", found.cluster_id.to_string(), given.to_string()),
+        Some(given) if given != found.cluster_id => {
+            wrong("cluster", found.cluster_id.to_string(), given.to_string())
+        }
         _ => Ok(found),
     }
 }
 
 fn parse(path: &Path, content: &[u8]) -> Result<FolderIdentity, Error> {
     FolderIdentity::parse(content).map_err(|error| match error {
-        InvalidFolderIdentity::Newer { found } => {
-            Error::NewerFormat { path: path.to_owned(), found, supported: FolderIdentity::VERSION }
-        }
-        InvalidFolderIdentity::Damaged(reason) => Error::Corrupt { path: path.to_owned(), position: 0, reason },
+        InvalidFolderIdentity::Newer { found } => Error::NewerFormat {
+            path: path.to_owned(),
+            found,
+            supported: FolderIdentity::VERSION,
+        },
+        InvalidFolderIdentity::Damaged(reason) => Error::Corrupt {
+            path: path.to_owned(),
+            position: 0,
+            reason,
+        },
     })
 }

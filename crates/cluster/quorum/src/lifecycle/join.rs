@@ -14,44 +14,66 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Interval of the log lines about the nodes that a joining node waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Time for the controller to fence the previous node at this address, which may have lost its disk a moment ago.
+/// Time for the controller to fence the previous node at this address, which may have lost its disk
+/// a moment ago.
 const FENCING_WAIT: Duration = Duration::from_secs(30);
 
-/// Asks a running cluster for a node id. Tries the addresses of its members in turn until one answers, and logs which
-/// members it is waiting for. The same request always gets the same id, so it can be repeated after a crash.
+/// Asks a running cluster for a node id. Tries the addresses of its members in turn until one
+/// answers, and logs which members it is waiting for. The same request always gets the same id, so
+/// it can be repeated after a crash.
 ///
-/// Returns `None` if this node has to form the cluster: it has the first of several addresses, and all others have
-/// answered that they belong to no cluster either. All nodes can thus be started with the same address list.
+/// Returns `None` if this node has to form the cluster: it has the first of several addresses, and
+/// all others have answered that they belong to no cluster either. All nodes can thus be started
+/// with the same address list.
 ///
 /// # Errors
-/// [`Error::NotJoined`] if all other nodes refuse the connection, for example because of a wrong token, or if all addresses
-/// belong to this node; [`Error::Refused`] if the controller refuses the request.
+/// [`Error::NotJoined`] if all other nodes refuse the connection, for example because of a wrong
+/// token, or if all addresses belong to this node; [`Error::Refused`] if the controller refuses the
+/// request.
 pub async fn join(
     clock: &dyn Clock,
     peers: &dyn Peers,
     addresses: &[String],
     request: Join,
 ) -> Result<Option<Joined>, Error> {
-    let forwarded = Forwarded { request: request.into_request(), relayed: false, member: None };
-    let body = wire::to_json(&forwarded).map_err(|error| Error::NotJoined { reason: error.to_string() })?;
-    let (mut reported, mut address_in_use_since) = (None, None);
+    let forwarded = Forwarded {
+        request: request.into_request(),
+        relayed: false,
+        member: None,
+    };
+    let body = wire::to_json(&forwarded).map_err(|error| Error::NotJoined {
+        reason: error.to_string(),
+    })?;
+    let mut reported = None;
+    let mut address_in_use_since = None;
     loop {
         let mut waits_for = Vec::new();
-        let (mut is_first, mut joining, mut refusals) = (false, 0, Vec::new());
+        let mut is_first = false;
+        let mut joining = 0;
+        let mut refusals = Vec::new();
         for address in addresses {
-            let reason = match peers.call(address, wire::FORWARD, body.clone(), TIMEOUT).await {
+            let reason = match peers
+                .call(address, wire::FORWARD, body.clone(), TIMEOUT)
+                .await
+            {
                 Ok(answer) => match wire::from_json(&answer) {
-                    Ok(Reply::Decided { answer: Answer::Join(joined), .. }) => return Ok(Some(joined)),
+                    Ok(Reply::Decided {
+                        answer: Answer::Join(joined),
+                        ..
+                    }) => return Ok(Some(joined)),
                     Ok(Reply::Refused(refused @ Refusal::AddressInUse { broker, .. })) => {
                         let now = clock.elapsed();
                         if now - *address_in_use_since.get_or_insert(now) >= FENCING_WAIT {
                             return Err(refused.into());
                         }
-                        format!("it has not fenced node {broker} yet, which had the address of this node")
+                        format!(
+                            "it has not fenced node {broker} yet, which had the address of this node"
+                        )
                     }
                     Ok(Reply::Refused(refused)) => return Err(refused.into()),
                     Ok(Reply::Full(reason)) => reason,
-                    Ok(_) => "it knows no controller; a majority of the cluster's voters must run".to_owned(),
+                    Ok(_) => "it knows no controller; a majority of the cluster's voters must run"
+                        .to_owned(),
                     Err(reason) => return Err(Error::NotJoined { reason }),
                 },
                 Err(error @ CallError::Refused { .. }) => {
@@ -82,17 +104,27 @@ pub async fn join(
 /// Logs the awaited nodes, at most once per [`REPORT_INTERVAL`].
 fn report_waiting(nodes: &[String], now: Duration, reported: &mut Option<Duration>) {
     if reported.is_none_or(|reported| now - reported >= REPORT_INTERVAL) {
-        tracing::info!(nodes = nodes.join(", "), "waiting for a node of the cluster to join");
+        tracing::info!(
+            nodes = nodes.join(", "),
+            "waiting for a node of the cluster to join"
+        );
         *reported = Some(now);
     }
 }
 
-/// Fails if every other node has refused the connection, or if there is none. `others` is the number of other nodes.
+/// Fails if every other node has refused the connection, or if there is none. `others` is the
+/// number of other nodes.
 fn check_can_wait(addresses: &[String], others: usize, refusals: Vec<String>) -> Result<(), Error> {
     if refusals.len() < others {
         return Ok(());
     }
-    let only_itself =
-        || format!("{} leads to this node itself; name the address of another node", addresses.join(", "));
-    Err(Error::NotJoined { reason: refusals.into_iter().next().unwrap_or_else(only_itself) })
+    let only_itself = || {
+        format!(
+            "{} leads to this node itself; name the address of another node",
+            addresses.join(", ")
+        )
+    };
+    Err(Error::NotJoined {
+        reason: refusals.into_iter().next().unwrap_or_else(only_itself),
+    })
 }

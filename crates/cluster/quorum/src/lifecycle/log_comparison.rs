@@ -1,7 +1,9 @@
-//! Delay of a starting broker until the controller has compared its logs with those of the other running replicas.
+//! Delay of a starting broker until the controller has compared its logs with those of the other
+//! running replicas.
 //!
-//! The broker may be the last in-sync replica and still lack records, after a power failure or on a restored disk snapshot. As
-//! the leader it would make the others truncate their logs. `millstream_metadata`'s `log_reports.rs` has the comparison.
+//! The broker may be the last in-sync replica and still lack records, after a power failure or on a
+//! restored disk snapshot. As the leader it would make the others truncate their logs.
+//! `millstream_metadata`'s `log_reports.rs` has the comparison.
 
 use crate::rpc::description::ProcessState;
 use crate::{Error, Handle};
@@ -17,8 +19,9 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Handle {
-    /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas, including its own, have
-    /// reported their logs of the partitions that it would lead. In a cluster it also waits for a missing majority.
+    /// Unfences the registered broker. It first waits up to 30 seconds until all running replicas,
+    /// including its own, have reported their logs of the partitions that it would lead. In a
+    /// cluster it also waits for a missing majority.
     ///
     /// # Errors
     /// As [`Handle::heartbeat`].
@@ -26,9 +29,9 @@ impl Handle {
         loop {
             self.wait_for_log_reports().await;
             match self.heartbeat(false).await {
-                Err(error @ (Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown))
-                    if self.state().voters.len() > 1 =>
-                {
+                Err(
+                    error @ (Error::NoLeader { .. } | Error::NoMajority { .. } | Error::Unknown),
+                ) if self.state().voters.len() > 1 => {
                     tracing::info!(%error, "waiting for the cluster's controller; a majority of the voters must run");
                 }
                 outcome => return outcome.map(drop),
@@ -54,13 +57,15 @@ impl Handle {
             return Some(self.node_id());
         }
         let probe = |node: BrokerId| async move { (node, self.process_state_of(node).await) };
-        let mut probes: FuturesUnordered<_> = reporters.union(&leaders).copied().map(probe).collect();
+        let mut probes: FuturesUnordered<_> =
+            reporters.union(&leaders).copied().map(probe).collect();
         while let Some((node, process)) = probes.next().await {
             let is_awaited = match process {
                 ProcessState::Absent => false,
                 ProcessState::Starting => true,
                 ProcessState::Registered(epoch) => {
-                    reporters.contains(&node) || image.broker(node).is_some_and(|known| known.epoch < epoch)
+                    reporters.contains(&node)
+                        || image.broker(node).is_some_and(|known| known.epoch < epoch)
                 }
             };
             if is_awaited {

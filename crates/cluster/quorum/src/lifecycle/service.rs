@@ -32,8 +32,8 @@ pub(crate) const FOLDER: &str = "metadata";
 pub struct Service;
 
 impl Service {
-    /// Starts the quorum and registers the broker: [`Service::open`] and [`Handle::register`]. A node that forms its own
-    /// cluster is the controller when this returns.
+    /// Starts the quorum and registers the broker: [`Service::open`] and [`Handle::register`]. A
+    /// node that forms its own cluster is the controller when this returns.
     ///
     /// # Errors
     /// As [`Service::open`] and [`Handle::register`].
@@ -63,15 +63,18 @@ impl Service {
         Ok(handle)
     }
 
-    /// Opens the data folder and starts the Raft library. Calls of other members can be answered from here on, but the
-    /// broker is not registered before [`Handle::register`].
+    /// Opens the data folder and starts the Raft library. Calls of other members can be answered
+    /// from here on, but the broker is not registered before [`Handle::register`].
     ///
     /// # Errors
-    /// The data folder belongs to another node, is in use, damaged or written by a newer version; the disk fails.
+    /// The data folder belongs to another node, is in use, damaged or written by a newer version;
+    /// the disk fails.
     pub async fn open(runtime: &Runtime, config: Config) -> Result<Handle, Error> {
         let dir = config.data_dir.join(FOLDER);
         let disk = &*runtime.disk;
-        disk.create_dir_durable(&dir).await.disk_context("create", &dir)?;
+        disk.create_dir_durable(&dir)
+            .await
+            .disk_context("create", &dir)?;
         let lock = lock(disk, &config.data_dir).await?;
         let expected = ExpectedIdentity {
             node_id: config.node_id,
@@ -104,18 +107,35 @@ async fn build(
     (stored, lock): (FolderIdentity, Arc<dyn DiskFile>),
 ) -> Result<Handle, Error> {
     let dir = config.data_dir.join(FOLDER);
-    let free_space = FreeSpace::new(runtime.clock.clone(), runtime.disk.clone(), &config.data_dir);
+    let free_space = FreeSpace::new(
+        runtime.clock.clone(),
+        runtime.disk.clone(),
+        &config.data_dir,
+    );
     let runtime = &with_retrying_disk(runtime, free_space.clone());
     let published = empty_state(&config)?;
     let machine = StateMachine::open(runtime, &dir, published.clone()).await?;
-    check_cluster(&config.data_dir, &stored, published.image.borrow().cluster_id())?;
+    check_cluster(
+        &config.data_dir,
+        &stored,
+        published.image.borrow().cluster_id(),
+    )?;
     let log = LogStore::open(runtime, tasks, &dir, config.segment_bytes_max).await?;
-    let (log_commands, reader, hard_state) = (log.commands(), log.reader(), log.hard_state());
+    let log_commands = log.commands();
+    let reader = log.reader();
+    let hard_state = log.hard_state();
     let mut start_state = StartState::read(&config, stored, &log, &machine).await;
     store_boot_id(&config, &log).await?;
     let identity = check_folder(runtime, &config, &log, stored, &mut start_state).await?;
     config.form &= identity.directory == stored.directory;
-    let raft = start_raft(runtime, &config, start_state.own, (log, machine), &published).await?;
+    let raft = start_raft(
+        runtime,
+        &config,
+        start_state.own,
+        (log, machine),
+        &published,
+    )
+    .await?;
     let (proposals, queue) = mpsc::channel(QUEUE_LEN);
     tasks.spawn_until_stopped("metadata-clock", tick_while_needed(raft.clone()));
     let handle = Handle::new(Shared {
@@ -149,14 +169,26 @@ async fn build(
 }
 
 fn with_retrying_disk(runtime: &Runtime, free_space: Arc<FreeSpace>) -> Runtime {
-    let disk = Arc::new(RetryingDisk { disk: runtime.disk.clone(), free_space });
-    Runtime { disk, ..runtime.clone() }
+    let disk = Arc::new(RetryingDisk {
+        disk: runtime.disk.clone(),
+        free_space,
+    });
+    Runtime {
+        disk,
+        ..runtime.clone()
+    }
 }
 
 /// Returns the state before the first entry: an image that has only the options of this node.
 fn empty_state(config: &Config) -> Result<Published, Error> {
-    let image = Image::default().on_node(Some(config.node_id), Arc::new(config.static_configs.clone()))?;
-    Ok(Published { image: watch::Sender::new(Arc::new(image)), progress: watch::Sender::default() })
+    let image = Image::default().on_node(
+        Some(config.node_id),
+        Arc::new(config.static_configs.clone()),
+    )?;
+    Ok(Published {
+        image: watch::Sender::new(Arc::new(image)),
+        progress: watch::Sender::default(),
+    })
 }
 
 async fn start_raft(
@@ -167,13 +199,23 @@ async fn start_raft(
     published: &Published,
 ) -> Result<Raft<TypeConfig, StateMachine>, Error> {
     let settings = Arc::new(raft_config(config)?);
-    let network = Network { peers: config.peers.clone(), image: published.image.subscribe(), lost: Arc::default() };
-    let raft = RaftRuntime::scope(runtime.random.next_u64(), Raft::new(own, settings, network, log, machine)).await;
-    raft.map_err(|error| Error::Stopped { reason: error.to_string() })
+    let network = Network {
+        peers: config.peers.clone(),
+        image: published.image.subscribe(),
+        lost: Arc::default(),
+    };
+    let raft = RaftRuntime::scope(
+        runtime.random.next_u64(),
+        Raft::new(own, settings, network, log, machine),
+    )
+    .await;
+    raft.map_err(|error| Error::Stopped {
+        reason: error.to_string(),
+    })
 }
 
-/// Returns the identity under which the node starts, and notes it in `start_state`. The identity is a new one if the folder may have
-/// forgotten something.
+/// Returns the identity under which the node starts, and notes it in `start_state`. The identity is
+/// a new one if the folder may have forgotten something.
 async fn check_folder(
     runtime: &Runtime,
     config: &Config,
@@ -181,21 +223,32 @@ async fn check_folder(
     stored: FolderIdentity,
     start_state: &mut StartState,
 ) -> Result<FolderIdentity, Error> {
-    let check = FolderCheck { runtime, config, log };
+    let check = FolderCheck {
+        runtime,
+        config,
+        log,
+    };
     if log.hard_state().get().await.forked {
         return Err(forked(config));
     }
-    let is_new =
-        has_lost_metadata(runtime, config, log).await? || check.wait(start_state).await? == StartRole::NewMember;
-    let identity =
-        if is_new { renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await? } else { stored };
+    let is_new = has_lost_metadata(runtime, config, log).await?
+        || check.wait(start_state).await? == StartRole::NewMember;
+    let identity = if is_new {
+        renew(&*runtime.disk, &*runtime.random, &config.data_dir, stored).await?
+    } else {
+        stored
+    };
     start_state.own.directory = identity.directory;
     check.finish().await.map(|()| identity)
 }
 
-/// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata instead would set aside
-/// all partitions.
-async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -> Result<bool, Error> {
+/// Returns whether the node has to copy all metadata from its cluster. Starting with empty metadata
+/// instead would set aside all partitions.
+async fn has_lost_metadata(
+    runtime: &Runtime,
+    config: &Config,
+    log: &LogStore,
+) -> Result<bool, Error> {
     let path = config.data_dir.clone();
     if log.last_index().is_some() || !has_data(&*runtime.disk, &path).await? {
         return Ok(false);
@@ -203,12 +256,14 @@ async fn has_lost_metadata(runtime: &Runtime, config: &Config, log: &LogStore) -
     if config.seeds.is_empty() {
         return Err(Error::MetadataMissing { path });
     }
-    tracing::warn!("the metadata of the data folder are missing; the node returns as a new member and copies them");
+    tracing::warn!(
+        "the metadata of the data folder are missing; the node returns as a new member and copies them"
+    );
     Ok(true)
 }
 
-/// Stores the boot id, and whether the logs may have lost their newest records in a failure of the machine. A killed process
-/// loses nothing, because its writes are in the page cache.
+/// Stores the boot id, and whether the logs may have lost their newest records in a failure of the
+/// machine. A killed process loses nothing, because its writes are in the page cache.
 async fn store_boot_id(config: &Config, log: &LogStore) -> Result<(), Error> {
     let has_crashed = log.last_index().is_some() && !log.was_closed;
     let hard_state = log.hard_state();
@@ -245,26 +300,30 @@ fn raft_config(config: &Config) -> Result<openraft::Config, Error> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         max_in_snapshot_log_to_keep: config.kept_entries,
         enable_pre_vote: Some(true),
-        // A restarted leader needs a new term, so that it does not mistake decisions of the previous process for its
-        // own.
+        // A restarted leader needs a new term, so that it does not mistake decisions of the
+        // previous process for its own.
         enable_leader_restore: Some(false),
-        // Without this, a member that runs on an undetected old copy of its disk would never get the missing entries.
+        // Without this, a member that runs on an undetected old copy of its disk would never get
+        // the missing entries.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     }
     .validate()
-    .map_err(|error| Error::Stopped { reason: error.to_string() })
+    .map_err(|error| Error::Stopped {
+        reason: error.to_string(),
+    })
 }
 
-/// Pauses the Raft library's clock while it is not needed: a leader that is the only member sends no heartbeats and
-/// needs no election. The ticks would cause most of the CPU use of an idle node.
+/// Pauses the Raft library's clock while it is not needed: a leader that is the only member sends
+/// no heartbeats and needs no election. The ticks would cause most of the CPU use of an idle node.
 async fn tick_while_needed(raft: Raft<TypeConfig, StateMachine>) {
     let mut metrics = raft.metrics();
     let mut is_ticking = true;
     loop {
         let is_alone = {
             let now = metrics.borrow_watched();
-            now.state == ServerState::Leader && now.membership_config.membership().nodes().count() == 1
+            now.state == ServerState::Leader
+                && now.membership_config.membership().nodes().count() == 1
         };
         if is_ticking == is_alone {
             is_ticking = !is_alone;

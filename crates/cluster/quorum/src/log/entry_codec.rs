@@ -25,13 +25,19 @@ const NONE: u64 = u64::MAX;
 #[derive(Debug, PartialEq)]
 pub(crate) enum Body {
     /// Appended entries. `committed` is the commit index that was known at the time of the write.
-    Entries { committed: Option<LogId>, entries: Vec<Entry> },
+    Entries {
+        committed: Option<LogId>,
+        entries: Vec<Entry>,
+    },
     /// Truncates the log after index `kept`.
     Truncate { kept: Option<u64> },
 }
 
 /// Encodes a frame of entries that [`encode_entry`] has encoded.
-pub(crate) fn encode_entries(committed: Option<LogId>, entries: &[BytesMut]) -> std::io::Result<BytesMut> {
+pub(crate) fn encode_entries(
+    committed: Option<LogId>,
+    entries: &[BytesMut],
+) -> std::io::Result<BytesMut> {
     let mut body = BytesMut::with_capacity(21 + entries.iter().map(BytesMut::len).sum::<usize>());
     body.put_u8(ENTRIES);
     let (term, index) = committed.map_or((0, NONE), |id| (id.leader_id.term, id.index));
@@ -76,11 +82,17 @@ pub(crate) fn decode(body: &[u8]) -> Result<Body, DecodeError> {
         Some(ENTRIES) => decode_entries(&mut reader)?,
         Some(TRUNCATE) => {
             let kept = reader.u64().ok_or(DecodeError::Short)?;
-            Body::Truncate { kept: (kept != NONE).then_some(kept) }
+            Body::Truncate {
+                kept: (kept != NONE).then_some(kept),
+            }
         }
         kind => return Err(DecodeError::Kind(kind)),
     };
-    if reader.0.is_empty() { Ok(decoded) } else { Err(DecodeError::Long) }
+    if reader.0.is_empty() {
+        Ok(decoded)
+    } else {
+        Err(DecodeError::Long)
+    }
 }
 
 /// Reason why a frame with a valid checksum cannot be decoded.
@@ -99,10 +111,13 @@ pub(crate) enum DecodeError {
 }
 
 fn decode_entries(reader: &mut Reader<'_>) -> Result<Body, DecodeError> {
-    let (term, index) = (reader.u64().ok_or(DecodeError::Short)?, reader.u64().ok_or(DecodeError::Short)?);
+    let term = reader.u64().ok_or(DecodeError::Short)?;
+    let index = reader.u64().ok_or(DecodeError::Short)?;
     let committed = (index != NONE).then(|| log_id(term, index));
     let count = reader.u32().ok_or(DecodeError::Short)?;
-    let entries = (0..count).map(|_| decode_entry(reader)).collect::<Result<_, _>>()?;
+    let entries = (0..count)
+        .map(|_| decode_entry(reader))
+        .collect::<Result<_, _>>()?;
     Ok(Body::Entries { committed, entries })
 }
 
@@ -115,7 +130,10 @@ fn decode_entry(reader: &mut Reader<'_>) -> Result<Entry, DecodeError> {
         BLANK => Payload::Blank,
         RECORDS => {
             let term = payload.u64().ok_or(DecodeError::Short)?;
-            Payload::Normal(Proposal { term, records: Arc::new(millstream_metadata::decode(payload.0)?) })
+            Payload::Normal(Proposal {
+                term,
+                records: Arc::new(millstream_metadata::decode(payload.0)?),
+            })
         }
         MEMBERS => Payload::Membership(serde_json::from_slice(payload.0)?),
         other => return Err(DecodeError::Kind(Some(other))),
@@ -136,17 +154,34 @@ mod tests {
         let payload = prop_oneof![
             Just(Payload::Blank),
             (any::<u64>(), prop::collection::vec(any::<i32>(), 0..4)).prop_map(|(term, epochs)| {
-                let records =
-                    epochs.into_iter().map(|epoch| Record::Controller { epoch: ControllerEpoch(epoch) }).collect();
-                Payload::Normal(Proposal { term, records: Arc::new(records) })
+                let records = epochs
+                    .into_iter()
+                    .map(|epoch| Record::Controller {
+                        epoch: ControllerEpoch(epoch),
+                    })
+                    .collect();
+                Payload::Normal(Proposal {
+                    term,
+                    records: Arc::new(records),
+                })
             }),
             (0u64..9).prop_map(|node| {
-                let nodes = BTreeMap::from([(ReplicaId::from(node), Peer { address: "a:1".into() })]);
-                Payload::Membership(openraft::Membership::new(vec![nodes.keys().copied().collect()], nodes).unwrap())
+                let nodes = BTreeMap::from([(
+                    ReplicaId::from(node),
+                    Peer {
+                        address: "a:1".into(),
+                    },
+                )]);
+                Payload::Membership(
+                    openraft::Membership::new(vec![nodes.keys().copied().collect()], nodes)
+                        .unwrap(),
+                )
             }),
         ];
         prop::collection::vec((any::<u64>(), any::<u64>(), payload), 0..5).prop_map(|all| {
-            all.into_iter().map(|(term, index, payload)| Entry::new(log_id(term, index), payload)).collect()
+            all.into_iter()
+                .map(|(term, index, payload)| Entry::new(log_id(term, index), payload))
+                .collect()
         })
     }
 
@@ -179,8 +214,17 @@ mod tests {
             &[0, 0, 0, 0],
         ]
         .concat();
-        assert_eq!(encode_entries(Some(log_id(2, 4)), &[encode_entry(&entry).unwrap()]).unwrap(), expected);
-        assert_eq!(encode_truncate(Some(9)), [&[2][..], &[0, 0, 0, 0, 0, 0, 0, 9]].concat());
-        assert_eq!(decode(&encode_truncate(None)).unwrap(), Body::Truncate { kept: None });
+        assert_eq!(
+            encode_entries(Some(log_id(2, 4)), &[encode_entry(&entry).unwrap()]).unwrap(),
+            expected
+        );
+        assert_eq!(
+            encode_truncate(Some(9)),
+            [&[2][..], &[0, 0, 0, 0, 0, 0, 0, 9]].concat()
+        );
+        assert_eq!(
+            decode(&encode_truncate(None)).unwrap(),
+            Body::Truncate { kept: None }
+        );
     }
 }

@@ -1,11 +1,13 @@
-//! File format of the metadata log and its snapshots: a header, then frames with a length and a checksum.
+//! File format of the metadata log and its snapshots: a header, then frames with a length and a
+//! checksum.
 //!
 //! ```text
 //! header   magic (8) | format u32 | number u64 | crc32c of the previous fields u32       big endian, 24 bytes
 //! frame    body length u32 | crc32c of the body u32 | body
 //! ```
-//! Each frame is synced before the next one is written. An unreadable frame is therefore either a torn write at the end
-//! of the last file, which was never acknowledged, or damage. It is damage if a readable frame follows.
+//! Each frame is synced before the next one is written. An unreadable frame is therefore either a
+//! torn write at the end of the last file, which was never acknowledged, or damage. It is damage if
+//! a readable frame follows.
 
 use crate::Error;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -22,7 +24,8 @@ pub(crate) const BODY_LEN_MAX: usize = 256 << 20;
 pub(crate) const FORMAT: u32 = 1;
 
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
-    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes)).expect("a 32-bit checksum fits 32 bits")
+    u32::try_from(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
+        .expect("a 32-bit checksum fits 32 bits")
 }
 
 /// Creates the header of file `number`. `magic` identifies the file type.
@@ -37,16 +40,33 @@ pub(crate) fn header(magic: [u8; 8], number: u64) -> Bytes {
 
 /// Validates a header and returns the file number.
 pub(crate) fn read_header(path: &Path, bytes: &[u8], magic: [u8; 8]) -> Result<u64, Error> {
-    let corrupt = |reason: &str| Error::Corrupt { path: path.to_owned(), position: 0, reason: reason.to_owned() };
+    let corrupt = |reason: &str| Error::Corrupt {
+        path: path.to_owned(),
+        position: 0,
+        reason: reason.to_owned(),
+    };
     let mut reader = Reader(bytes);
-    let parsed = (|| Some((reader.array::<8>()?, reader.u32()?, reader.u64()?, reader.u32()?)))();
-    let (found_magic, format, number, crc) = parsed.ok_or_else(|| corrupt("the file is shorter than its header"))?;
+    let parsed = (|| {
+        Some((
+            reader.array::<8>()?,
+            reader.u32()?,
+            reader.u64()?,
+            reader.u32()?,
+        ))
+    })();
+    let (found_magic, format, number, crc) =
+        parsed.ok_or_else(|| corrupt("the file is shorter than its header"))?;
     if found_magic != magic {
         return Err(corrupt("it does not start like a file of the metadata log"));
     }
-    // The format is checked before the checksum, because a newer format may use a different checksum.
+    // The format is checked before the checksum, because a newer format may use a different
+    // checksum.
     if format > FORMAT && format < 1 << 16 {
-        return Err(Error::NewerFormat { path: path.to_owned(), found: format, supported: FORMAT });
+        return Err(Error::NewerFormat {
+            path: path.to_owned(),
+            found: format,
+            supported: FORMAT,
+        });
     }
     if crc != crc32c(&bytes[..HEADER_LEN - 4]) || format == 0 {
         return Err(corrupt("the checksum of its header is wrong"));
@@ -57,8 +77,14 @@ pub(crate) fn read_header(path: &Path, bytes: &[u8], magic: [u8; 8]) -> Result<u
 /// Encodes a frame.
 pub(crate) fn frame(body: &[u8]) -> std::io::Result<Bytes> {
     if body.len() > BODY_LEN_MAX {
-        let message = format!("{} bytes of metadata in one write; the limit is {BODY_LEN_MAX}", body.len());
-        return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, message));
+        let message = format!(
+            "{} bytes of metadata in one write; the limit is {BODY_LEN_MAX}",
+            body.len()
+        );
+        return Err(std::io::Error::new(
+            std::io::ErrorKind::InvalidInput,
+            message,
+        ));
     }
     let mut frame = BytesMut::with_capacity(FRAME_HEAD_LEN + body.len());
     frame.put_u32(u32::try_from(body.len()).map_err(std::io::Error::other)?);
@@ -70,7 +96,8 @@ pub(crate) fn frame(body: &[u8]) -> std::io::Result<Bytes> {
 /// Returns the body of the frame at `position` if the frame is complete and its checksum matches.
 pub(crate) fn body_at(file: &Bytes, position: usize) -> Option<Bytes> {
     let mut reader = Reader(file.get(position..)?);
-    let (len, crc) = (usize::try_from(reader.u32()?).ok()?, reader.u32()?);
+    let len = usize::try_from(reader.u32()?).ok()?;
+    let crc = reader.u32()?;
     // Frames are never empty, so that zeros from a torn write are not read as frames.
     if len == 0 || len > BODY_LEN_MAX || len > reader.0.len() {
         return None;
@@ -136,7 +163,10 @@ mod tests {
         // RFC 3720, appendix B.4: crc32c("123456789") = 0xe3069283.
         let expected = [&[0, 0, 0, 9, 0xe3, 0x06, 0x92, 0x83][..], b"123456789"].concat();
         assert_eq!(frame(b"123456789").unwrap(), expected);
-        assert_eq!(read_header(Path::new("f"), &header(MAGIC, 7), MAGIC).unwrap(), 7);
+        assert_eq!(
+            read_header(Path::new("f"), &header(MAGIC, 7), MAGIC).unwrap(),
+            7
+        );
     }
 
     #[test]
@@ -144,8 +174,18 @@ mod tests {
         let mut newer = header(MAGIC, 1).to_vec();
         newer[11] = 9;
         let error = read_header(Path::new("f"), &newer, MAGIC).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 9, supported: 1, .. }));
-        assert!(error.to_string().contains("start the newer version"), "{error}");
+        assert!(matches!(
+            error,
+            Error::NewerFormat {
+                found: 9,
+                supported: 1,
+                ..
+            }
+        ));
+        assert!(
+            error.to_string().contains("start the newer version"),
+            "{error}"
+        );
     }
 
     #[test]

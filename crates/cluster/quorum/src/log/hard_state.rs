@@ -1,8 +1,9 @@
 //! Durable Raft state next to the log: the vote, the purged index and the clean end of the log.
 //!
-//! Stored in a small file of two lines that is replaced atomically: JSON, and its CRC-32C in hex. The JSON contains the birth
-//! time of the file itself, which reveals a copy. The file is new after every start, stop and vote, so this also works if a
-//! restore overwrites files in place or skips unchanged ones.
+//! Stored in a small file of two lines that is replaced atomically: JSON, and its CRC-32C in hex.
+//! The JSON contains the birth time of the file itself, which reveals a copy. The file is new after
+//! every start, stop and vote, so this also works if a restore overwrites files in place or skips
+//! unchanged ones.
 
 use crate::Error;
 use crate::error::DiskContext;
@@ -36,7 +37,8 @@ pub(crate) struct StoredState {
     /// Boot id of the machine at the last start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
-    /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from the cluster's.
+    /// Set if the node ran alone on an old copy of its data folder, so that its logs diverge from
+    /// the cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
     /// Set if the cluster has continued without entries that this node has committed.
@@ -78,7 +80,10 @@ impl StoredState {
 
     fn content(&self) -> std::io::Result<Bytes> {
         let json = serde_json::to_string(self)?;
-        Ok(Bytes::from(format!("{json}\n{:08x}\n", crc32c(json.as_bytes()))))
+        Ok(Bytes::from(format!(
+            "{json}\n{:08x}\n",
+            crc32c(json.as_bytes())
+        )))
     }
 }
 
@@ -101,12 +106,19 @@ pub(crate) struct HardState {
 impl HardState {
     /// Reads the file, or starts with an empty state if it does not exist.
     pub(crate) async fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
-        let (mut stored, path) = (read(&*disk, dir).await?, dir.join(FILE));
-        if stored.birth.is_some() && stored.birth != disk.birth(&path).await.disk_context("look at", &path)? {
+        let mut stored = read(&*disk, dir).await?;
+        let path = dir.join(FILE);
+        if stored.birth.is_some()
+            && stored.birth != disk.birth(&path).await.disk_context("look at", &path)?
+        {
             // Every later write stores this, because the new file will not look like a copy.
             stored.copied.get_or_insert(CopyState::Unconfirmed);
         }
-        Ok(Self { disk, path, stored: Mutex::new(stored) })
+        Ok(Self {
+            disk,
+            path,
+            stored: Mutex::new(stored),
+        })
     }
 
     pub(crate) async fn get(&self) -> StoredState {
@@ -114,7 +126,10 @@ impl HardState {
     }
 
     /// Changes the state and syncs it. After an error the state is unchanged.
-    pub(crate) async fn update(&self, change: impl FnOnce(&mut StoredState)) -> std::io::Result<()> {
+    pub(crate) async fn update(
+        &self,
+        change: impl FnOnce(&mut StoredState),
+    ) -> std::io::Result<()> {
         let mut stored = self.stored.lock().await;
         let mut next = stored.clone();
         change(&mut next);
@@ -127,7 +142,8 @@ impl HardState {
 
     /// Replaces the file by one that contains its own birth time.
     async fn write(&self, next: &mut StoredState) -> std::io::Result<()> {
-        let (disk, temporary) = (&*self.disk, self.path.with_extension("tmp"));
+        let disk = &*self.disk;
+        let temporary = self.path.with_extension("tmp");
         if disk.exists(&temporary).await? {
             disk.remove_file(&temporary).await?;
         }
@@ -141,7 +157,8 @@ impl HardState {
             next.birth = None;
             return disk.write_atomic(&self.path, next.content()?).await;
         }
-        disk.sync_dir(self.path.parent().unwrap_or(Path::new("."))).await
+        disk.sync_dir(self.path.parent().unwrap_or(Path::new(".")))
+            .await
     }
 }
 
@@ -170,18 +187,30 @@ pub(crate) async fn read(disk: &dyn Disk, dir: &Path) -> Result<StoredState, Err
 }
 
 fn parse(path: &Path, content: &[u8]) -> Result<StoredState, Error> {
-    let corrupt = |reason: String| Error::Corrupt { path: path.to_owned(), position: 0, reason };
+    let corrupt = |reason: String| Error::Corrupt {
+        path: path.to_owned(),
+        position: 0,
+        reason,
+    };
     let text = std::str::from_utf8(content).map_err(|error| corrupt(error.to_string()))?;
     let mut lines = text.lines();
-    let (json, crc) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let json = lines.next().unwrap_or_default();
+    let crc = lines.next().unwrap_or_default();
     if u32::from_str_radix(crc, 16) != Ok(crc32c(json.as_bytes())) {
         return Err(corrupt("its checksum is wrong".into()));
     }
-    let value: serde_json::Value = serde_json::from_str(json).map_err(|error| corrupt(error.to_string()))?;
-    let version =
-        value.get("version").and_then(serde_json::Value::as_u64).and_then(|version| u32::try_from(version).ok());
+    let value: serde_json::Value =
+        serde_json::from_str(json).map_err(|error| corrupt(error.to_string()))?;
+    let version = value
+        .get("version")
+        .and_then(serde_json::Value::as_u64)
+        .and_then(|version| u32::try_from(version).ok());
     match version {
-        Some(found) if found > FORMAT => Err(Error::NewerFormat { path: path.to_owned(), found, supported: FORMAT }),
+        Some(found) if found > FORMAT => Err(Error::NewerFormat {
+            path: path.to_owned(),
+            found,
+            supported: FORMAT,
+        }),
         Some(FORMAT) => serde_json::from_value(value).map_err(|error| corrupt(error.to_string())),
         _ => Err(corrupt("it has no version".into())),
     }
@@ -197,13 +226,28 @@ mod tests {
 
     #[test]
     fn a_newer_version_is_refused() {
-        let error = parse(Path::new("quorum-state"), &with_crc(r#"{"version":2,"vote":null,"shape":1}"#)).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 2, supported: 1, .. }), "{error}");
+        let error = parse(
+            Path::new("quorum-state"),
+            &with_crc(r#"{"version":2,"vote":null,"shape":1}"#),
+        )
+        .unwrap_err();
+        assert!(
+            matches!(
+                error,
+                Error::NewerFormat {
+                    found: 2,
+                    supported: 1,
+                    ..
+                }
+            ),
+            "{error}"
+        );
     }
 
     #[test]
     fn fields_of_earlier_versions_are_ignored() {
-        let json = r#"{"version":1,"has_rebooted":true,"has_unconfirmed_logs":true,"lost_writes":true}"#;
+        let json =
+            r#"{"version":1,"has_rebooted":true,"has_unconfirmed_logs":true,"lost_writes":true}"#;
         assert!(parse(Path::new("f"), &with_crc(json)).unwrap().lost_writes);
     }
 
@@ -212,6 +256,9 @@ mod tests {
         let mut content = with_crc(r#"{"version":1,"vote":null,"purged":null,"clean_end":null}"#);
         assert!(parse(Path::new("f"), &content).is_ok());
         content[12] = b'0';
-        assert!(matches!(parse(Path::new("f"), &content), Err(Error::Corrupt { .. })));
+        assert!(matches!(
+            parse(Path::new("f"), &content),
+            Err(Error::Corrupt { .. })
+        ));
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the files of the metadata log at startup. Truncates a torn write at the end. Reports damage and never skips
-//! it.
+//! Reads the files of the metadata log at startup. Truncates a torn write at the end. Reports
+//! damage and never skips it.
 
 use crate::Error;
 use crate::error::DiskContext;
@@ -43,20 +43,39 @@ pub(crate) fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:020}.log"))
 }
 
-pub(crate) async fn recover(disk: &dyn Disk, dir: &Path, stored: &StoredState) -> Result<Recovered, Error> {
-    let mut replay = Replay { next: None, purged: stored.purged, found: Recovered::default() };
+pub(crate) async fn recover(
+    disk: &dyn Disk,
+    dir: &Path,
+    stored: &StoredState,
+) -> Result<Recovered, Error> {
+    let mut replay = Replay {
+        next: None,
+        purged: stored.purged,
+        found: Recovered::default(),
+    };
     let numbers = numbers(disk, dir).await?;
     for (place, number) in numbers.iter().enumerate() {
         let path = segment_path(dir, *number);
         if place > 0 && numbers[place - 1] + 1 != *number {
-            return Err(corrupt(&path, 0, format!("file {} of the log before it is missing", number - 1)));
+            return Err(corrupt(
+                &path,
+                0,
+                format!("file {} of the log before it is missing", number - 1),
+            ));
         }
         let is_last = place + 1 == numbers.len();
-        let file = disk.open(&path, OpenMode::Append).await.disk_context("open", &path)?;
-        let content =
-            file.read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX)).await.disk_context("read", &path)?;
+        let file = disk
+            .open(&path, OpenMode::Append)
+            .await
+            .disk_context("open", &path)?;
+        let content = file
+            .read_at(0, usize::try_from(file.len()).unwrap_or(usize::MAX))
+            .await
+            .disk_context("read", &path)?;
         if is_last && stored.clean_end.is_none() && has_torn_header(&path, &content) {
-            disk.remove_file(&path).await.disk_context("remove", &path)?;
+            disk.remove_file(&path)
+                .await
+                .disk_context("remove", &path)?;
             disk.sync_dir(dir).await.disk_context("sync", dir)?;
             continue;
         }
@@ -79,7 +98,8 @@ pub(crate) async fn numbers(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, Err
     Ok(names.iter().filter_map(|(name, _)| number(name)).collect())
 }
 
-/// Returns whether a crash prevented the write of the file's header. Such a file cannot contain an entry.
+/// Returns whether a crash prevented the write of the file's header. Such a file cannot contain an
+/// entry.
 pub(crate) fn has_torn_header(path: &Path, content: &Bytes) -> bool {
     match read_header(path, content, MAGIC) {
         Ok(_) | Err(Error::NewerFormat { .. }) => false,
@@ -97,7 +117,11 @@ fn check_end(
 ) -> Result<(), Error> {
     let position = end as u64;
     if end < content.len() && (!is_last || readable_after(content, end)) {
-        return Err(corrupt(path, position, "a frame can't be read, but a later one can".into()));
+        return Err(corrupt(
+            path,
+            position,
+            "a frame can't be read, but a later one can".into(),
+        ));
     }
     match stored.clean_end {
         Some(clean) if is_last && (clean.file, clean.len) != (number, position) => {
@@ -112,7 +136,11 @@ fn check_end(
 }
 
 fn corrupt(path: &Path, position: u64, reason: String) -> Error {
-    Error::Corrupt { path: path.to_owned(), position, reason }
+    Error::Corrupt {
+        path: path.to_owned(),
+        position,
+        reason,
+    }
 }
 
 struct Replay {
@@ -126,9 +154,16 @@ impl Replay {
     /// Reads a file. Returns the position after the last readable frame.
     fn file(&mut self, path: &Path, number: u64, content: &Bytes) -> Result<usize, Error> {
         if read_header(path, content, MAGIC)? != number {
-            return Err(corrupt(path, 0, "the number in its header differs from the one in its name".into()));
+            return Err(corrupt(
+                path,
+                0,
+                "the number in its header differs from the one in its name".into(),
+            ));
         }
-        let mut segment = Segment { number, last_index: None };
+        let mut segment = Segment {
+            number,
+            last_index: None,
+        };
         let mut position = HEADER_LEN;
         while let Some(body) = body_at(content, position) {
             let wrong = |reason: String| corrupt(path, position as u64, reason);
@@ -155,9 +190,13 @@ impl Replay {
         let index = entry.log_id.index;
         let first_kept = self.purged.map_or(0, |purged| purged.index + 1);
         // A gap is valid only if a snapshot covers the missing entries.
-        let follows = self.next == Some(index) || (self.next.is_none_or(|next| next < index) && index <= first_kept);
+        let follows = self.next == Some(index)
+            || (self.next.is_none_or(|next| next < index) && index <= first_kept);
         if !follows {
-            return Err(format!("found entry {index}, expected {}", self.next.unwrap_or(first_kept)));
+            return Err(format!(
+                "found entry {index}, expected {}",
+                self.next.unwrap_or(first_kept)
+            ));
         }
         self.next = Some(index + 1);
         if index >= first_kept {
@@ -167,11 +206,19 @@ impl Replay {
     }
 
     fn finish(self, dir: &Path) -> Result<Recovered, Error> {
-        let last = self.found.entries.keys().next_back().copied().max(self.purged.map(|purged| purged.index));
+        let last = self
+            .found
+            .entries
+            .keys()
+            .next_back()
+            .copied()
+            .max(self.purged.map(|purged| purged.index));
         let committed = self.found.committed.map(|committed| committed.index);
         if committed > last {
-            let path =
-                self.found.segments.last().map_or_else(|| dir.to_owned(), |segment| segment_path(dir, segment.number));
+            let path = self.found.segments.last().map_or_else(
+                || dir.to_owned(),
+                |segment| segment_path(dir, segment.number),
+            );
             let reason = format!("entry {committed:?} was committed, but the log ends at {last:?}");
             return Err(corrupt(&path, 0, reason));
         }

@@ -1,6 +1,7 @@
-//! A disk that retries writes while it is full. The Raft library treats every storage error as fatal, but a full disk
-//! is a temporary condition. The reserve of the data folder is used first, so that topics can be deleted and retention
-//! lowered on a full disk. Without a reserve, new decisions are rejected until the write succeeds.
+//! A disk that retries writes while it is full. The Raft library treats every storage error as
+//! fatal, but a full disk is a temporary condition. The reserve of the data folder is used first,
+//! so that topics can be deleted and retention lowered on a full disk. Without a reserve, new
+//! decisions are rejected until the write succeeds.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -27,8 +28,15 @@ pub(crate) struct FreeSpace {
 
 impl FreeSpace {
     pub(crate) fn new(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>, folder: &Path) -> Arc<Self> {
-        let (waits, is_full) = (watch::Sender::new(false), watch::Sender::new(false));
-        Arc::new(Self { clock, disk, folder: folder.to_owned(), waits, is_full })
+        let waits = watch::Sender::new(false);
+        let is_full = watch::Sender::new(false);
+        Arc::new(Self {
+            clock,
+            disk,
+            folder: folder.to_owned(),
+            waits,
+            is_full,
+        })
     }
 
     /// Sets whether writes wait for free space or fail.
@@ -53,7 +61,9 @@ impl FreeSpace {
         let mut waits = self.waits.subscribe();
         loop {
             let error = match attempt().await {
-                Err(error) if is_full(&error) && release_reserve(&*self.disk, &self.folder).await => {
+                Err(error)
+                    if is_full(&error) && release_reserve(&*self.disk, &self.folder).await =>
+                {
                     tracing::warn!(folder = %self.folder.display(), "the disk is full: the metadata uses reserved space");
                     continue;
                 }
@@ -77,7 +87,10 @@ impl FreeSpace {
 }
 
 fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// Disk adapter that retries writes: see the module documentation.
@@ -98,7 +111,10 @@ impl Disk for RetryingDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.free_space.write(|| self.disk.open(path, mode)).await?;
-        Ok(Arc::new(RetryingFile { file, free_space: self.free_space.clone() }))
+        Ok(Arc::new(RetryingFile {
+            file,
+            free_space: self.free_space.clone(),
+        }))
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {
@@ -106,7 +122,9 @@ impl Disk for RetryingDisk {
     }
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.free_space.write(|| self.disk.create_dir_all(path)).await
+        self.free_space
+            .write(|| self.disk.create_dir_all(path))
+            .await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -151,7 +169,9 @@ struct RetryingFile {
 impl DiskFile for RetryingFile {
     // A failed append leaves the file unchanged, so it can be retried.
     async fn append_at(&self, position: u64, buffers: &[Bytes]) -> io::Result<()> {
-        self.free_space.write(|| self.file.append_at(position, buffers)).await
+        self.free_space
+            .write(|| self.file.append_at(position, buffers))
+            .await
     }
 
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {

@@ -48,10 +48,18 @@ pub(crate) fn to_bytes(meta: &SnapshotMeta, image: &Image) -> std::io::Result<By
 /// Decodes a snapshot. `path` is used in errors.
 pub(crate) fn from_bytes(path: &Path, file: &Bytes) -> Result<(SnapshotMeta, Image), Error> {
     read_header(path, file, MAGIC)?;
-    let (mut position, mut count, mut meta, mut image) = (HEADER_LEN, 0u64, None, Image::default());
+    let mut position = HEADER_LEN;
+    let mut count = 0u64;
+    let mut meta = None;
+    let mut image = Image::default();
     loop {
-        let corrupt = |reason: String| Error::Corrupt { path: path.to_owned(), position: position as u64, reason };
-        let body = body_at(file, position).ok_or_else(|| corrupt("a frame can't be read".into()))?;
+        let corrupt = |reason: String| Error::Corrupt {
+            path: path.to_owned(),
+            position: position as u64,
+            reason,
+        };
+        let body =
+            body_at(file, position).ok_or_else(|| corrupt("a frame can't be read".into()))?;
         let mut reader = Reader(&body);
         match reader.u8() {
             Some(META) if meta.is_none() => {
@@ -62,9 +70,14 @@ pub(crate) fn from_bytes(path: &Path, file: &Bytes) -> Result<(SnapshotMeta, Ima
             Some(RECORDS) => {
                 let records = decode(reader.0).map_err(|error| corrupt(error.to_string()))?;
                 count += records.len() as u64;
-                image.replay_all(&records).map_err(|error| corrupt(error.to_string()))?;
+                image
+                    .replay_all(&records)
+                    .map_err(|error| corrupt(error.to_string()))?;
             }
-            Some(END) if reader.u64() == Some(count) && position + FRAME_HEAD_LEN + body.len() == file.len() => {
+            Some(END)
+                if reader.u64() == Some(count)
+                    && position + FRAME_HEAD_LEN + body.len() == file.len() =>
+            {
                 let meta = meta.ok_or_else(|| corrupt("it has no meta frame".into()))?;
                 return Ok((meta, image));
             }
@@ -75,7 +88,12 @@ pub(crate) fn from_bytes(path: &Path, file: &Bytes) -> Result<(SnapshotMeta, Ima
 }
 
 /// Stores and syncs a snapshot, then deletes older ones.
-pub(crate) async fn store(disk: &dyn Disk, dir: &Path, meta: &SnapshotMeta, file: Bytes) -> std::io::Result<()> {
+pub(crate) async fn store(
+    disk: &dyn Disk,
+    dir: &Path,
+    meta: &SnapshotMeta,
+    file: Bytes,
+) -> std::io::Result<()> {
     let name = format!("snapshot-{:020}{SUFFIX}", index(meta));
     disk.write_atomic(&dir.join(&name), file).await?;
     for (other, _) in disk.read_dir(dir).await? {
@@ -87,9 +105,14 @@ pub(crate) async fn store(disk: &dyn Disk, dir: &Path, meta: &SnapshotMeta, file
 }
 
 /// Loads the newest snapshot in `dir`, if there is one.
-pub(crate) async fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotMeta, Image, Bytes)>, Error> {
+pub(crate) async fn load(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<(SnapshotMeta, Image, Bytes)>, Error> {
     let names = disk.read_dir(dir).await.disk_context("list", dir)?;
-    let Some(path) = newest(dir, names.iter().map(|(name, _)| name)) else { return Ok(None) };
+    let Some(path) = newest(dir, names.iter().map(|(name, _)| name)) else {
+        return Ok(None);
+    };
     let file = disk.read(&path).await.disk_context("read", &path)?;
     let (meta, image) = from_bytes(&path, &file)?;
     Ok(Some((meta, image, file)))
@@ -97,7 +120,10 @@ pub(crate) async fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(Snapshot
 
 fn newest<'a>(dir: &Path, names: impl Iterator<Item = &'a String>) -> Option<PathBuf> {
     // File names have leading zeros, so they sort by index.
-    names.filter(|name| is_snapshot(name)).max().map(|name| dir.join(name))
+    names
+        .filter(|name| is_snapshot(name))
+        .max()
+        .map(|name| dir.join(name))
 }
 
 fn is_snapshot(name: &str) -> bool {
@@ -118,7 +144,10 @@ mod tests {
     use uuid::Uuid;
 
     fn snapshot() -> (SnapshotMeta, Image, Bytes) {
-        let meta = SnapshotMeta { last_log_id: Some(log_id(3, 9)), ..SnapshotMeta::default() };
+        let meta = SnapshotMeta {
+            last_log_id: Some(log_id(3, 9)),
+            ..SnapshotMeta::default()
+        };
         let mut image = Image::default();
         let formed = form_cluster(&image, ClusterId(Uuid::from_u128(1))).unwrap();
         image.replay_all(&formed.records).unwrap();
@@ -138,8 +167,14 @@ mod tests {
         for at in 0..file.len() {
             let mut changed = file.to_vec();
             changed[at] ^= 0x10;
-            assert!(from_bytes(Path::new("s"), &changed.into()).is_err(), "byte {at}");
-            assert!(from_bytes(Path::new("s"), &file.slice(..at)).is_err(), "cut at {at}");
+            assert!(
+                from_bytes(Path::new("s"), &changed.into()).is_err(),
+                "byte {at}"
+            );
+            assert!(
+                from_bytes(Path::new("s"), &file.slice(..at)).is_err(),
+                "cut at {at}"
+            );
         }
     }
 

@@ -2,7 +2,9 @@
 
 use crate::Error;
 use crate::log::snapshot_file;
-use crate::raft_types::{LogId, Outcome, Payload, ReplicaId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft_types::{
+    LogId, Outcome, Payload, ReplicaId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use millstream_metadata::{Image, Record};
@@ -21,8 +23,8 @@ use tokio::sync::watch;
 pub(crate) struct Progress {
     /// Term of the last applied entry.
     pub term: u64,
-    /// Number of proposals applied in that term. All proposals of a term come from one controller, so its n-th proposal
-    /// is the n-th one counted here.
+    /// Number of proposals applied in that term. All proposals of a term come from one controller,
+    /// so its n-th proposal is the n-th one counted here.
     pub proposals: u64,
     /// Index of that entry.
     pub index: Option<u64>,
@@ -50,8 +52,13 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Starts from the newest snapshot in `dir`, or else from the published image, which has only this node's options.
-    pub(crate) async fn open(runtime: &Runtime, dir: &Path, published: Published) -> Result<Self, Error> {
+    /// Starts from the newest snapshot in `dir`, or else from the published image, which has only
+    /// this node's options.
+    pub(crate) async fn open(
+        runtime: &Runtime,
+        dir: &Path,
+        published: Published,
+    ) -> Result<Self, Error> {
         let image = Image::clone(&published.image.borrow());
         let mut machine = Self {
             runtime: runtime.clone(),
@@ -78,37 +85,59 @@ impl StateMachine {
     }
 
     /// Continues from a snapshot. The image keeps the options of this node.
-    fn adopt(&mut self, meta: SnapshotMeta, image: Image, file: Bytes) -> Result<(), millstream_metadata::Error> {
+    fn adopt(
+        &mut self,
+        meta: SnapshotMeta,
+        image: Image,
+        file: Bytes,
+    ) -> Result<(), millstream_metadata::Error> {
         self.image = image.on_node(self.image.node(), self.image.static_configs().clone())?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let last = meta.last_log_id;
-        self.progress =
-            Progress { term: last.map_or(0, |id| id.leader_id.term), proposals: 0, index: last.map(|id| id.index) };
+        self.progress = Progress {
+            term: last.map_or(0, |id| id.leader_id.term),
+            proposals: 0,
+            index: last.map(|id| id.index),
+        };
         *self.newest.lock() = Some((meta, file));
         self.publish();
         Ok(())
     }
 
     fn publish(&self) {
-        self.published.image.send_replace(Arc::new(self.image.clone()));
+        self.published
+            .image
+            .send_replace(Arc::new(self.image.clone()));
         self.published.progress.send_replace(self.progress);
     }
 
     /// Applies one entry. After an error the state is unchanged.
-    fn apply_entry(&mut self, id: LogId, payload: &Payload) -> Result<Outcome, millstream_metadata::Error> {
+    fn apply_entry(
+        &mut self,
+        id: LogId,
+        payload: &Payload,
+    ) -> Result<Outcome, millstream_metadata::Error> {
         let term = id.leader_id.term;
         let mut next = self.image.clone();
         let mut progress = self.progress;
         if progress.term != term {
-            progress = Progress { term, proposals: 0, index: None };
-            next.replay(&Record::Controller { epoch: controller_epoch(term) })?;
+            progress = Progress {
+                term,
+                proposals: 0,
+                index: None,
+            };
+            next.replay(&Record::Controller {
+                epoch: controller_epoch(term),
+            })?;
         }
         progress.index = Some(id.index);
         let mut outcome = Outcome::Applied;
         match payload {
             Payload::Blank => {}
-            Payload::Membership(members) => self.membership = StoredMembership::new(Some(id), members.clone()),
+            Payload::Membership(members) => {
+                self.membership = StoredMembership::new(Some(id), members.clone())
+            }
             Payload::Normal(proposal) => {
                 progress.proposals += 1;
                 if proposal.term == term {
@@ -143,10 +172,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut answers = Vec::new();
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let outcome = self.apply_entry(entry.log_id, &entry.payload).map_err(|error| {
-                let message = format!("entry {} of the metadata log can't be applied: {error}", entry.log_id);
-                io::Error::new(io::ErrorKind::InvalidData, message)
-            })?;
+            let outcome = self
+                .apply_entry(entry.log_id, &entry.payload)
+                .map_err(|error| {
+                    let message = format!(
+                        "entry {} of the metadata log can't be applied: {error}",
+                        entry.log_id
+                    );
+                    io::Error::new(io::ErrorKind::InvalidData, message)
+                })?;
             answers.extend(responder.map(|responder| (responder, outcome)));
         }
         // Publish before the response, so that callers can read their own decisions.
@@ -161,15 +195,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder {
             runtime: self.runtime.clone(),
             dir: self.dir.clone(),
-            meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
+            meta: SnapshotMeta {
+                last_log_id: self.applied,
+                last_membership: self.membership.clone(),
+            },
             image: self.image.clone(),
             newest: self.newest.clone(),
         }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        let (stored_meta, image) = snapshot_file::from_bytes(Path::new("the snapshot that the leader sent"), &snapshot)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+        let (stored_meta, image) =
+            snapshot_file::from_bytes(Path::new("the snapshot that the leader sent"), &snapshot)
+                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         if stored_meta != *meta {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -177,7 +215,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             ));
         }
         snapshot_file::store(&*self.runtime.disk, &self.dir, meta, snapshot.clone()).await?;
-        self.adopt(meta.clone(), image, snapshot).map_err(io::Error::other)
+        self.adopt(meta.clone(), image, snapshot)
+            .map_err(io::Error::other)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -199,15 +238,25 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (meta, image) = (self.meta.clone(), self.image.clone());
-        let encoded = self.runtime.compute.run(async move { snapshot_file::to_bytes(&meta, &image) }).await;
+        let meta = self.meta.clone();
+        let image = self.image.clone();
+        let encoded = self
+            .runtime
+            .compute
+            .run(async move { snapshot_file::to_bytes(&meta, &image) })
+            .await;
         let file = encoded.map_err(io::Error::other)??;
         snapshot_file::store(&*self.runtime.disk, &self.dir, &self.meta, file.clone()).await?;
         let mut newest = self.newest.lock();
-        let is_newer = newest.as_ref().is_none_or(|(meta, _)| meta.last_log_id <= self.meta.last_log_id);
+        let is_newer = newest
+            .as_ref()
+            .is_none_or(|(meta, _)| meta.last_log_id <= self.meta.last_log_id);
         if is_newer {
             *newest = Some((self.meta.clone(), file.clone()));
         }
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: file })
+        Ok(Snapshot {
+            meta: self.meta.clone(),
+            snapshot: file,
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! Log storage for the Raft library: entries in memory for reads, and a writer task that stores them.
+//! Log storage for the Raft library: entries in memory for reads, and a writer task that stores
+//! them.
 //!
 //! Memory holds all entries that are not purged. The snapshot policy limits their number.
 
@@ -55,17 +56,33 @@ impl LogStore {
         let disk = runtime.disk.clone();
         let hard_state = Arc::new(HardState::open(disk.clone(), dir).await?);
         let stored = hard_state.get().await;
-        let Recovered { entries, committed, mut segments, active } = recover(&*disk, dir, &stored).await?;
+        let Recovered {
+            entries,
+            committed,
+            mut segments,
+            active,
+        } = recover(&*disk, dir, &stored).await?;
         let active = match active {
             Some(active) => active,
             None => {
-                segments = vec![Segment { number: 1, last_index: None }];
+                segments = vec![Segment {
+                    number: 1,
+                    last_index: None,
+                }];
                 create_segment(&*disk, dir, 1).await?
             }
         };
         // The log is open from here on, so its stored clean end becomes invalid.
-        hard_state.update(|stored| stored.clean_end = None).await.disk_context("write", dir)?;
-        let log = Arc::new(Mutex::new(Log { entries, purged: stored.purged, committed, vote: stored.vote }));
+        hard_state
+            .update(|stored| stored.clean_end = None)
+            .await
+            .disk_context("write", dir)?;
+        let log = Arc::new(Mutex::new(Log {
+            entries,
+            purged: stored.purged,
+            committed,
+            vote: stored.vote,
+        }));
         let (commands, queue) = mpsc::channel(QUEUE_LEN);
         let writer = Writer {
             disk,
@@ -77,7 +94,12 @@ impl LogStore {
             failed: None,
         };
         tasks.spawn("metadata-log", writer.run(queue));
-        Ok(Self { log, hard_state, commands, was_closed: stored.clean_end.is_some() })
+        Ok(Self {
+            log,
+            hard_state,
+            commands,
+            was_closed: stored.clean_end.is_some(),
+        })
     }
 
     /// Term of the last vote, or 0 before the first one.
@@ -93,7 +115,11 @@ impl LogStore {
     /// Last stored entry, or the last purged one.
     pub(crate) fn last_index(&self) -> Option<u64> {
         let log = self.log.lock();
-        log.entries.keys().next_back().copied().or(log.purged.map(|id| id.index))
+        log.entries
+            .keys()
+            .next_back()
+            .copied()
+            .or(log.purged.map(|id| id.index))
     }
 
     /// Reader of the stored entries.
@@ -106,15 +132,24 @@ impl LogStore {
         self.commands.clone()
     }
 
-    async fn ask(&self, command: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Command) -> io::Result<()> {
+    async fn ask(
+        &self,
+        command: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Command,
+    ) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
-        self.commands.send(command(done)).await.map_err(|_| stopped())?;
+        self.commands
+            .send(command(done))
+            .await
+            .map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?
     }
 }
 
 fn stopped() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the metadata log's writer has stopped")
+    io::Error::new(
+        io::ErrorKind::BrokenPipe,
+        "the metadata log's writer has stopped",
+    )
 }
 
 /// Reader of the log in memory.
@@ -129,10 +164,15 @@ impl LogReader {
 
     /// Voters of the last membership entry, or `None` if the log has no such entry.
     pub(crate) fn last_voters(&self) -> Option<Vec<ReplicaId>> {
-        self.0.lock().entries.values().rev().find_map(|entry| match &entry.payload {
-            EntryPayload::Membership(members) => Some(members.voter_ids().collect()),
-            EntryPayload::Blank | EntryPayload::Normal(_) => None,
-        })
+        self.0
+            .lock()
+            .entries
+            .values()
+            .rev()
+            .find_map(|entry| match &entry.payload {
+                EntryPayload::Membership(members) => Some(members.voter_ids().collect()),
+                EntryPayload::Blank | EntryPayload::Normal(_) => None,
+            })
     }
 
     /// Returns whether this log has a committed entry with the index of `id` and another term.
@@ -143,7 +183,9 @@ impl LogReader {
             .get(&id.index)
             .map(|entry| &entry.log_id)
             .or(log.purged.as_ref().filter(|own| own.index == id.index));
-        log.committed.is_some_and(|committed| id.index <= committed.index) && own.is_some_and(|own| own != id)
+        log.committed
+            .is_some_and(|committed| id.index <= committed.index)
+            && own.is_some_and(|own| own != id)
     }
 
     /// Calls `visit` with every stored record, in the order of the log.
@@ -161,7 +203,13 @@ impl RaftLogReader<TypeConfig> for LogReader {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        Ok(self.0.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self
+            .0
+            .lock()
+            .entries
+            .range(range)
+            .map(|(_, entry)| entry.clone())
+            .collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -173,8 +221,13 @@ impl RaftLogReader<TypeConfig> for LogReader {
         let mut room = REPLICATED_RECORDS_MAX;
         let mut entries: Vec<Entry> = Vec::new();
         for entry in log.entries.range(start..end).map(|(_, entry)| entry) {
-            let records = if let EntryPayload::Normal(proposal) = &entry.payload { proposal.records.len() } else { 1 };
-            // The first entry is sent regardless of its size. Otherwise a large entry would block replication.
+            let records = if let EntryPayload::Normal(proposal) = &entry.payload {
+                proposal.records.len()
+            } else {
+                1
+            };
+            // The first entry is sent regardless of its size. Otherwise a large entry would block
+            // replication.
             if !entries.is_empty() && records > room {
                 break;
             }
@@ -191,7 +244,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let log = self.log.lock();
         let last = log.entries.values().next_back().map(|entry| entry.log_id);
-        Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.or(log.purged) })
+        Ok(LogState {
+            last_purged_log_id: log.purged,
+            last_log_id: last.or(log.purged),
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
@@ -200,13 +256,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
-        self.hard_state.update(|stored| stored.vote = Some(vote)).await?;
+        self.hard_state
+            .update(|stored| stored.vote = Some(vote))
+            .await?;
         self.log.lock().vote = Some(vote);
         Ok(())
     }
 
-    // The commit index is stored with the next entries. It only shortens a restart, so it does not justify its own
-    // sync.
+    // The commit index is stored with the next entries. It only shortens a restart, so it does not
+    // justify its own sync.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.log.lock().committed = committed;
         Ok(())
@@ -224,15 +282,29 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let committed = {
             let mut log = self.log.lock();
-            log.entries.extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
+            log.entries.extend(
+                entries
+                    .iter()
+                    .map(|entry| (entry.log_id.index, entry.clone())),
+            );
             log.committed
         };
-        self.commands.send(Command::Append { entries, committed, done: callback }).await.map_err(|_| stopped())
+        self.commands
+            .send(Command::Append {
+                entries,
+                committed,
+                done: callback,
+            })
+            .await
+            .map_err(|_| stopped())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let kept = last_log_id.map(|id| id.index);
-        self.log.lock().entries.retain(|index, _| Some(*index) <= kept);
+        self.log
+            .lock()
+            .entries
+            .retain(|index, _| Some(*index) <= kept);
         self.ask(|done| Command::Truncate { kept, done }).await
     }
 

@@ -1,11 +1,13 @@
-//! Detects an old data folder by what the other members remember, and a folder that has lost its metadata.
+//! Detects an old data folder by what the other members remember, and a folder that has lost its
+//! metadata.
 //!
-//! Before the Raft library starts, the member asks the others what they remember of it. If they remember more than the
-//! disk, the folder is old, even if it is a snapshot of the whole disk that does not look like a copy. `restore/copied_folder.rs`
-//! decides what follows.
+//! Before the Raft library starts, the member asks the others what they remember of it. If they
+//! remember more than the disk, the folder is old, even if it is a snapshot of the whole disk that
+//! does not look like a copy. `restore/copied_folder.rs` decides what follows.
 //!
-//! Only running members answer. Without their answers the node trusts its disk, as in Kafka and etcd. A node on a snapshot from
-//! before the others joined knows no member to ask, unless it is started with `--join`. That node stops when a member calls it.
+//! Only running members answer. Without their answers the node trusts its disk, as in Kafka and
+//! etcd. A node on a snapshot from before the others joined knows no member to ask, unless it is
+//! started with `--join`. That node stops when a member calls it.
 
 use crate::error::DiskContext;
 use crate::log::state_machine::StateMachine;
@@ -62,7 +64,8 @@ pub(crate) struct MemberCheckResponse {
     /// Voters according to the answering member.
     #[serde(default)]
     voters: Vec<ReplicaId>,
-    /// Registrations of the asking node's id below this epoch have ended: the node was removed, or has registered again.
+    /// Registrations of the asking node's id below this epoch have ended: the node was removed, or
+    /// has registered again.
     #[serde(default)]
     ended_below: Option<BrokerEpoch>,
 }
@@ -75,21 +78,39 @@ struct Registration {
     address: Option<String>,
 }
 
-/// Returns the registrations in the image and in the log. After a restart, the image lacks the newest entries of the log.
+/// Returns the registrations in the image and in the log. After a restart, the image lacks the
+/// newest entries of the log.
 fn registrations(image: &Image, log: &LogReader) -> BTreeMap<BrokerId, Registration> {
     let mut brokers = BTreeMap::new();
     for broker in image.brokers() {
-        let (epoch, process, directory) = (broker.epoch, broker.incarnation, broker.directory);
+        let epoch = broker.epoch;
+        let process = broker.incarnation;
+        let directory = broker.directory;
         brokers.insert(
             broker.id,
-            Registration { epoch, process, directory, address: listener_address(&broker.listeners) },
+            Registration {
+                epoch,
+                process,
+                directory,
+                address: listener_address(&broker.listeners),
+            },
         );
     }
     log.each_record(|record| {
         if let Record::RegisterBroker(broker) = record {
-            let (epoch, process, directory) = (broker.epoch, broker.incarnation, broker.directory);
+            let epoch = broker.epoch;
+            let process = broker.incarnation;
+            let directory = broker.directory;
             let address = listener_address(&broker.listeners);
-            brokers.insert(broker.broker, Registration { epoch, process, directory, address });
+            brokers.insert(
+                broker.broker,
+                Registration {
+                    epoch,
+                    process,
+                    directory,
+                    address,
+                },
+            );
         }
     });
     brokers
@@ -108,7 +129,9 @@ struct LocalState {
 impl LocalState {
     /// Returns whether `known_state` contains a fact that should be on this disk but is missing.
     fn is_behind(&self, known_state: &KnownState) -> bool {
-        let registration = known_state.registered.filter(|(_, process)| !has_same_prefix(*process, self.registering));
+        let registration = known_state
+            .registered
+            .filter(|(_, process)| !has_same_prefix(*process, self.registering));
         known_state.candidate_in > Some(self.voted_term)
             || known_state.acknowledged > self.last_index
             || registration.map(|(epoch, _)| epoch) > self.registered
@@ -120,12 +143,18 @@ fn has_same_prefix(process: Uuid, other: Option<Uuid>) -> bool {
     other.is_some_and(|other| other.as_u64_pair().0 == process.as_u64_pair().0)
 }
 
-/// Returns whether the data folder has a partition, or the checkpoint that a node writes after its start.
+/// Returns whether the data folder has a partition, or the checkpoint that a node writes after its
+/// start.
 pub(crate) async fn has_data(disk: &dyn Disk, data_dir: &Path) -> Result<bool, Error> {
-    for (name, kind) in disk.read_dir(data_dir).await.disk_context("list", data_dir)? {
+    for (name, kind) in disk
+        .read_dir(data_dir)
+        .await
+        .disk_context("list", data_dir)?
+    {
         let topic_id = data_dir.join(&name).join("partition.metadata");
         // A folder that can't be read, such as `lost+found`, is no partition.
-        let is_partition = kind == EntryKind::Directory && disk.exists(&topic_id).await.unwrap_or(false);
+        let is_partition =
+            kind == EntryKind::Directory && disk.exists(&topic_id).await.unwrap_or(false);
         if is_partition || name == "replication-offset-checkpoint" {
             return Ok(true);
         }
@@ -168,25 +197,52 @@ impl StartState {
         log: &LogStore,
         machine: &StateMachine,
     ) -> Self {
-        let own = ReplicaId { node: identity.node_id, directory: identity.directory };
+        let own = ReplicaId {
+            node: identity.node_id,
+            directory: identity.directory,
+        };
         let image = machine.image();
-        let is_only_voter = log.reader().last_voters().unwrap_or_else(|| machine.voters()) == [own];
+        let is_only_voter = log
+            .reader()
+            .last_voters()
+            .unwrap_or_else(|| machine.voters())
+            == [own];
         let mut brokers = registrations(image, &log.reader());
         let registration = brokers.remove(&own.node);
-        let (registered, directory) = registration.as_ref().map(|own| (own.epoch, own.directory)).unzip();
+        let (registered, directory) = registration
+            .as_ref()
+            .map(|own| (own.epoch, own.directory))
+            .unzip();
         // With another directory id, the node is already on its way back into its cluster.
         let is_alone = brokers.is_empty() && directory == Some(own.directory);
         let registering = log.hard_state().get().await.registering;
-        let local = LocalState { voted_term: log.voted_term(), last_index: log.last_index(), registered, registering };
-        let mut addresses: Vec<String> = brokers.into_values().filter_map(|broker| broker.address).collect();
+        let local = LocalState {
+            voted_term: log.voted_term(),
+            last_index: log.last_index(),
+            registered,
+            registering,
+        };
+        let mut addresses: Vec<String> = brokers
+            .into_values()
+            .filter_map(|broker| broker.address)
+            .collect();
         if local.last_index.is_some() {
             addresses.extend(config.seeds.iter().cloned());
         }
         addresses.sort_unstable();
         addresses.dedup();
         let was_always_alone = is_alone && image.nodes().is_empty();
-        let pending_process = registering.filter(|process| registration.is_none_or(|known| known.process != *process));
-        Self { own, local, addresses, pending_process, is_only_voter, is_alone, was_always_alone }
+        let pending_process = registering
+            .filter(|process| registration.is_none_or(|known| known.process != *process));
+        Self {
+            own,
+            local,
+            addresses,
+            pending_process,
+            is_only_voter,
+            is_alone,
+            was_always_alone,
+        }
     }
 
     /// Last term of the previous process on this node. This process makes no decisions in it.
@@ -194,10 +250,14 @@ impl StartState {
         self.local.voted_term
     }
 
-    /// Returns the id of this process. A process can die after it has registered, but before that entry has reached this disk.
-    /// Its successors then keep the first half of its id, so that they recognize the registration as their own.
+    /// Returns the id of this process. A process can die after it has registered, but before that
+    /// entry has reached this disk. Its successors then keep the first half of its id, so that they
+    /// recognize the registration as their own.
     pub(crate) fn process_id(&self, random: Uuid) -> Uuid {
-        Uuid::from_u64_pair(self.pending_process.unwrap_or(random).as_u64_pair().0, random.as_u64_pair().1)
+        Uuid::from_u64_pair(
+            self.pending_process.unwrap_or(random).as_u64_pair().0,
+            random.as_u64_pair().1,
+        )
     }
 
     /// Returns whether the folder has a registration of this node.
@@ -209,14 +269,21 @@ impl StartState {
     pub(crate) async fn check_with_members(&self, peers: &dyn Peers) -> MemberCheck {
         let answers = self.collect_responses(peers).await;
         // A node that is alone knows no third node that could be its controller.
-        let misses_nodes = self.is_alone && answers.iter().any(|answer| answer.controller.is_some());
-        // The only voter has stored every committed entry. On an old disk it would elect itself and overwrite the others.
-        let misses_entries = self.is_only_voter && answers.iter().any(|answer| answer.applied > self.local.last_index);
+        let misses_nodes =
+            self.is_alone && answers.iter().any(|answer| answer.controller.is_some());
+        // The only voter has stored every committed entry. On an old disk it would elect itself and
+        // overwrite the others.
+        let misses_entries = self.is_only_voter
+            && answers
+                .iter()
+                .any(|answer| answer.applied > self.local.last_index);
         let controller = answers.iter().find(|answer| answer.decides_without);
         MemberCheck {
             is_outdated: misses_nodes
                 || misses_entries
-                || answers.iter().any(|answer| self.local.is_behind(&answer.known_state)),
+                || answers
+                    .iter()
+                    .any(|answer| self.local.is_behind(&answer.known_state)),
             has_controller: controller.is_some(),
             is_only_voter: answers.iter().any(|answer| answer.voters == [self.own]),
             is_last_in_sync: controller.is_some_and(|answer| answer.is_last_in_sync),
@@ -241,28 +308,46 @@ async fn query_members(
     own: ReplicaId,
     limit: Duration,
 ) -> Vec<MemberCheckResponse> {
-    let Ok(question) = wire::to_json(&own) else { return Vec::new() };
-    let calls = addresses.iter().map(|address| peers.call(address, wire::MEMBER_CHECK, question.clone(), limit));
+    let Ok(question) = wire::to_json(&own) else {
+        return Vec::new();
+    };
+    let calls = addresses
+        .iter()
+        .map(|address| peers.call(address, wire::MEMBER_CHECK, question.clone(), limit));
     let answers = join_all(calls).await;
-    answers.into_iter().filter_map(|answer| wire::from_json(&answer.ok()?).ok()).collect()
+    answers
+        .into_iter()
+        .filter_map(|answer| wire::from_json(&answer.ok()?).ok())
+        .collect()
 }
 
 pub(crate) fn forked(config: &Config) -> Error {
-    Error::Forked { path: config.data_dir.clone(), node: config.node_id }
+    Error::Forked {
+        path: config.data_dir.clone(),
+        node: config.node_id,
+    }
 }
 
 impl Handle {
-    /// Checks a node that calls as a member. The only voter of a cluster knows every node that ever joined it, so an
-    /// unknown caller proves that this data folder is an old copy. The node then stops for good: see [`Self::until_excluded`].
+    /// Checks a node that calls as a member. The only voter of a cluster knows every node that ever
+    /// joined it, so an unknown caller proves that this data folder is an old copy. The node then
+    /// stops for good: see [`Self::until_excluded`].
     pub(crate) async fn check_caller(&self, caller: BrokerId) -> Result<(), Error> {
-        // The image is complete only after the registration. Until then the check can wait, because the caller retries.
-        let (shared, is_registered, image) = (self.shared(), self.broker_epoch().is_some(), self.image());
+        // The image is complete only after the registration. Until then the check can wait, because
+        // the caller retries.
+        let shared = self.shared();
+        let is_registered = self.broker_epoch().is_some();
+        let image = self.image();
         let is_known = image.broker(caller).is_some() || image.nodes().contains_key(&caller);
         if is_known || !shared.raft.voter_ids().eq([self.replica_id()]) {
             return Ok(());
         }
         if is_registered && !*shared.diverged.borrow() {
-            if let Err(error) = shared.hard_state.update(|stored| stored.diverged = true).await {
+            if let Err(error) = shared
+                .hard_state
+                .update(|stored| stored.diverged = true)
+                .await
+            {
                 tracing::warn!(%error, "could not store that the data folder is an old copy");
             }
             shared.diverged.send_replace(true);
@@ -270,26 +355,39 @@ impl Handle {
         Err(self.old_copy())
     }
 
-    /// Checks that a current leader has the entries that this node has committed. The Raft library takes that for granted, and
-    /// would apply the leader's entries on top of the other history. If the check fails, the node stays out of its cluster.
-    pub(crate) async fn check_history(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Error> {
+    /// Checks that a current leader has the entries that this node has committed. The Raft library
+    /// takes that for granted, and would apply the leader's entries on top of the other history. If
+    /// the check fails, the node stays out of its cluster.
+    pub(crate) async fn check_history(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), Error> {
         let shared = self.shared();
-        let mut ids = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+        let mut ids = request
+            .prev_log_id
+            .iter()
+            .chain(request.entries.iter().map(|entry| &entry.log_id));
         let is_current = request.vote.leader_id.term >= shared.log.voted_term();
         if !is_current || !ids.any(|id| shared.log.contradicts(id)) {
             return Ok(());
         }
-        if let Err(error) = shared.hard_state.update(|stored| stored.forked = true).await {
+        if let Err(error) = shared
+            .hard_state
+            .update(|stored| stored.forked = true)
+            .await
+        {
             tracing::warn!(%error, "could not store that the cluster has overwritten committed entries of this node");
         }
         shared.forked.send_replace(true);
         Err(forked(&shared.config))
     }
 
-    /// Returns once the node must stop, because it would serve partitions by outdated metadata: with [`Error::Forked`],
-    /// [`Error::OldCopy`], [`Error::Removed`], or with [`Error::Stopped`] after a disk error.
+    /// Returns once the node must stop, because it would serve partitions by outdated metadata:
+    /// with [`Error::Forked`], [`Error::OldCopy`], [`Error::Removed`], or with [`Error::Stopped`]
+    /// after a disk error.
     pub async fn until_excluded(&self) -> Error {
-        let (mut is_forked, mut has_diverged) = (self.shared().forked.subscribe(), self.shared().diverged.subscribe());
+        let mut is_forked = self.shared().forked.subscribe();
+        let mut has_diverged = self.shared().diverged.subscribe();
         tokio::select! {
             biased;
             // The handle keeps the senders alive.
@@ -302,13 +400,23 @@ impl Handle {
 
     /// Returns whether another member knows that this node's registration in `epoch` has ended.
     pub(crate) async fn has_registration_ended(&self, epoch: BrokerEpoch) -> bool {
-        let answers =
-            query_members(&*self.shared().config.peers, &self.other_addresses(), self.replica_id(), TIMEOUT).await;
-        answers.iter().any(|answer| answer.ended_below > Some(epoch))
+        let answers = query_members(
+            &*self.shared().config.peers,
+            &self.other_addresses(),
+            self.replica_id(),
+            TIMEOUT,
+        )
+        .await;
+        answers
+            .iter()
+            .any(|answer| answer.ended_below > Some(epoch))
     }
 
     pub(crate) fn old_copy(&self) -> Error {
-        Error::OldCopy { path: self.shared().config.data_dir.clone(), node: self.node_id() }
+        Error::OldCopy {
+            path: self.shared().config.data_dir.clone(),
+            node: self.node_id(),
+        }
     }
 
     /// Answers a starting member.
@@ -318,13 +426,24 @@ impl Handle {
         }
         let shared = self.shared();
         let image = self.image();
-        let third = self.controller().filter(|node| *node != member.node && *node != self.node_id());
-        let is_last = |one: &Partition| one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1;
-        let is_last_in_sync = image.topics().flat_map(|topic| &topic.partitions).any(is_last);
+        let third = self
+            .controller()
+            .filter(|node| *node != member.node && *node != self.node_id());
+        let is_last = |one: &Partition| {
+            one.isr == [member.node] && one.elr.is_empty() && one.replicas.len() > 1
+        };
+        let is_last_in_sync = image
+            .topics()
+            .flat_map(|topic| &topic.partitions)
+            .any(is_last);
         let is_settled = self.leader_term().is_some() && !self.state().is_changing;
         let applied = shared.published.progress.borrow().index;
         MemberCheckResponse {
-            ended_below: Some(image.broker(member.node).map_or(image.last_broker_epoch().next(), |known| known.epoch)),
+            ended_below: Some(
+                image
+                    .broker(member.node)
+                    .map_or(image.last_broker_epoch().next(), |known| known.epoch),
+            ),
             known_state: self.known_state_of(member),
             controller: third.and_then(|node| cluster_address(image.broker(node)?)),
             decides_without: is_settled && self.has_majority_contact(Some(member.node)),
@@ -340,8 +459,12 @@ impl Handle {
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
         KnownState {
-            candidate_in: (metrics.vote.leader_id.voted_for == member).then_some(metrics.vote.leader_id.term),
-            acknowledged: metrics.replication.as_ref().and_then(|all| Some(all.get(&member)?.as_ref()?.index)),
+            candidate_in: (metrics.vote.leader_id.voted_for == member)
+                .then_some(metrics.vote.leader_id.term),
+            acknowledged: metrics
+                .replication
+                .as_ref()
+                .and_then(|all| Some(all.get(&member)?.as_ref()?.index)),
             registered: broker.map(|broker| (broker.epoch, broker.process)),
         }
     }
@@ -367,16 +490,26 @@ mod tests {
         };
         assert!(!local.is_behind(&known_state));
         assert!(!local.is_behind(&KnownState::default()));
-        assert!(local.is_behind(&KnownState { candidate_in: Some(5), ..known_state }));
-        assert!(local.is_behind(&KnownState { acknowledged: Some(11), ..known_state }));
-        assert!(local.is_behind(&KnownState { registered: Some((BrokerEpoch(4), Uuid::from_u128(2))), ..known_state }));
+        assert!(local.is_behind(&KnownState {
+            candidate_in: Some(5),
+            ..known_state
+        }));
+        assert!(local.is_behind(&KnownState {
+            acknowledged: Some(11),
+            ..known_state
+        }));
+        assert!(local.is_behind(&KnownState {
+            registered: Some((BrokerEpoch(4), Uuid::from_u128(2))),
+            ..known_state
+        }));
         // The process, or one before it, ended before its registration had reached this disk.
-        assert!(
-            !local.is_behind(&KnownState {
-                registered: Some((BrokerEpoch(4), Uuid::from_u64_pair(5, 0))),
-                ..known_state
-            })
-        );
-        assert!(!local.is_behind(&KnownState { registered: Some((BrokerEpoch(4), process)), ..known_state }));
+        assert!(!local.is_behind(&KnownState {
+            registered: Some((BrokerEpoch(4), Uuid::from_u64_pair(5, 0))),
+            ..known_state
+        }));
+        assert!(!local.is_behind(&KnownState {
+            registered: Some((BrokerEpoch(4), process)),
+            ..known_state
+        }));
     }
 }

@@ -1,5 +1,5 @@
-//! Check and repair of the metadata in a data folder that no node uses. A repair keeps every readable decision. The old
-//! files get the ending `.damaged`.
+//! Check and repair of the metadata in a data folder that no node uses. A repair keeps every
+//! readable decision. The old files get the ending `.damaged`.
 
 use crate::Error;
 use crate::error::DiskContext;
@@ -25,7 +25,8 @@ use std::sync::Arc;
 /// Number of entries per frame of a repaired log.
 const ENTRIES_PER_FRAME: usize = 1_000;
 
-/// A topic whose partitions are in the data folder. If the metadata have lost it, a repair creates it again.
+/// A topic whose partitions are in the data folder. If the metadata have lost it, a repair creates
+/// it again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundTopic {
     pub id: TopicId,
@@ -54,7 +55,8 @@ impl ClosedMetadata {
     /// # Errors
     /// Disk errors; a newer version has written the files.
     pub async fn open(runtime: &Runtime, data_dir: &Path) -> Result<Option<Self>, Error> {
-        let (disk, dir) = (&*runtime.disk, data_dir.join(FOLDER));
+        let disk = &*runtime.disk;
+        let dir = data_dir.join(FOLDER);
         if !disk.exists(&dir).await.disk_context("look for", &dir)? {
             return Ok(None);
         }
@@ -67,7 +69,8 @@ impl ClosedMetadata {
         })?;
         let mut others = Vec::new();
         let stored = collect_damage(hard_state::read(disk, &dir).await, &mut others)?;
-        let snapshot = collect_damage(snapshot_file::load(disk, &dir).await, &mut others)?.flatten();
+        let snapshot =
+            collect_damage(snapshot_file::load(disk, &dir).await, &mut others)?.flatten();
         let numbers = numbers(disk, &dir).await?;
         let clean_end = stored.as_ref().and_then(|stored| stored.clean_end);
         let mut scanned = Scanned::default();
@@ -75,24 +78,51 @@ impl ClosedMetadata {
             let path = segment_path(&dir, *number);
             if place > 0 && numbers[place - 1] + 1 != *number {
                 let problem = format!("file {} of the log before it is missing", number - 1);
-                scanned.damages.push(MetadataDamage { path: path.clone(), position: 0, bytes: 0, problem });
+                scanned.damages.push(MetadataDamage {
+                    path: path.clone(),
+                    position: 0,
+                    bytes: 0,
+                    problem,
+                });
             }
             let content = disk.read(&path).await.disk_context("read", &path)?;
             let is_last = place + 1 == numbers.len();
-            scanned.read(&File { path: &path, number: *number, content: &content, clean_end, is_last })?;
+            scanned.read(&File {
+                path: &path,
+                number: *number,
+                content: &content,
+                clean_end,
+                is_last,
+            })?;
         }
-        let identity = ReplicaId { node: identity.node_id, directory: identity.directory };
+        let identity = ReplicaId {
+            node: identity.node_id,
+            directory: identity.directory,
+        };
         let snapshot = snapshot.map(|(meta, image, _)| (meta, image));
-        Ok(Some(Self { dir, identity, snapshot, numbers, stored, scanned, others }))
+        Ok(Some(Self {
+            dir,
+            identity,
+            snapshot,
+            numbers,
+            stored,
+            scanned,
+            others,
+        }))
     }
 
     /// Returns the damage, file by file.
     #[must_use]
     pub fn damages(&self) -> Vec<MetadataDamage> {
-        self.others.iter().chain(&self.scanned.damages).cloned().collect()
+        self.others
+            .iter()
+            .chain(&self.scanned.damages)
+            .cloned()
+            .collect()
     }
 
-    /// Describes what a repair loses, one sentence per line. `found` are the topics in the data folder.
+    /// Describes what a repair loses, one sentence per line. `found` are the topics in the data
+    /// folder.
     ///
     /// # Errors
     /// [`Error::Unrepairable`] if no repair is possible.
@@ -101,7 +131,10 @@ impl ClosedMetadata {
         let mut losses = Vec::new();
         let mut count = |entries: &[u64], what: &str| {
             if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-                losses.push(format!("{} decisions {what} (entries {first} to {last})", entries.len()));
+                losses.push(format!(
+                    "{} decisions {what} (entries {first} to {last})",
+                    entries.len()
+                ));
             }
         };
         count(&salvaged.unreadable, "that can't be read");
@@ -116,13 +149,21 @@ impl ClosedMetadata {
         Ok(losses)
     }
 
-    /// Writes a new log with everything that is readable, and renames the old files. Returns their new paths.
+    /// Writes a new log with everything that is readable, and renames the old files. Returns their
+    /// new paths.
     ///
     /// # Errors
     /// As [`Self::losses`], and disk errors. The call can be repeated.
-    pub async fn repair(&self, runtime: &Runtime, found: &[FoundTopic]) -> Result<Vec<PathBuf>, Error> {
+    pub async fn repair(
+        &self,
+        runtime: &Runtime,
+        found: &[FoundTopic],
+    ) -> Result<Vec<PathBuf>, Error> {
         let mut salvaged = self.salvage()?;
-        let purged = self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
+        let purged = self
+            .snapshot
+            .as_ref()
+            .and_then(|(meta, _)| meta.last_log_id);
         self.restore_membership(&mut salvaged);
         let last = salvaged.entries.last().map(|entry| entry.log_id).or(purged);
         if let Some(last) = last {
@@ -133,17 +174,26 @@ impl ClosedMetadata {
         let number = self.numbers.last().map_or(1, |last| last + 1);
         let path = segment_path(&self.dir, number);
         let content = file(number, &salvaged.entries).disk_context("encode", &path)?;
-        disk.write_atomic(&path, content.freeze()).await.disk_context("write", &path)?;
-        let old = self.numbers.iter().map(|number| segment_path(&self.dir, *number));
+        disk.write_atomic(&path, content.freeze())
+            .await
+            .disk_context("write", &path)?;
+        let old = self
+            .numbers
+            .iter()
+            .map(|number| segment_path(&self.dir, *number));
         let mut kept = Vec::new();
         for path in old.chain(self.others.iter().map(|damage| damage.path.clone())) {
             let mut copy = path.clone().into_os_string();
             copy.push(".damaged");
             let copy = PathBuf::from(copy);
-            disk.rename(&path, &copy).await.disk_context("rename", &path)?;
+            disk.rename(&path, &copy)
+                .await
+                .disk_context("rename", &path)?;
             kept.push(copy);
         }
-        disk.sync_dir(&self.dir).await.disk_context("sync", &self.dir)?;
+        disk.sync_dir(&self.dir)
+            .await
+            .disk_context("sync", &self.dir)?;
         let term = last.map_or(0, |last| last.leader_id.term);
         let vote = self.stored.as_ref().and_then(|stored| stored.vote);
         let state = HardState::open(runtime.disk.clone(), &self.dir).await?;
@@ -156,19 +206,43 @@ impl ClosedMetadata {
     }
 
     fn salvage(&self) -> Result<Salvaged, Error> {
-        let unrepairable = |reason: &'static str| Error::Unrepairable { path: self.dir.clone(), reason };
-        let is_whole = self.scanned.entries.keys().next().is_none_or(|first| *first == 0);
-        let has_purged = self.stored.as_ref().map_or(!is_whole, |stored| stored.purged.is_some());
+        let unrepairable = |reason: &'static str| Error::Unrepairable {
+            path: self.dir.clone(),
+            reason,
+        };
+        let is_whole = self
+            .scanned
+            .entries
+            .keys()
+            .next()
+            .is_none_or(|first| *first == 0);
+        let has_purged = self
+            .stored
+            .as_ref()
+            .map_or(!is_whole, |stored| stored.purged.is_some());
         if self.snapshot.is_none() && has_purged {
-            return Err(unrepairable("no snapshot is readable, and the log has only the decisions after it"));
+            return Err(unrepairable(
+                "no snapshot is readable, and the log has only the decisions after it",
+            ));
         }
-        let (first, term) = match self.snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id) {
+        let (first, term) = match self
+            .snapshot
+            .as_ref()
+            .and_then(|(meta, _)| meta.last_log_id)
+        {
             Some(last) => (last.index + 1, last.leader_id.term),
             None => (0, 0),
         };
-        let image = self.snapshot.as_ref().map(|(_, image)| image.clone()).unwrap_or_default();
+        let image = self
+            .snapshot
+            .as_ref()
+            .map(|(_, image)| image.clone())
+            .unwrap_or_default();
         let salvaged = Salvaged::of(self.scanned.entries.clone(), (first, term), image);
-        if self.membership(&salvaged).is_some_and(|members| members.voter_ids().count() > 1) {
+        if self
+            .membership(&salvaged)
+            .is_some_and(|members| members.voter_ids().count() > 1)
+        {
             return Err(unrepairable(
                 "the quorum has other nodes, which have the metadata: remove this node and add it again",
             ));
@@ -179,30 +253,57 @@ impl ClosedMetadata {
     /// Last known members of the quorum.
     fn membership(&self, salvaged: &Salvaged) -> Option<StoredMembership> {
         let of_entry = |entry: &Entry| match &entry.payload {
-            Payload::Membership(members) => Some(StoredMembership::new(Some(entry.log_id), members.clone())),
+            Payload::Membership(members) => {
+                Some(StoredMembership::new(Some(entry.log_id), members.clone()))
+            }
             Payload::Blank | Payload::Normal(_) => None,
         };
-        let stored = || self.snapshot.as_ref().map(|(meta, _)| meta.last_membership.clone());
-        salvaged.entries.iter().rev().find_map(of_entry).or_else(stored)
+        let stored = || {
+            self.snapshot
+                .as_ref()
+                .map(|(meta, _)| meta.last_membership.clone())
+        };
+        salvaged
+            .entries
+            .iter()
+            .rev()
+            .find_map(of_entry)
+            .or_else(stored)
     }
 
     /// Replaces the first blank entry by the membership of a single node if the damage removed it.
     fn restore_membership(&self, salvaged: &mut Salvaged) {
-        if self.membership(salvaged).is_some_and(|members| members.voter_ids().count() > 0) {
+        if self
+            .membership(salvaged)
+            .is_some_and(|members| members.voter_ids().count() > 0)
+        {
             return;
         }
         let members = BTreeMap::from([(self.identity, Peer::default())]);
-        let blank = salvaged.entries.iter_mut().find(|entry| matches!(entry.payload, Payload::Blank));
-        if let (Some(entry), Ok(members)) = (blank, openraft::Membership::new(vec![[self.identity].into()], members)) {
+        let blank = salvaged
+            .entries
+            .iter_mut()
+            .find(|entry| matches!(entry.payload, Payload::Blank));
+        if let (Some(entry), Ok(members)) = (
+            blank,
+            openraft::Membership::new(vec![[self.identity].into()], members),
+        ) {
             entry.payload = Payload::Membership(members);
         }
     }
 
     /// Creates an entry that creates lost topics again.
-    fn recreation_entry<'a>(&self, last: LogId, lost: impl Iterator<Item = &'a FoundTopic>) -> Option<Entry> {
+    fn recreation_entry<'a>(
+        &self,
+        last: LogId,
+        lost: impl Iterator<Item = &'a FoundTopic>,
+    ) -> Option<Entry> {
         let mut records = Vec::new();
         for topic in lost {
-            records.push(Record::Topic(TopicRecord { id: topic.id, name: topic.name.clone() }));
+            records.push(Record::Topic(TopicRecord {
+                id: topic.id,
+                name: topic.name.clone(),
+            }));
             let config = |(name, value): (&String, &String)| {
                 Record::TopicConfig(TopicConfigRecord {
                     topic: topic.id,
@@ -211,7 +312,11 @@ impl ClosedMetadata {
                 })
             };
             records.extend(topic.configs.iter().map(config));
-            let count = topic.partitions.keys().next_back().map_or(0, |last| last.0 + 1);
+            let count = topic
+                .partitions
+                .keys()
+                .next_back()
+                .map_or(0, |last| last.0 + 1);
             records.extend((0..count).map(PartitionIndex).map(|partition| {
                 let epoch = topic.partitions.get(&partition).map_or(-1, |epoch| epoch.0);
                 Record::Partition(PartitionRecord {
@@ -229,22 +334,39 @@ impl ClosedMetadata {
             return None;
         }
         let term = last.leader_id.term;
-        let payload = Payload::Normal(Proposal { term, records: Arc::new(records) });
+        let payload = Payload::Normal(Proposal {
+            term,
+            records: Arc::new(records),
+        });
         Some(Entry::new(log_id(term, last.index + 1), payload))
     }
 }
 
 /// Topics in the data folder that the metadata do not have.
 fn lost<'a>(found: &'a [FoundTopic], image: &'a Image) -> impl Iterator<Item = &'a FoundTopic> {
-    found.iter().filter(|topic| image.topic(topic.id).is_none() && image.topic_named(&topic.name).is_none())
+    found
+        .iter()
+        .filter(|topic| image.topic(topic.id).is_none() && image.topic_named(&topic.name).is_none())
 }
 
 /// Separates damage from other errors.
-fn collect_damage<T>(read: Result<T, Error>, damages: &mut Vec<MetadataDamage>) -> Result<Option<T>, Error> {
+fn collect_damage<T>(
+    read: Result<T, Error>,
+    damages: &mut Vec<MetadataDamage>,
+) -> Result<Option<T>, Error> {
     match read {
         Ok(content) => Ok(Some(content)),
-        Err(Error::Corrupt { path, position, reason }) => {
-            damages.push(MetadataDamage { path, position, bytes: 0, problem: reason });
+        Err(Error::Corrupt {
+            path,
+            position,
+            reason,
+        }) => {
+            damages.push(MetadataDamage {
+                path,
+                position,
+                bytes: 0,
+                problem: reason,
+            });
             Ok(None)
         }
         Err(error) => Err(error),
@@ -255,7 +377,10 @@ fn collect_damage<T>(read: Result<T, Error>, damages: &mut Vec<MetadataDamage>) 
 fn file(number: u64, entries: &[Entry]) -> std::io::Result<BytesMut> {
     let mut content = BytesMut::from(&header(MAGIC, number)[..]);
     for group in entries.chunks(ENTRIES_PER_FRAME) {
-        let encoded = group.iter().map(encode_entry).collect::<Result<Vec<_>, _>>()?;
+        let encoded = group
+            .iter()
+            .map(encode_entry)
+            .collect::<Result<Vec<_>, _>>()?;
         content.extend_from_slice(&frame(&encode_entries(None, &encoded)?)?);
     }
     Ok(content)

@@ -1,4 +1,5 @@
-//! Reads a damaged metadata log: finds the damage, and keeps every decision that can still be applied.
+//! Reads a damaged metadata log: finds the damage, and keeps every decision that can still be
+//! applied.
 //!
 //! ```text
 //! entries     1 2 3 [damaged: 4 5] 6 7 8         6 changes a topic that 5 created
@@ -41,16 +42,23 @@ pub(crate) struct File<'a> {
     pub(crate) path: &'a Path,
     pub(crate) number: u64,
     pub(crate) content: &'a Bytes,
-    /// End of the log at a clean shutdown, for the last file. `None` if the last shutdown was not clean.
+    /// End of the log at a clean shutdown, for the last file. `None` if the last shutdown was not
+    /// clean.
     pub(crate) clean_end: Option<CleanEnd>,
     pub(crate) is_last: bool,
 }
 
 impl File<'_> {
     fn damage(&self, position: usize, end: usize, problem: &str) -> MetadataDamage {
-        let (position, end) = (position as u64, end as u64);
+        let position = position as u64;
+        let end = end as u64;
         let bytes = end.saturating_sub(position);
-        MetadataDamage { path: self.path.to_owned(), position, bytes, problem: problem.to_owned() }
+        MetadataDamage {
+            path: self.path.to_owned(),
+            position,
+            bytes,
+            problem: problem.to_owned(),
+        }
     }
 }
 
@@ -62,26 +70,37 @@ impl Scanned {
         }
         match read_header(file.path, file.content, MAGIC) {
             Ok(number) if number == file.number => {}
-            Ok(_) => self.damages.push(file.damage(0, HEADER_LEN, "its header has the number of another file")),
-            Err(Error::Corrupt { reason, .. }) => self.damages.push(file.damage(0, HEADER_LEN, &reason)),
+            Ok(_) => self.damages.push(file.damage(
+                0,
+                HEADER_LEN,
+                "its header has the number of another file",
+            )),
+            Err(Error::Corrupt { reason, .. }) => {
+                self.damages.push(file.damage(0, HEADER_LEN, &reason))
+            }
             Err(error) => return Err(error),
         }
         let mut position = HEADER_LEN;
         while position < file.content.len() {
             if let Some(body) = body_at(file.content, position) {
-                let corrupt =
-                    |reason: String| Error::Corrupt { path: file.path.to_owned(), position: position as u64, reason };
+                let corrupt = |reason: String| Error::Corrupt {
+                    path: file.path.to_owned(),
+                    position: position as u64,
+                    reason,
+                };
                 // The checksum is right, so a newer version may have written this.
                 self.take(decode(&body).map_err(|error| corrupt(error.to_string()))?);
                 position += FRAME_HEAD_LEN + body.len();
                 continue;
             }
-            let is_frame = |at: &usize| body_at(file.content, *at).is_some_and(|body| decode(&body).is_ok());
+            let is_frame =
+                |at: &usize| body_at(file.content, *at).is_some_and(|body| decode(&body).is_ok());
             let next = (position + 1..file.content.len()).find(is_frame);
             let end = next.unwrap_or(file.content.len());
             // A crash leaves an unfinished write at the end, which the next start removes.
             if next.is_some() || !file.is_last || file.clean_end.is_some() {
-                self.damages.push(file.damage(position, end, "a decision can't be read"));
+                self.damages
+                    .push(file.damage(position, end, "a decision can't be read"));
             }
             position = end;
         }
@@ -90,11 +109,18 @@ impl Scanned {
     }
 
     fn check_end(&mut self, file: &File<'_>) {
-        let Some(clean) = file.clean_end.filter(|_| file.is_last) else { return };
-        let (len, expected) = (file.content.len(), usize::try_from(clean.len).unwrap_or(usize::MAX));
+        let Some(clean) = file.clean_end.filter(|_| file.is_last) else {
+            return;
+        };
+        let len = file.content.len();
+        let expected = usize::try_from(clean.len).unwrap_or(usize::MAX);
         if clean.file != file.number || expected != len {
-            let problem = format!("the log was closed at byte {} of file {}, but ends here", clean.len, clean.file);
-            self.damages.push(file.damage(len, expected.max(len), &problem));
+            let problem = format!(
+                "the log was closed at byte {} of file {}, but ends here",
+                clean.len, clean.file
+            );
+            self.damages
+                .push(file.damage(len, expected.max(len), &problem));
         }
     }
 
@@ -123,20 +149,33 @@ pub(crate) struct Salvaged {
 }
 
 impl Salvaged {
-    /// Fills gaps after `first`, and blanks every entry that cannot be applied to `image`, the metadata before `first`.
-    /// `term` is the term of the entry before `first`.
-    pub(crate) fn of(entries: BTreeMap<u64, Entry>, (first, mut term): (u64, u64), image: Image) -> Self {
-        let mut salvaged = Self { entries: Vec::new(), image, unreadable: Vec::new(), dependent: Vec::new() };
+    /// Fills gaps after `first`, and blanks every entry that cannot be applied to `image`, the
+    /// metadata before `first`. `term` is the term of the entry before `first`.
+    pub(crate) fn of(
+        entries: BTreeMap<u64, Entry>,
+        (first, mut term): (u64, u64),
+        image: Image,
+    ) -> Self {
+        let mut salvaged = Self {
+            entries: Vec::new(),
+            image,
+            unreadable: Vec::new(),
+            dependent: Vec::new(),
+        };
         let mut next = first;
         for (index, entry) in entries.into_iter().filter(|(index, _)| *index >= first) {
             salvaged.unreadable.extend(next..index);
-            salvaged.entries.extend((next..index).map(|gap| Entry::new(log_id(term, gap), Payload::Blank)));
+            salvaged
+                .entries
+                .extend((next..index).map(|gap| Entry::new(log_id(term, gap), Payload::Blank)));
             (next, term) = (index + 1, entry.log_id.leader_id.term);
             if salvaged.applies(&entry) {
                 salvaged.entries.push(entry);
             } else {
                 salvaged.dependent.push(index);
-                salvaged.entries.push(Entry::new(entry.log_id, Payload::Blank));
+                salvaged
+                    .entries
+                    .push(Entry::new(entry.log_id, Payload::Blank));
             }
         }
         salvaged
@@ -147,7 +186,12 @@ impl Salvaged {
         let term = entry.log_id.leader_id.term;
         let mut next = self.image.clone();
         // The state machine ignores repeated records of the same controller.
-        if next.replay(&Record::Controller { epoch: controller_epoch(term) }).is_err() {
+        if next
+            .replay(&Record::Controller {
+                epoch: controller_epoch(term),
+            })
+            .is_err()
+        {
             return false;
         }
         if let Payload::Normal(proposal) = &entry.payload

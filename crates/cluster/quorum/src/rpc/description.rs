@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same for a node that may be busy with its start.
 const STARTING_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of session timeouts within which the voters replace a controller that has become unreachable.
+/// Number of session timeouts within which the voters replace a controller that has become
+/// unreachable.
 const FAILOVER_SESSIONS: u32 = 2;
 
 /// Progress of a member's metadata log.
@@ -50,7 +51,8 @@ pub struct NodeHealth {
 }
 
 impl QuorumDescription {
-    /// Returns whether `node` has written the description. Another node may have taken over its address.
+    /// Returns whether `node` has written the description. Another node may have taken over its
+    /// address.
     fn is_from(&self, node: BrokerId) -> bool {
         self.members.first().is_some_and(|own| own.node == node)
     }
@@ -65,15 +67,21 @@ pub(crate) enum ProcessState {
 }
 
 impl Handle {
-    /// State of the quorum as known to the controller. If it does not answer, this is the state as known to this node, with
-    /// no other members.
+    /// State of the quorum as known to the controller. If it does not answer, this is the state as
+    /// known to this node, with no other members.
     pub async fn describe(&self) -> QuorumDescription {
-        let controller = self.controller().filter(|controller| *controller != self.node_id());
-        let Some(controller) = controller else { return self.describe_locally() };
-        self.describe_at(controller, TIMEOUT).await.unwrap_or_else(|error| {
-            tracing::debug!(%controller, %error, "the controller did not describe the quorum");
-            self.describe_locally()
-        })
+        let controller = self
+            .controller()
+            .filter(|controller| *controller != self.node_id());
+        let Some(controller) = controller else {
+            return self.describe_locally();
+        };
+        self.describe_at(controller, TIMEOUT)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::debug!(%controller, %error, "the controller did not describe the quorum");
+                self.describe_locally()
+            })
     }
 
     /// Calls the node with this id. Returns `None` if it does not answer within half a second.
@@ -90,26 +98,45 @@ impl Handle {
 
     pub(crate) async fn process_state_of(&self, node: BrokerId) -> ProcessState {
         match self.describe_at(node, STARTING_PROBE_TIMEOUT).await {
-            Ok(answer) if answer.is_from(node) => {
-                answer.broker_epoch.map_or(ProcessState::Starting, ProcessState::Registered)
-            }
+            Ok(answer) if answer.is_from(node) => answer
+                .broker_epoch
+                .map_or(ProcessState::Starting, ProcessState::Registered),
             // The node has accepted the call, but its quorum does not run yet.
             Err(CallError::Failed(_)) => ProcessState::Starting,
             Ok(_) | Err(_) => ProcessState::Absent,
         }
     }
 
-    async fn describe_at(&self, node: BrokerId, limit: Duration) -> Result<QuorumDescription, CallError> {
-        let address = self.image().broker(node).and_then(|broker| cluster_address(broker));
-        let unknown =
-            || CallError::Unreachable { address: format!("node {node}"), reason: "it has no address".to_owned() };
-        let answer =
-            self.shared().config.peers.call(&address.ok_or_else(unknown)?, wire::DESCRIBE, Bytes::new(), limit).await?;
+    async fn describe_at(
+        &self,
+        node: BrokerId,
+        limit: Duration,
+    ) -> Result<QuorumDescription, CallError> {
+        let address = self
+            .image()
+            .broker(node)
+            .and_then(|broker| cluster_address(broker));
+        let unknown = || CallError::Unreachable {
+            address: format!("node {node}"),
+            reason: "it has no address".to_owned(),
+        };
+        let answer = self
+            .shared()
+            .config
+            .peers
+            .call(
+                &address.ok_or_else(unknown)?,
+                wire::DESCRIBE,
+                Bytes::new(),
+                limit,
+            )
+            .await?;
         wire::from_json(&answer).map_err(CallError::Failed)
     }
 
-    /// Returns whether this node is, or has recently reached, a controller that hears from a majority of the voters.
-    /// Otherwise its image may be outdated, and dead brokers are not fenced.
+    /// Returns whether this node is, or has recently reached, a controller that hears from a
+    /// majority of the voters. Otherwise its image may be outdated, and dead brokers are not
+    /// fenced.
     #[must_use]
     pub fn reaches_majority(&self) -> bool {
         self.time_without_majority() < self.shared().config.session_timeout
@@ -124,7 +151,12 @@ impl Handle {
         if time < self.shared().config.session_timeout * FAILOVER_SESSIONS {
             return Ok(());
         }
-        let voters: Vec<String> = self.state().voters.iter().map(ToString::to_string).collect();
+        let voters: Vec<String> = self
+            .state()
+            .voters
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         Err(format!(
             "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can be read only while the home node runs",
             voters.join(", "),
@@ -137,12 +169,19 @@ impl Handle {
         *self.shared().confirmed_at.lock() = self.shared().runtime.clock.elapsed();
     }
 
-    /// Returns whether a majority of the voters, not counting the node `without`, has recently answered this node.
+    /// Returns whether a majority of the voters, not counting the node `without`, has recently
+    /// answered this node.
     pub(crate) fn has_majority_contact(&self, without: Option<BrokerId>) -> bool {
         let QuorumDescription { state, members, .. } = self.describe_locally();
         let timeout = self.shared().config.session_timeout;
-        let heard = members.iter().filter(|member| member.silence < timeout && Some(member.node) != without);
-        heard.filter(|member| state.voters.contains(&member.node)).count() * 2 > state.voters.len()
+        let heard = members
+            .iter()
+            .filter(|member| member.silence < timeout && Some(member.node) != without);
+        heard
+            .filter(|member| state.voters.contains(&member.node))
+            .count()
+            * 2
+            > state.voters.len()
     }
 
     fn time_without_majority(&self) -> Duration {
@@ -150,25 +189,45 @@ impl Handle {
             return Duration::ZERO;
         }
         let confirmed_at = *self.shared().confirmed_at.lock();
-        self.shared().runtime.clock.elapsed().saturating_sub(confirmed_at)
+        self.shared()
+            .runtime
+            .clock
+            .elapsed()
+            .saturating_sub(confirmed_at)
     }
 
     pub(crate) fn describe_locally(&self) -> QuorumDescription {
         let state = self.state();
-        let own = MemberProgress { node: self.node_id(), log_end: state.log_end, silence: Duration::ZERO };
+        let own = MemberProgress {
+            node: self.node_id(),
+            log_end: state.log_end,
+            silence: Duration::ZERO,
+        };
         let metrics = self.shared().raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = |id| Some((**metrics.heartbeat.as_ref()?.get(id)?.as_ref()?).elapsed());
-        let others = metrics.replication.iter().flatten().filter(|(id, _)| id.node != own.node);
+        let others = metrics
+            .replication
+            .iter()
+            .flatten()
+            .filter(|(id, _)| id.node != own.node);
         let others = others.filter_map(|(id, matched)| {
-            let log_end = matched.as_ref().map_or(0, |entry| i64::try_from(entry.index() + 1).unwrap_or(i64::MAX));
-            Some(MemberProgress { node: id.node, log_end, silence: heard(id)? })
+            let log_end = matched.as_ref().map_or(0, |entry| {
+                i64::try_from(entry.index() + 1).unwrap_or(i64::MAX)
+            });
+            Some(MemberProgress {
+                node: id.node,
+                log_end,
+                silence: heard(id)?,
+            })
         });
         QuorumDescription {
             members: std::iter::once(own).chain(others).collect(),
             state,
             broker_epoch: self.broker_epoch(),
-            health: NodeHealth { disks: self.disk_health() },
+            health: NodeHealth {
+                disks: self.disk_health(),
+            },
         }
     }
 }

@@ -25,7 +25,8 @@ const RELAY_AFTER: Duration = Duration::from_millis(500);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Forwarded {
     pub request: Request,
-    /// Set if a member has passed the command on. It is passed on once only, so that it can't travel in a circle.
+    /// Set if a member has passed the command on. It is passed on once only, so that it can't
+    /// travel in a circle.
     pub relayed: bool,
     /// The sender, if it was a member before its start.
     #[serde(default)]
@@ -62,19 +63,25 @@ pub(crate) enum ControllerLocation {
 }
 
 impl Handle {
-    /// Asks the controller for a decision, wherever it is. Returns after this node has applied the result.
+    /// Asks the controller for a decision, wherever it is. Returns after this node has applied the
+    /// result.
     ///
-    /// If the controller changes, the command is repeated for up to [`crate::Config::leader_wait`], but only if
-    /// it is certain that no decision was made.
+    /// If the controller changes, the command is repeated for up to [`crate::Config::leader_wait`],
+    /// but only if it is certain that no decision was made.
     ///
     /// # Errors
-    /// [`Error::Refused`]; [`Error::NoLeader`] if no decision was made; [`Error::Unknown`] if it may have been made;
-    /// [`Error::Stopped`].
+    /// [`Error::Refused`]; [`Error::NoLeader`] if no decision was made; [`Error::Unknown`] if it
+    /// may have been made; [`Error::Stopped`].
     pub async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, Error> {
-        self.ask_within(command, self.shared().config.leader_wait).await
+        self.ask_within(command, self.shared().config.leader_wait)
+            .await
     }
 
-    pub(crate) async fn ask_within<C: Command>(&self, command: C, limit: Duration) -> Result<C::Answer, Error> {
+    pub(crate) async fn ask_within<C: Command>(
+        &self,
+        command: C,
+        limit: Duration,
+    ) -> Result<C::Answer, Error> {
         let clock = &*self.shared().runtime.clock;
         let begun = clock.elapsed();
         for attempt in 0.. {
@@ -89,11 +96,15 @@ impl Handle {
                     self.wait_for_fencing_before_registration().await;
                     self.decide(|image| command.decide(image)).await
                 }
-                ControllerLocation::At(address) => self.forward(&address, command.clone(), limit).await,
+                ControllerLocation::At(address) => {
+                    self.forward(&address, command.clone(), limit).await
+                }
             };
             match outcome {
                 // A leader without a majority also gives this answer.
-                Err(Error::NotLeader { .. } | Error::Superseded) if clock.elapsed() - begun < limit => {
+                Err(Error::NotLeader { .. } | Error::Superseded)
+                    if clock.elapsed() - begun < limit =>
+                {
                     clock.sleep(RETRY_DELAY).await;
                 }
                 Err(Error::NotLeader { .. } | Error::Superseded) => break,
@@ -103,22 +114,36 @@ impl Handle {
         Err(Error::NoLeader { waited: limit })
     }
 
-    /// Waits until a controller is known. If none is known or earlier attempts failed, returns another member, which
-    /// passes the command on.
+    /// Waits until a controller is known. If none is known or earlier attempts failed, returns
+    /// another member, which passes the command on.
     async fn locate_controller(&self, attempt: usize) -> Result<ControllerLocation, Error> {
         let shared = self.shared();
-        // `as_leader` reads these metrics. The Raft library updates `server_metrics` earlier, so waiting on `server_metrics` could miss
-        // the election.
+        // `as_leader` reads these metrics. The Raft library updates `server_metrics` earlier, so
+        // waiting on `server_metrics` could miss the election.
         let mut leaders = shared.raft.metrics();
-        let is_member = leaders.borrow_watched().membership_config.membership().nodes().next().is_some();
-        let relay_after = if is_member || attempt > 0 { RELAY_AFTER } else { Duration::ZERO };
+        let is_member = leaders
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .nodes()
+            .next()
+            .is_some();
+        let relay_after = if is_member || attempt > 0 {
+            RELAY_AFTER
+        } else {
+            Duration::ZERO
+        };
         // The metrics change at every tick of the library, which must not restart this timer.
         let mut waited = shared.runtime.clock.sleep(relay_after);
-        let suspect =
-            self.known_controller().filter(|location| attempt % 4 == 3 && *location != ControllerLocation::Here);
+        let suspect = self
+            .known_controller()
+            .filter(|location| attempt % 4 == 3 && *location != ControllerLocation::Here);
         loop {
             self.health()?;
-            if let Some(location) = self.known_controller().filter(|location| Some(location) != suspect.as_ref()) {
+            if let Some(location) = self
+                .known_controller()
+                .filter(|location| Some(location) != suspect.as_ref())
+            {
                 return Ok(location);
             }
             tokio::select! {
@@ -132,7 +157,9 @@ impl Handle {
             let mut others = self.other_addresses();
             if !others.is_empty() {
                 let drawn = usize::try_from(shared.runtime.random.next_u64() % others.len() as u64);
-                return Ok(ControllerLocation::At(others.swap_remove(drawn.unwrap_or(0))));
+                return Ok(ControllerLocation::At(
+                    others.swap_remove(drawn.unwrap_or(0)),
+                ));
             }
             if let Some(location) = self.known_controller() {
                 return Ok(location);
@@ -143,22 +170,31 @@ impl Handle {
 
     pub(crate) fn known_controller(&self) -> Option<ControllerLocation> {
         let other = match self.shared().raft.as_leader() {
-            // A former controller seems to lead at its start. If it was removed, no successor ever calls it.
+            // A former controller seems to lead at its start. If it was removed, no successor ever
+            // calls it.
             Ok(own) => {
-                return (own.leader_id().term > self.shared().start_state.term()).then_some(ControllerLocation::Here);
+                return (own.leader_id().term > self.shared().start_state.term())
+                    .then_some(ControllerLocation::Here);
             }
             Err(other) => other,
         };
         // A restored data folder may name this node as the leader, under its former directory id.
         let leader = other.leader_id.filter(|id| id.node != self.node_id())?;
-        address_of(&self.image(), leader, &other.leader_node.unwrap_or_default()).map(ControllerLocation::At)
+        address_of(
+            &self.image(),
+            leader,
+            &other.leader_node.unwrap_or_default(),
+        )
+        .map(ControllerLocation::At)
     }
 
     /// Addresses of all members that this node has heard of.
     pub(crate) fn other_addresses(&self) -> Vec<String> {
         let image = self.image();
         let brokers = image.brokers().filter(|broker| broker.id != self.node_id());
-        let mut addresses: Vec<String> = brokers.filter_map(|broker| cluster_address(broker)).collect();
+        let mut addresses: Vec<String> = brokers
+            .filter_map(|broker| cluster_address(broker))
+            .collect();
         for seed in &self.shared().config.seeds {
             if !addresses.contains(seed) {
                 addresses.push(seed.clone());
@@ -167,9 +203,22 @@ impl Handle {
         addresses
     }
 
-    async fn forward<C: Command>(&self, address: &str, command: C, limit: Duration) -> Result<C::Answer, Error> {
-        let member = self.shared().start_state.was_registered().then(|| self.node_id());
-        let forwarded = Forwarded { request: command.into_request(), relayed: false, member };
+    async fn forward<C: Command>(
+        &self,
+        address: &str,
+        command: C,
+        limit: Duration,
+    ) -> Result<C::Answer, Error> {
+        let member = self
+            .shared()
+            .start_state
+            .was_registered()
+            .then(|| self.node_id());
+        let forwarded = Forwarded {
+            request: command.into_request(),
+            relayed: false,
+            member,
+        };
         match self.call_controller(address, &forwarded, limit).await {
             Reply::Decided { answer, index } => {
                 self.wait_applied(index, limit).await?;
@@ -183,13 +232,30 @@ impl Handle {
         }
     }
 
-    async fn call_controller(&self, address: &str, forwarded: &Forwarded, limit: Duration) -> Reply {
-        let Ok(body) = wire::to_json(forwarded) else { return Reply::NoController };
-        match self.shared().config.peers.call(address, wire::FORWARD, body, limit).await {
+    async fn call_controller(
+        &self,
+        address: &str,
+        forwarded: &Forwarded,
+        limit: Duration,
+    ) -> Reply {
+        let Ok(body) = wire::to_json(forwarded) else {
+            return Reply::NoController;
+        };
+        match self
+            .shared()
+            .config
+            .peers
+            .call(address, wire::FORWARD, body, limit)
+            .await
+        {
             Ok(answer) => read_reply(&answer),
             Err(error) => {
                 tracing::debug!(address, %error, command = forwarded.request.name(), "the controller did not answer");
-                if error.is_unsent() { Reply::NoController } else { Reply::Unknown }
+                if error.is_unsent() {
+                    Reply::NoController
+                } else {
+                    Reply::Unknown
+                }
             }
         }
     }
@@ -218,14 +284,16 @@ impl Handle {
             Some(ControllerLocation::Here) => self.decide_forwarded(forwarded.request).await,
             Some(ControllerLocation::At(address)) if !forwarded.relayed => {
                 forwarded.relayed = true;
-                self.call_controller(&address, &forwarded, self.shared().config.leader_wait).await
+                self.call_controller(&address, &forwarded, self.shared().config.leader_wait)
+                    .await
             }
             _ => Reply::NoController,
         }
     }
 
     async fn decide_forwarded(&self, mut request: Request) -> Reply {
-        // A failure before this point means that nothing was decided. If the node stops after this point, the outcome is unknown.
+        // A failure before this point means that nothing was decided. If the node stops after this
+        // point, the outcome is unknown.
         if self.wait_for_leader_term().await.is_err() {
             return Reply::NoController;
         }
@@ -233,7 +301,8 @@ impl Handle {
         if matches!(request, Request::Join(_)) && self.image().brokers().next().is_none() {
             return Reply::NoController;
         }
-        // Otherwise the expired session would fence a returning broker again before its next regular heartbeat.
+        // Otherwise the expired session would fence a returning broker again before its next
+        // regular heartbeat.
         if let Request::Heartbeat(beat) = &request
             && self
                 .note_heartbeat(BrokerHeartbeat {
@@ -255,10 +324,15 @@ impl Handle {
         match self.decide(|image| request.decide(image)).await {
             Ok(answer) => {
                 let index = self.shared().published.progress.borrow().index;
-                Reply::Decided { answer, index: index.unwrap_or_default() }
+                Reply::Decided {
+                    answer,
+                    index: index.unwrap_or_default(),
+                }
             }
             Err(Error::Refused(refused)) => Reply::Refused(refused),
-            Err(Error::NotLeader { .. } | Error::NoLeader { .. } | Error::Superseded) => Reply::NoController,
+            Err(Error::NotLeader { .. } | Error::NoLeader { .. } | Error::Superseded) => {
+                Reply::NoController
+            }
             Err(error @ Error::DiskFull { .. }) => Reply::Full(error.to_string()),
             Err(Error::NoMajority { waited, voters }) => Reply::NoMajority { waited, voters },
             Err(_) => Reply::Unknown,

@@ -24,18 +24,26 @@ impl Inbound {
     /// Answers a call that another member made with [`crate::Peers::call`].
     ///
     /// # Errors
-    /// Returns a message for the log of the caller if this member has stopped, or can't read the request.
+    /// Returns a message for the log of the caller if this member has stopped, or can't read the
+    /// request.
     pub async fn handle(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
         let raft = &self.0.shared().raft;
         if wire::is_member_call(api) {
             self.check_participates()?;
         }
-        let body = if api < wire::FORWARD { self.for_this_member(api, &body).await? } else { body };
+        let body = if api < wire::FORWARD {
+            self.for_this_member(api, &body).await?
+        } else {
+            body
+        };
         match api {
             wire::APPEND => {
                 let request = decode_append(&body)?;
                 self.check(request.vote).await?;
-                self.0.check_history(&request).await.map_err(|error| error.to_string())?;
+                self.0
+                    .check_history(&request)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 answer(raft.append_entries(request).await)
             }
             wire::VOTE => answer(raft.vote(self.vote_request(&body).await?).await),
@@ -50,25 +58,38 @@ impl Inbound {
                 let beat: BrokerHeartbeat = from_json(&body)?;
                 answer(self.0.note_heartbeat(beat))
             }
-            wire::MEMBER_CHECK => answer(Ok::<_, String>(self.0.answer_member_check(from_json(&body)?).await)),
+            wire::MEMBER_CHECK => answer(Ok::<_, String>(
+                self.0.answer_member_check(from_json(&body)?).await,
+            )),
             wire::DESCRIBE => answer(Ok::<_, String>(self.0.describe_locally())),
             wire::READ_INDEX => answer(self.0.read_index().await),
-            _ => Err(format!("call {api} is unknown; this node may have an older version of Millstream")),
+            _ => Err(format!(
+                "call {api} is unknown; this node may have an older version of Millstream"
+            )),
         }
     }
 
     fn check_participates(&self) -> Result<(), String> {
         let shared = self.0.shared();
         if *shared.forked.borrow() {
-            return Err("it has committed changes that the cluster has lost; its log says what to do".to_owned());
+            return Err(
+                "it has committed changes that the cluster has lost; its log says what to do"
+                    .to_owned(),
+            );
         }
-        shared.lock.lock().as_ref().map(drop).ok_or_else(|| "its quorum has stopped".to_owned())
+        shared
+            .lock
+            .lock()
+            .as_ref()
+            .map(drop)
+            .ok_or_else(|| "its quorum has stopped".to_owned())
     }
 
     /// Returns the content of a call of the Raft library, unless the call is for another member.
     async fn for_this_member(&self, api: u16, body: &Bytes) -> Result<Bytes, String> {
         let content = wire::for_member(self.0.replica_id(), body);
-        // The node may have got another directory id after this folder was copied. The caller still reveals the copy.
+        // The node may have got another directory id after this folder was copied. The caller still
+        // reveals the copy.
         if content.is_err()
             && let Some(vote) = wire::caller_vote(api, body)
         {
@@ -78,7 +99,10 @@ impl Inbound {
     }
 
     async fn check(&self, vote: Vote) -> Result<(), String> {
-        self.0.check_caller(vote.leader_id.voted_for.node).await.map_err(|error| error.to_string())
+        self.0
+            .check_caller(vote.leader_id.voted_for.node)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn vote_request(&self, body: &Bytes) -> Result<VoteRequest<TypeConfig>, String> {
@@ -94,19 +118,33 @@ impl Inbound {
         let Some(snapshot) = self.collect(&part, &content)? else {
             return answer(Ok::<_, String>(None::<SnapshotResponse<TypeConfig>>));
         };
-        let snapshot = Snapshot { meta: part.meta, snapshot };
-        answer(self.0.shared().raft.install_full_snapshot(part.vote, snapshot).await.map(Some))
+        let snapshot = Snapshot {
+            meta: part.meta,
+            snapshot,
+        };
+        answer(
+            self.0
+                .shared()
+                .raft
+                .install_full_snapshot(part.vote, snapshot)
+                .await
+                .map(Some),
+        )
     }
 
     /// Returns the snapshot if this is its last part.
     fn collect(&self, part: &SnapshotPart, content: &[u8]) -> Result<Option<Bytes>, String> {
         let mut slot = self.0.shared().incoming.lock();
         if part.position == 0 {
-            *slot = Some(IncomingSnapshot { next: part.clone(), content: BytesMut::new() });
+            *slot = Some(IncomingSnapshot {
+                next: part.clone(),
+                content: BytesMut::new(),
+            });
         }
         let incoming = slot.as_mut().filter(|incoming| incoming.next == *part);
-        let incoming =
-            incoming.ok_or("this part of a snapshot does not follow the last one; send it from the start")?;
+        let incoming = incoming.ok_or(
+            "this part of a snapshot does not follow the last one; send it from the start",
+        )?;
         incoming.content.extend_from_slice(content);
         incoming.next.position += content.len();
         if incoming.next.position < part.len {

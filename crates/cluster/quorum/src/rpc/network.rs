@@ -9,8 +9,8 @@ use millstream_peer::Error as CallError;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Maximum duration of a call that carries log entries or a part of a snapshot, including the write on the other side.
+/// Maximum duration of a call that carries log entries or a part of a snapshot, including the write
+/// on the other side.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum duration of a vote.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,11 +29,18 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Calls to other members.
 #[async_trait]
 pub trait Peers: Send + Sync + 'static {
-    /// Calls `api` of the member whose cluster listener has this address. [`crate::Inbound::handle`] answers it.
-    async fn call(&self, address: &str, api: u16, body: Bytes, limit: Duration) -> Result<Bytes, CallError>;
+    /// Calls `api` of the member whose cluster listener has this address.
+    /// [`crate::Inbound::handle`] answers it.
+    async fn call(
+        &self,
+        address: &str,
+        api: u16,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, CallError>;
 
-    /// Returns whether the host refuses connections to this address, because no process listens there. A process that
-    /// is only slow or paused does not refuse.
+    /// Returns whether the host refuses connections to this address, because no process listens
+    /// there. A process that is only slow or paused does not refuse.
     async fn is_dead(&self, address: &str) -> bool;
 
     /// Returns the same peers with connections of their own, for calls from another tokio runtime.
@@ -44,8 +52,17 @@ pub struct NoPeers;
 
 #[async_trait]
 impl Peers for NoPeers {
-    async fn call(&self, address: &str, _api: u16, _body: Bytes, _limit: Duration) -> Result<Bytes, CallError> {
-        Err(CallError::Unreachable { address: address.to_owned(), reason: "this node has no peers".to_owned() })
+    async fn call(
+        &self,
+        address: &str,
+        _api: u16,
+        _body: Bytes,
+        _limit: Duration,
+    ) -> Result<Bytes, CallError> {
+        Err(CallError::Unreachable {
+            address: address.to_owned(),
+            reason: "this node has no peers".to_owned(),
+        })
     }
 
     async fn is_dead(&self, _address: &str) -> bool {
@@ -64,15 +81,27 @@ pub(crate) fn cluster_address(broker: &Broker) -> Option<String> {
 
 /// Address of the cluster listener among `listeners`.
 pub(crate) fn listener_address(listeners: &[Listener]) -> Option<String> {
-    let listener = listeners.iter().find(|listener| listener.name == CLUSTER_LISTENER)?;
-    let (host, port) = (&listener.host, listener.port);
-    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    let listener = listeners
+        .iter()
+        .find(|listener| listener.name == CLUSTER_LISTENER)?;
+    let host = &listener.host;
+    let port = listener.port;
+    Some(if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    })
 }
 
-/// Address of a member according to its registration, which is newer than the one in the list of members.
+/// Address of a member according to its registration, which is newer than the one in the list of
+/// members.
 pub(crate) fn address_of(image: &Image, id: ReplicaId, peer: &Peer) -> Option<String> {
-    let broker = image.broker(id.node).filter(|broker| broker.directory == id.directory);
-    broker.and_then(|broker| cluster_address(broker)).or_else(|| Some(peer.address.clone()).filter(|it| !it.is_empty()))
+    let broker = image
+        .broker(id.node)
+        .filter(|broker| broker.directory == id.directory);
+    broker
+        .and_then(|broker| cluster_address(broker))
+        .or_else(|| Some(peer.address.clone()).filter(|it| !it.is_empty()))
 }
 
 /// Creates the Raft library's connections on top of [`Peers`].
@@ -89,8 +118,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: ReplicaId, node: &Peer) -> Connection {
-        let (peers, image, lost) = (self.peers.clone(), self.image.clone(), self.lost.clone());
-        Connection { peers, image, lost, target, peer: node.clone() }
+        let peers = self.peers.clone();
+        let image = self.image.clone();
+        let lost = self.lost.clone();
+        Connection {
+            peers,
+            image,
+            lost,
+            target,
+            peer: node.clone(),
+        }
     }
 }
 
@@ -114,13 +151,19 @@ impl Connection {
         limit: Duration,
     ) -> Result<T, Unreachable<TypeConfig>> {
         let address = address_of(&self.image.borrow(), self.target, &self.peer);
-        let address = address.ok_or_else(|| unreachable(format!("member {} has no address", self.target)))?;
+        let address =
+            address.ok_or_else(|| unreachable(format!("member {} has no address", self.target)))?;
         let body = wire::to_member(self.target, &body.map_err(unreachable)?);
-        let answer = self.peers.call(&address, api, body, limit).await.map_err(unreachable)?;
+        let answer = self
+            .peers
+            .call(&address, api, body, limit)
+            .await
+            .map_err(unreachable)?;
         wire::from_json(&answer).map_err(unreachable)
     }
 
-    /// Logs once when a member is lost, and once when it returns. The library repeats its own warnings all the time.
+    /// Logs once when a member is lost, and once when it returns. The library repeats its own
+    /// warnings all the time.
     fn log_change(&self, error: Option<&Unreachable<TypeConfig>>) {
         let mut lost = self.lost.lock();
         match error {
@@ -143,7 +186,12 @@ impl Connection {
         let mut position = 0;
         loop {
             let end = (position + wire::PART_BYTES).min(snapshot.len());
-            let part = SnapshotPart { vote, meta: meta.clone(), position, len: snapshot.len() };
+            let part = SnapshotPart {
+                vote,
+                meta: meta.clone(),
+                position,
+                len: snapshot.len(),
+            };
             let body = wire::encode_part(&part, &snapshot[position..end]);
             let installed: Option<SnapshotResponse<TypeConfig>> =
                 self.call(wire::SNAPSHOT, body, WRITE_TIMEOUT).await?;
@@ -151,7 +199,9 @@ impl Connection {
                 return Ok(installed);
             }
             if end == snapshot.len() {
-                return Err(unreachable("the member has the whole snapshot but did not install it"));
+                return Err(unreachable(
+                    "the member has the whole snapshot but did not install it",
+                ));
             }
             position = end;
         }
@@ -166,7 +216,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let appended = self.call(wire::APPEND, wire::encode_append(&rpc), WRITE_TIMEOUT).await;
+        let appended = self
+            .call(wire::APPEND, wire::encode_append(&rpc), WRITE_TIMEOUT)
+            .await;
         self.log_change(appended.as_ref().err());
         Ok(appended?)
     }
@@ -176,7 +228,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::VOTE, wire::to_json(&rpc), VOTE_TIMEOUT).await?)
+        Ok(self
+            .call(wire::VOTE, wire::to_json(&rpc), VOTE_TIMEOUT)
+            .await?)
     }
 
     // The library's default grants every pre-vote, which would make pre-votes useless.
@@ -185,7 +239,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::PRE_VOTE, wire::to_json(&rpc), VOTE_TIMEOUT).await?)
+        Ok(self
+            .call(wire::PRE_VOTE, wire::to_json(&rpc), VOTE_TIMEOUT)
+            .await?)
     }
 
     async fn full_snapshot(
@@ -207,6 +263,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         req: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(wire::TRANSFER, wire::to_json(&req), VOTE_TIMEOUT).await?)
+        Ok(self
+            .call(wire::TRANSFER, wire::to_json(&req), VOTE_TIMEOUT)
+            .await?)
     }
 }

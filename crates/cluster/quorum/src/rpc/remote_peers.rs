@@ -17,12 +17,20 @@ pub struct RemotePeers(pub Client);
 
 #[async_trait]
 impl Peers for RemotePeers {
-    async fn call(&self, address: &str, api: u16, body: Bytes, limit: Duration) -> Result<Bytes, CallError> {
+    async fn call(
+        &self,
+        address: &str,
+        api: u16,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, CallError> {
         self.0.call(address, api, body, limit).await
     }
 
     async fn is_dead(&self, address: &str) -> bool {
-        tokio::time::timeout(PROBE_TIMEOUT, refuses(address)).await.unwrap_or(false)
+        tokio::time::timeout(PROBE_TIMEOUT, refuses(address))
+            .await
+            .unwrap_or(false)
     }
 
     fn separate(&self) -> Arc<dyn Peers> {
@@ -30,10 +38,12 @@ impl Peers for RemotePeers {
     }
 }
 
-/// Returns whether all IP addresses of the host refuse connections. The kernel refuses them only if no process listens:
-/// the queue of a busy or paused process drops them instead.
+/// Returns whether all IP addresses of the host refuse connections. The kernel refuses them only if
+/// no process listens: the queue of a busy or paused process drops them instead.
 async fn refuses(address: &str) -> bool {
-    let Ok(addresses) = lookup_host(address).await else { return false };
+    let Ok(addresses) = lookup_host(address).await else {
+        return false;
+    };
     let mut is_refused = false;
     for address in addresses {
         match TcpStream::connect(address).await {
@@ -53,7 +63,10 @@ mod tests {
     async fn only_a_closed_port_refuses() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert!(!refuses(&address).await, "nobody accepts, but a process listens");
+        assert!(
+            !refuses(&address).await,
+            "nobody accepts, but a process listens"
+        );
         drop(listener);
         assert!(refuses(&address).await);
     }

@@ -7,8 +7,9 @@
 //! snapshot   length u32 | JSON of `SnapshotPart` | bytes of the snapshot file
 //! ```
 //!
-//! Calls of the Raft library begin with the id of the member that they are for: node i32, directory u128. A node that
-//! returned with another data folder must not answer for its predecessor, whose votes and entries it does not have.
+//! Calls of the Raft library begin with the id of the member that they are for: node i32, directory
+//! u128. A node that returned with another data folder must not answer for its predecessor, whose
+//! votes and entries it does not have.
 
 use crate::log::entry_codec::{Body, decode, encode_entries, encode_entry};
 use crate::log::frame::Reader;
@@ -21,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use uuid::Uuid;
 
-// Numbers of the calls: never reuse one. Numbers 1 to 9 share a connection, and 10 to 19 another one.
+// Numbers of the calls: never reuse one. Numbers 1 to 9 share a connection, and 10 to 19 another
+// one.
 pub(crate) const APPEND: u16 = 1;
 pub(crate) const VOTE: u16 = 2;
 pub(crate) const PRE_VOTE: u16 = 3;
@@ -68,19 +70,27 @@ pub(crate) fn for_member(own: ReplicaId, body: &Bytes) -> Result<Bytes, String> 
     let parsed = (|| Some((reader.array()?, reader.array()?)))();
     let (node, directory) = parsed.ok_or("a message of another node is shorter than its fields")?;
     let directory = DirectoryId(Uuid::from_u128(u128::from_be_bytes(directory)));
-    let member = ReplicaId { node: BrokerId(i32::from_be_bytes(node)), directory };
+    let member = ReplicaId {
+        node: BrokerId(i32::from_be_bytes(node)),
+        directory,
+    };
     if member != own {
-        return Err(format!("the call is for member {member}, but this is member {own}"));
+        return Err(format!(
+            "the call is for member {member}, but this is member {own}"
+        ));
     }
     Ok(body.slice_ref(reader.0))
 }
 
-/// Returns the vote of the leader or candidate that has sent a call, whichever member the call is for.
+/// Returns the vote of the leader or candidate that has sent a call, whichever member the call is
+/// for.
 pub(crate) fn caller_vote(api: u16, body: &Bytes) -> Option<Vote> {
     let content = body.slice_ref(body.get(MEMBER_BYTES..)?);
     match api {
         APPEND => decode_append(&content).ok().map(|request| request.vote),
-        VOTE | PRE_VOTE => from_json::<VoteRequest<TypeConfig>>(&content).ok().map(|request| request.vote),
+        VOTE | PRE_VOTE => from_json::<VoteRequest<TypeConfig>>(&content)
+            .ok()
+            .map(|request| request.vote),
         _ => None,
     }
 }
@@ -105,16 +115,26 @@ pub(crate) fn decode_part(body: &Bytes) -> Result<(SnapshotPart, Bytes), String>
 }
 
 pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> io::Result<Bytes> {
-    let entries = request.entries.iter().map(encode_entry).collect::<io::Result<Vec<_>>>()?;
-    with_head(&(request.vote, request.prev_log_id), &encode_entries(request.leader_commit, &entries)?)
+    let entries = request
+        .entries
+        .iter()
+        .map(encode_entry)
+        .collect::<io::Result<Vec<_>>>()?;
+    with_head(
+        &(request.vote, request.prev_log_id),
+        &encode_entries(request.leader_commit, &entries)?,
+    )
 }
 
 pub(crate) fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeConfig>, String> {
     let ((vote, prev_log_id), content): ((Vote, Option<LogId>), Bytes) = split(body)?;
     match decode(&content).map_err(|error| error.to_string())? {
-        Body::Entries { committed, entries } => {
-            Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit: committed })
-        }
+        Body::Entries { committed, entries } => Ok(AppendEntriesRequest {
+            vote,
+            prev_log_id,
+            entries,
+            leader_commit: committed,
+        }),
         Body::Truncate { .. } => Err("a request to append contains a truncation".to_owned()),
     }
 }
@@ -130,7 +150,9 @@ fn with_head(head: &impl Serialize, content: &[u8]) -> io::Result<Bytes> {
 
 fn split<T: DeserializeOwned>(body: &Bytes) -> Result<(T, Bytes), String> {
     let mut reader = Reader(body);
-    let head = reader.u32().and_then(|len| reader.take(usize::try_from(len).ok()?));
+    let head = reader
+        .u32()
+        .and_then(|len| reader.take(usize::try_from(len).ok()?));
     let head = head.ok_or("a message of another node is shorter than its fields")?;
     Ok((from_json(head)?, body.slice_ref(reader.0)))
 }
@@ -146,13 +168,18 @@ mod tests {
     use std::sync::Arc;
 
     fn append() -> AppendEntriesRequest<TypeConfig> {
-        let records = Arc::new(vec![Record::Controller { epoch: ControllerEpoch(3) }]);
+        let records = Arc::new(vec![Record::Controller {
+            epoch: ControllerEpoch(3),
+        }]);
         AppendEntriesRequest {
             vote: Vote::new_committed(3, ReplicaId::from(2)),
             prev_log_id: Some(log_id(2, 8)),
             entries: vec![
                 Entry::new(log_id(3, 9), Payload::Blank),
-                Entry::new(log_id(3, 10), Payload::Normal(Proposal { term: 3, records })),
+                Entry::new(
+                    log_id(3, 10),
+                    Payload::Normal(Proposal { term: 3, records }),
+                ),
             ],
             leader_commit: Some(log_id(2, 7)),
         }
@@ -163,7 +190,11 @@ mod tests {
         let request = append();
         let decoded = decode_append(&encode_append(&request).unwrap()).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{request:?}"));
-        let heartbeat = AppendEntriesRequest { entries: Vec::new(), leader_commit: None, ..request };
+        let heartbeat = AppendEntriesRequest {
+            entries: Vec::new(),
+            leader_commit: None,
+            ..request
+        };
         let decoded = decode_append(&encode_append(&heartbeat).unwrap()).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{heartbeat:?}"));
     }
@@ -171,7 +202,12 @@ mod tests {
     #[test]
     fn parts_round_trip() {
         let vote = Vote::new_committed(3, ReplicaId::from(2));
-        let part = SnapshotPart { vote, meta: SnapshotMeta::default(), position: 7, len: 12 };
+        let part = SnapshotPart {
+            vote,
+            meta: SnapshotMeta::default(),
+            position: 7,
+            len: 12,
+        };
         let (decoded, content) = decode_part(&encode_part(&part, b"bytes").unwrap()).unwrap();
         assert_eq!((decoded, &content[..]), (part, &b"bytes"[..]));
     }
@@ -180,8 +216,15 @@ mod tests {
     fn a_member_accepts_only_its_own_calls() {
         let call = to_member(ReplicaId::from(3), b"vote");
         assert_eq!(for_member(ReplicaId::from(3), &call).unwrap(), "vote");
-        let replaced = ReplicaId { directory: ReplicaId::from(4).directory, ..ReplicaId::from(3) };
-        assert!(for_member(replaced, &call).unwrap_err().contains("this is member 3@"));
+        let replaced = ReplicaId {
+            directory: ReplicaId::from(4).directory,
+            ..ReplicaId::from(3)
+        };
+        assert!(
+            for_member(replaced, &call)
+                .unwrap_err()
+                .contains("this is member 3@")
+        );
         assert!(for_member(replaced, &call.slice(..19)).is_err());
     }
 

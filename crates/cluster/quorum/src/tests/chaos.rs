@@ -31,9 +31,15 @@ struct Chaos<'a> {
 impl Chaos<'_> {
     /// Starts the process of a node. It enters the cluster when it can.
     async fn start(&mut self, index: usize) {
-        let Node::Dead(disk) = &self.nodes[index] else { return };
+        let Node::Dead(disk) = &self.nodes[index] else {
+            return;
+        };
         let settings = settings(&self.net, number(index));
-        let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..self.runtime.clone() };
+        let own = Runtime {
+            disk: disk.clone(),
+            tasks: Tasks::new(),
+            ..self.runtime.clone()
+        };
         let handle = Service::open(&own, settings).await.unwrap();
         self.net.connect(number(index), &handle);
         let entering = handle.clone();
@@ -54,24 +60,37 @@ impl Chaos<'_> {
 
     /// Asks all running nodes for one change each.
     async fn change(&mut self, step: u32) {
-        let asked = self.nodes.iter().enumerate().filter_map(|(index, node)| match node {
-            Node::Running(handle, _) => Some((index, handle.clone())),
-            Node::Dead(_) => None,
-        });
+        let asked = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(index, node)| match node {
+                Node::Running(handle, _) => Some((index, handle.clone())),
+                Node::Dead(_) => None,
+            });
         let asked = asked.map(|(index, handle)| async move {
             let name = format!("topic-{step}-{index}");
             let id = u128::from(step) * 10 + index as u128;
-            match handle.ask_within(topic(&name, id), Duration::from_secs(2)).await {
+            match handle
+                .ask_within(topic(&name, id), Duration::from_secs(2))
+                .await
+            {
                 Ok(_) => {
-                    assert!(handle.image().topic_named(&name).is_some(), "the node does not see its own change");
+                    assert!(
+                        handle.image().topic_named(&name).is_some(),
+                        "the node does not see its own change"
+                    );
                     Some(name)
                 }
                 // Each name is asked for once, so nobody else can have taken it.
-                Err(Error::Refused(millstream_metadata::Error::TopicExists { .. })) => panic!("{name} was made twice"),
+                Err(Error::Refused(millstream_metadata::Error::TopicExists { .. })) => {
+                    panic!("{name} was made twice")
+                }
                 Err(_) => None,
             }
         });
-        self.acknowledged.extend(join_all(asked).await.into_iter().flatten());
+        self.acknowledged
+            .extend(join_all(asked).await.into_iter().flatten());
     }
 
     async fn step(&mut self, step: u32) {
@@ -85,7 +104,10 @@ impl Chaos<'_> {
             _ => self.net.heal(),
         }
         self.change(step).await;
-        self.runtime.clock.sleep(Duration::from_millis(random.below(2_000))).await;
+        self.runtime
+            .clock
+            .sleep(Duration::from_millis(random.below(2_000)))
+            .await;
     }
 }
 
@@ -120,12 +142,21 @@ fn acknowledged_changes_survive_kills_and_cut_connections() {
             }
             let complete = |image: &Image| {
                 image.brokers().all(|broker| !broker.fenced)
-                    && chaos.acknowledged.iter().all(|name| image.topic_named(name).is_some())
+                    && chaos
+                        .acknowledged
+                        .iter()
+                        .all(|name| image.topic_named(name).is_some())
             };
             for node in &chaos.nodes {
-                let Node::Running(handle, _) = node else { panic!("every node was started") };
+                let Node::Running(handle, _) = node else {
+                    panic!("every node was started")
+                };
                 let mut watch = handle.watch();
-                let seen = tokio::time::timeout(Duration::from_secs(60), watch.wait_for(|image| complete(image))).await;
+                let seen = tokio::time::timeout(
+                    Duration::from_secs(60),
+                    watch.wait_for(|image| complete(image)),
+                )
+                .await;
                 assert!(
                     seen.is_ok(),
                     "seed {seed}: {:?} {:?}",

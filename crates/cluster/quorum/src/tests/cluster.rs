@@ -1,5 +1,5 @@
-//! Several nodes on a network in memory. The same code runs a cluster, and an isolated controller cannot make
-//! decisions.
+//! Several nodes on a network in memory. The same code runs a cluster, and an isolated controller
+//! cannot make decisions.
 
 use super::network::{Net, address, kill, settings, start_node};
 use super::{create, read_topics, run_process, topic, topic_names};
@@ -51,7 +51,10 @@ impl Cluster {
             }
             runtime.clock.sleep(Duration::from_millis(100)).await;
         }
-        panic!("expected the voters {voters:?}, found {:?}", self.nodes.iter().map(Handle::state).collect::<Vec<_>>());
+        panic!(
+            "expected the voters {voters:?}, found {:?}",
+            self.nodes.iter().map(Handle::state).collect::<Vec<_>>()
+        );
     }
 }
 
@@ -89,7 +92,9 @@ fn an_old_copy_that_reaches_nobody_at_its_start_catches_up() {
         *cluster.net.lost_responses.lock() = Some(crate::rpc::wire::MEMBER_CHECK);
         cluster.net.reboot(3);
         let started = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy);
-        let returned = tokio::time::timeout(Duration::from_secs(60), started).await.unwrap();
+        let returned = tokio::time::timeout(Duration::from_secs(60), started)
+            .await
+            .unwrap();
         assert_eq!(topic_names(&returned.image()), ["since"]);
     });
 }
@@ -116,17 +121,28 @@ impl Clock for WrongClock {
 fn clocks_that_are_minutes_off_fence_only_a_silent_broker() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {
-        let mut cluster = Cluster { net: Arc::default(), nodes: Vec::new() };
+        let mut cluster = Cluster {
+            net: Arc::default(),
+            nodes: Vec::new(),
+        };
         for ((node, minutes), disk) in (1..).zip([0, -10, 10]).zip(&disks) {
-            let own = Runtime { clock: Arc::new(WrongClock(runtime.clock.clone(), minutes)), ..runtime.clone() };
-            cluster.nodes.push(start_node(&own, &cluster.net, settings(&cluster.net, node), disk).await);
+            let own = Runtime {
+                clock: Arc::new(WrongClock(runtime.clock.clone(), minutes)),
+                ..runtime.clone()
+            };
+            cluster
+                .nodes
+                .push(start_node(&own, &cluster.net, settings(&cluster.net, node), disk).await);
         }
         cluster.until_voters(&runtime, &[1, 2, 3]).await;
         let before = cluster.nodes[0].state().log_end;
         runtime.clock.sleep(Duration::from_secs(20)).await;
         assert_eq!(cluster.nodes[0].state().log_end, before);
         cluster.net.isolate(3);
-        until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(3))).await;
+        until(&runtime, &cluster.nodes[0], |image| {
+            !image.is_alive(BrokerId(3))
+        })
+        .await;
     });
 }
 
@@ -144,13 +160,21 @@ fn a_node_returns_with_an_empty_disk() {
             kill(&cluster.net, gone, &disks[index]).await;
             // The first node must not form a new cluster now.
             let other = cluster.nodes[0].node_id().0;
-            let own = Config { form: false, seeds: vec![address(other)], ..settings(&cluster.net, lost) };
+            let own = Config {
+                form: false,
+                seeds: vec![address(other)],
+                ..settings(&cluster.net, lost)
+            };
             let returned = start_node(&runtime, &cluster.net, own, &Arc::new(SimDisk::new())).await;
             assert_ne!(returned.replica_id(), old);
             assert_eq!(topic_names(&returned.image()), ["kept"]);
             cluster.nodes.insert(index, returned);
             cluster.until_voters(&runtime, &[1, 2, 3]).await;
-            let members = cluster.nodes[0].shared().raft.voter_ids().collect::<Vec<_>>();
+            let members = cluster.nodes[0]
+                .shared()
+                .raft
+                .voter_ids()
+                .collect::<Vec<_>>();
             assert!(!members.contains(&old), "{members:?}");
         });
     }
@@ -168,7 +192,11 @@ fn a_node_with_an_old_copy_of_its_disk_returns_as_a_new_member() {
         let old = gone.replica_id();
         let current = kill(&cluster.net, gone, &disks[2]).await;
         let returned = start_node(&runtime, &cluster.net, settings(&cluster.net, 3), &copy).await;
-        assert_ne!(returned.replica_id(), old, "it would have forgotten an entry that it had acknowledged");
+        assert_ne!(
+            returned.replica_id(),
+            old,
+            "it would have forgotten an entry that it had acknowledged"
+        );
         assert_eq!(topic_names(&returned.image()), ["since"]);
         cluster.nodes.push(returned);
         cluster.until_voters(&runtime, &[1, 2, 3]).await;
@@ -187,7 +215,8 @@ fn every_node_knows_the_progress_of_all() {
             let is_described = || async {
                 let found = node.describe().await;
                 let ends: Vec<i64> = found.members.iter().map(|member| member.log_end).collect();
-                found.state.leader == Some(cluster.nodes[leader].node_id()) && ends == [found.state.log_end; 3]
+                found.state.leader == Some(cluster.nodes[leader].node_id())
+                    && ends == [found.state.log_end; 3]
             };
             for _ in 0..600 {
                 if is_described().await {
@@ -208,16 +237,32 @@ fn every_node_forwards_commands_and_sees_their_result() {
         for (number, node) in (1..).zip(&cluster.nodes) {
             let name = format!("topic-{number}");
             let created = node.ask(topic(&name, number)).await.unwrap();
-            assert_eq!(node.image().topic_named(&name).map(|topic| topic.id), Some(created.id));
+            assert_eq!(
+                node.image().topic_named(&name).map(|topic| topic.id),
+                Some(created.id)
+            );
             let refused = node.ask(topic(&name, 100 + number)).await;
-            assert!(matches!(refused, Err(Error::Refused(millstream_metadata::Error::TopicExists { .. }))));
+            assert!(matches!(
+                refused,
+                Err(Error::Refused(
+                    millstream_metadata::Error::TopicExists { .. }
+                ))
+            ));
         }
         for node in &cluster.nodes {
             until_topics(&runtime, node, &["topic-1", "topic-2", "topic-3"]).await;
-            assert_eq!(node.image().cluster_id(), cluster.nodes[0].image().cluster_id());
+            assert_eq!(
+                node.image().cluster_id(),
+                cluster.nodes[0].image().cluster_id()
+            );
         }
         let refused = create(&cluster.nodes[1], "local", 4).await;
-        assert!(matches!(refused, Err(Error::NotLeader { leader: BrokerId(1) })));
+        assert!(matches!(
+            refused,
+            Err(Error::NotLeader {
+                leader: BrokerId(1)
+            })
+        ));
     });
 }
 
@@ -252,7 +297,12 @@ fn the_death_of_the_controller_is_noticed_within_a_second() {
             created.unwrap();
             let took = runtime.clock.elapsed() - begun;
             assert!(took < Duration::from_secs(1), "seed {seed}: {took:?}");
-            assert!(cluster.nodes.iter().all(|node| node.image().is_alive(node.node_id())));
+            assert!(
+                cluster
+                    .nodes
+                    .iter()
+                    .all(|node| node.image().is_alive(node.node_id()))
+            );
         });
     }
 }
@@ -266,7 +316,12 @@ fn without_a_majority_changes_fail_and_reads_continue() {
         cluster.net.isolate(2);
         cluster.net.isolate(3);
         let refused = cluster.nodes[0].ask(topic("alone", 2)).await.unwrap_err();
-        assert!(refused.to_string().contains("less than a majority of the nodes 1, 2, 3 answers"), "{refused}");
+        assert!(
+            refused
+                .to_string()
+                .contains("less than a majority of the nodes 1, 2, 3 answers"),
+            "{refused}"
+        );
         assert_eq!(topic_names(&cluster.nodes[0].image()), ["before"]);
     });
 }
@@ -277,22 +332,32 @@ fn a_missing_majority_is_reported_but_a_failover_is_not() {
     run_process(1, &disks[0], async |runtime| {
         let mut cluster = three_nodes(&runtime, &disks).await;
         for node in [4, 5] {
-            let (own, disk) = (settings(&cluster.net, node), Arc::new(SimDisk::new()));
-            cluster.nodes.push(start_node(&runtime, &cluster.net, own, &disk).await);
+            let own = settings(&cluster.net, node);
+            let disk = Arc::new(SimDisk::new());
+            cluster
+                .nodes
+                .push(start_node(&runtime, &cluster.net, own, &disk).await);
         }
         cluster.until_voters(&runtime, &[1, 2, 3, 4, 5]).await;
         kill(&cluster.net, cluster.nodes.remove(0), &disks[0]).await;
         for step in 0..400 {
             if step == 200 {
                 let controller = cluster.leader_among(&runtime, &[0, 1, 2, 3]).await;
-                cluster.net.isolate(cluster.nodes.remove(controller).node_id().0);
+                cluster
+                    .net
+                    .isolate(cluster.nodes.remove(controller).node_id().0);
             }
-            cluster.nodes.iter().for_each(|node| node.check_majority().unwrap());
+            cluster
+                .nodes
+                .iter()
+                .for_each(|node| node.check_majority().unwrap());
             runtime.clock.sleep(Duration::from_millis(50)).await;
         }
         // The controller still reaches one follower.
         let controller = cluster.leader_among(&runtime, &[0, 1, 2]).await;
-        cluster.net.isolate(cluster.nodes[(controller + 1) % 3].node_id().0);
+        cluster
+            .net
+            .isolate(cluster.nodes[(controller + 1) % 3].node_id().0);
         runtime.clock.sleep(Duration::from_secs(10)).await;
         for node in &cluster.nodes {
             assert!(node.check_majority().unwrap_err().contains("1, 2, 3, 4, 5"));
@@ -300,13 +365,23 @@ fn a_missing_majority_is_reported_but_a_failover_is_not() {
         }
         cluster.net.heal();
         runtime.clock.sleep(Duration::from_secs(10)).await;
-        cluster.nodes.iter().for_each(|node| node.check_majority().unwrap());
+        cluster
+            .nodes
+            .iter()
+            .for_each(|node| node.check_majority().unwrap());
     });
 }
 
 #[test]
 fn members_restart_in_any_order() {
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+    for order in [
+        [0, 1, 2],
+        [0, 2, 1],
+        [1, 0, 2],
+        [1, 2, 0],
+        [2, 0, 1],
+        [2, 1, 0],
+    ] {
         let disks = disks();
         run_process(3, &disks[0], async |runtime| {
             let Cluster { net, nodes } = three_nodes(&runtime, &disks).await;
@@ -316,7 +391,9 @@ fn members_restart_in_any_order() {
                 killed.push(kill(&net, node, disk).await);
             }
             let starts = (0u64..).zip(order).map(|(delay, index)| {
-                let (runtime, net, disk) = (&runtime, &net, &killed[index]);
+                let runtime = &runtime;
+                let net = &net;
+                let disk = &killed[index];
                 async move {
                     runtime.clock.sleep(Duration::from_secs(delay * 3)).await;
                     let node = i32::try_from(index).unwrap() + 1;
@@ -326,11 +403,16 @@ fn members_restart_in_any_order() {
             let nodes = futures::future::join_all(starts).await;
             for (number, node) in (1..).zip(&nodes) {
                 assert_eq!(topic_names(&node.image())[0], "kept");
-                node.ask(topic(&format!("new-{number}"), 10 + number)).await.unwrap();
+                node.ask(topic(&format!("new-{number}"), 10 + number))
+                    .await
+                    .unwrap();
             }
             for node in &nodes {
                 until_topics(&runtime, node, &["kept", "new-1", "new-2", "new-3"]).await;
-                until(&runtime, node, |image| image.brokers().all(|broker| !broker.fenced)).await;
+                until(&runtime, node, |image| {
+                    image.brokers().all(|broker| !broker.fenced)
+                })
+                .await;
             }
         });
     }
@@ -338,27 +420,41 @@ fn members_restart_in_any_order() {
 
 #[test]
 fn two_replicas_suffice_if_one_killed_node_stays_down() {
-    for (seed, away, is_silent) in (0..24).map(|seed: i32| (u64::from(seed.unsigned_abs()), seed % 3, seed >= 6)) {
+    for (seed, away, is_silent) in
+        (0..24).map(|seed: i32| (u64::from(seed.unsigned_abs()), seed % 3, seed >= 6))
+    {
         let disks = disks();
         run_process(seed, &disks[0], async |runtime| {
             let Cluster { net, nodes } = three_nodes(&runtime, &disks).await;
             let pairs = [[1, 2], [2, 3], [3, 1]].map(|pair| pair.map(BrokerId).to_vec());
             let layout = topics::Layout::Assigned((0..).zip(pairs).collect());
-            nodes[0].ask(topics::Create { layout, ..topic("pairs", 1) }).await.unwrap();
+            nodes[0]
+                .ask(topics::Create {
+                    layout,
+                    ..topic("pairs", 1)
+                })
+                .await
+                .unwrap();
             for node in &nodes {
                 until_topics(&runtime, node, &["pairs"]).await;
             }
-            let killed = nodes.into_iter().zip(&disks).map(|(node, disk)| kill(&net, node, disk));
+            let killed = nodes
+                .into_iter()
+                .zip(&disks)
+                .map(|(node, disk)| kill(&net, node, disk));
             let killed = futures::future::join_all(killed).await;
             if is_silent {
                 net.cut.lock().insert(address(away + 1));
             }
             let returning = (0..3).zip(&killed).filter(|(index, _)| *index != away);
-            let starts = returning.map(|(index, disk)| start_node(&runtime, &net, settings(&net, index + 1), disk));
+            let starts = returning
+                .map(|(index, disk)| start_node(&runtime, &net, settings(&net, index + 1), disk));
             let nodes = futures::future::join_all(starts).await;
             until(&runtime, &nodes[0], |image| {
                 let mut partitions = image.topic_named("pairs").unwrap().partitions.iter();
-                partitions.all(|partition| ![BrokerId::NONE, BrokerId(away + 1)].contains(&partition.leader))
+                partitions.all(|partition| {
+                    ![BrokerId::NONE, BrokerId(away + 1)].contains(&partition.leader)
+                })
             })
             .await;
         });
@@ -380,22 +476,33 @@ fn an_isolated_controller_decides_nothing_and_catches_up() {
                 cluster.net.heal();
             });
             assert!(
-                matches!(lost, Err(Error::Unknown | Error::Superseded | Error::NoMajority { .. })),
+                matches!(
+                    lost,
+                    Err(Error::Unknown | Error::Superseded | Error::NoMajority { .. })
+                ),
                 "seed {seed}: {lost:?}"
             );
             for node in &cluster.nodes {
                 until_topics(&runtime, node, &["after", "before"]).await;
             }
             let leader = cluster.leader_among(&runtime, &[0, 1, 2]).await;
-            create(&cluster.nodes[leader], "lost", 4).await.expect("the name was never taken");
+            create(&cluster.nodes[leader], "lost", 4)
+                .await
+                .expect("the name was never taken");
             until_topics(&runtime, &cluster.nodes[0], &["after", "before", "lost"]).await;
         });
         // The old controller's log contains truncated entries and must still be readable.
         run_process(seed, &disks[0], async |runtime| {
             let settings = settings(&Arc::new(Net::default()), 1);
-            let own = Runtime { disk: disks[0].clone(), ..runtime.clone() };
+            let own = Runtime {
+                disk: disks[0].clone(),
+                ..runtime.clone()
+            };
             let node = crate::Service::open(&own, settings).await.unwrap();
-            until(&runtime, &node, |image| topic_names(image).contains(&"before".to_owned())).await;
+            until(&runtime, &node, |image| {
+                topic_names(image).contains(&"before".to_owned())
+            })
+            .await;
         });
     }
 }
@@ -407,9 +514,15 @@ fn a_broker_that_was_cut_off_is_fenced_and_returns() {
         let cluster = three_nodes(&runtime, &disks).await;
         cluster.net.isolate(3);
         let cut = runtime.clock.elapsed();
-        until(&runtime, &cluster.nodes[0], |image| !image.is_alive(BrokerId(3))).await;
+        until(&runtime, &cluster.nodes[0], |image| {
+            !image.is_alive(BrokerId(3))
+        })
+        .await;
         let silent = runtime.clock.elapsed() - cut;
-        assert!(silent > Duration::from_millis(1_500), "a network that is cut proves no death: {silent:?}");
+        assert!(
+            silent > Duration::from_millis(1_500),
+            "a network that is cut proves no death: {silent:?}"
+        );
         cluster.net.heal();
         for node in &cluster.nodes {
             until(&runtime, node, |image| image.is_alive(BrokerId(3))).await;
@@ -422,11 +535,19 @@ fn a_returning_broker_gets_a_whole_session() {
     let disks = disks();
     run_process(4, &disks[0], async |runtime| {
         let cluster = three_nodes(&runtime, &disks).await;
-        let (broker, epoch) = (BrokerId(3), cluster.nodes[2].broker_epoch().unwrap());
+        let broker = BrokerId(3);
+        let epoch = cluster.nodes[2].broker_epoch().unwrap();
         cluster.net.isolate(3);
         until(&runtime, &cluster.nodes[0], |image| !image.is_alive(broker)).await;
         // Only the request to unfence the broker arrives, and no regular heartbeat.
-        cluster.nodes[1].ask(brokers::Heartbeat { broker, epoch, want_fence: false }).await.unwrap();
+        cluster.nodes[1]
+            .ask(brokers::Heartbeat {
+                broker,
+                epoch,
+                want_fence: false,
+            })
+            .await
+            .unwrap();
         runtime.clock.sleep(Duration::from_secs(1)).await;
         assert!(cluster.nodes[0].image().is_alive(broker));
     });
@@ -439,18 +560,34 @@ fn a_node_that_was_away_for_long_catches_up_from_a_snapshot() {
         let cluster = three_nodes(&runtime, &disks).await;
         cluster.net.isolate(3);
         for number in 0..150 {
-            create(&cluster.nodes[0], &format!("topic-{number:03}"), number).await.unwrap();
+            create(&cluster.nodes[0], &format!("topic-{number:03}"), number)
+                .await
+                .unwrap();
         }
         runtime.clock.sleep(Duration::from_secs(5)).await;
         cluster.net.heal();
-        let names: Vec<String> = (0..150).map(|number| format!("topic-{number:03}")).collect();
-        until_topics(&runtime, &cluster.nodes[2], &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
-        let snapshots =
-            disks[2].files().into_iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "snapshot"));
+        let names: Vec<String> = (0..150)
+            .map(|number| format!("topic-{number:03}"))
+            .collect();
+        until_topics(
+            &runtime,
+            &cluster.nodes[2],
+            &names.iter().map(String::as_str).collect::<Vec<_>>(),
+        )
+        .await;
+        let snapshots = disks[2]
+            .files()
+            .into_iter()
+            .filter(|(path, _)| path.extension().is_some_and(|end| end == "snapshot"));
         assert!(snapshots.count() > 0, "it should have been sent a snapshot");
     });
     run_process(6, &disks[2], async |runtime| {
-        let node = crate::Service::open(&runtime, settings(&Arc::new(Net::default()), 3)).await.unwrap();
-        assert!(node.image().topic_count() >= 100, "the received snapshot survives a restart");
+        let node = crate::Service::open(&runtime, settings(&Arc::new(Net::default()), 3))
+            .await
+            .unwrap();
+        assert!(
+            node.image().topic_count() >= 100,
+            "the received snapshot survives a restart"
+        );
     });
 }

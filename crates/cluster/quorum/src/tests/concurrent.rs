@@ -1,4 +1,5 @@
-//! Concurrent decisions: they have one order and one winner, and do not wait for each other's commits.
+//! Concurrent decisions: they have one order and one winner, and do not wait for each other's
+//! commits.
 
 use super::{DATA, config, create, read_topics, run_process, start, topic, topic_names};
 use crate::{Error, Service};
@@ -11,16 +12,31 @@ use std::time::{Duration, Instant};
 async fn one_concurrent_create_of_a_name_wins() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::real();
-    let handle = Service::start(&runtime, config(folder.path())).await.unwrap();
+    let handle = Service::start(&runtime, config(folder.path()))
+        .await
+        .unwrap();
     let tasks = (0..400u128).map(|number| {
         let handle = handle.clone();
-        runtime.compute.run(async move { create(&handle, &format!("topic-{}", number % 100), number).await })
+        runtime
+            .compute
+            .run(async move { create(&handle, &format!("topic-{}", number % 100), number).await })
     });
-    let results: Vec<_> = futures::future::join_all(tasks).await.into_iter().map(Result::unwrap).collect();
+    let results: Vec<_> = futures::future::join_all(tasks)
+        .await
+        .into_iter()
+        .map(Result::unwrap)
+        .collect();
     let won = results.iter().filter(|result| result.is_ok()).count();
     let conflicts = results
         .iter()
-        .filter(|result| matches!(result, Err(Error::Refused(millstream_metadata::Error::TopicExists { .. }))))
+        .filter(|result| {
+            matches!(
+                result,
+                Err(Error::Refused(
+                    millstream_metadata::Error::TopicExists { .. }
+                ))
+            )
+        })
         .count();
     assert_eq!((won, conflicts), (100, 300));
     assert_eq!(handle.image().topic_count(), 100);
@@ -49,7 +65,11 @@ fn a_no_op_decision_waits_for_earlier_ones_to_commit() {
         let handle = start(&runtime).await;
         let (created, seen) = tokio::join!(create(&handle, "flights", 1), async {
             let seen = handle.decide(read_topics).await.unwrap();
-            assert_eq!(seen, topic_names(&handle.image()), "answered before it was committed");
+            assert_eq!(
+                seen,
+                topic_names(&handle.image()),
+                "answered before it was committed"
+            );
             seen
         });
         created.unwrap();
@@ -62,7 +82,10 @@ fn a_refused_decision_leaves_nothing_behind() {
     let disk = Arc::new(SimDisk::new());
     run_process(1, &disk, async |runtime| {
         let handle = start(&runtime).await;
-        assert!(matches!(create(&handle, "no/name", 1).await, Err(Error::Refused(_))));
+        assert!(matches!(
+            create(&handle, "no/name", 1).await,
+            Err(Error::Refused(_))
+        ));
         create(&handle, "name", 1).await.unwrap();
         assert_eq!(topic_names(&handle.image()), ["name"]);
     });
@@ -80,20 +103,32 @@ fn a_cancelled_caller_affects_no_other() {
             let _ = futures::FutureExt::now_or_never(decision);
         }
         create(&handle, "kept", 1000).await.unwrap();
-        assert!(matches!(create(&handle, "kept", 1001).await, Err(Error::Refused(_))));
+        assert!(matches!(
+            create(&handle, "kept", 1001).await,
+            Err(Error::Refused(_))
+        ));
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::disallowed_methods, reason = "measures how long the real thing takes")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "measures how long the real thing takes"
+)]
 async fn ten_thousand_topics_are_made_in_seconds() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::real();
-    let handle = Service::start(&runtime, config(folder.path())).await.unwrap();
+    let handle = Service::start(&runtime, config(folder.path()))
+        .await
+        .unwrap();
     let begun = Instant::now();
     let creations = (0..10_000u128).map(|number| {
         let handle = handle.clone();
-        async move { create(&handle, &format!("topic-{number}"), number).await.map(|_| ()) }
+        async move {
+            create(&handle, &format!("topic-{number}"), number)
+                .await
+                .map(|_| ())
+        }
     });
     let all = futures::StreamExt::collect::<Vec<_>>(futures::StreamExt::buffer_unordered(
         futures::stream::iter(creations),
@@ -103,10 +138,15 @@ async fn ten_thousand_topics_are_made_in_seconds() {
     assert!(all.into_iter().all(|result| result.is_ok()));
     let took = begun.elapsed();
     eprintln!("10,000 topics: {took:?}");
-    assert!(took < Duration::from_secs(60), "10,000 topics took {took:?}");
+    assert!(
+        took < Duration::from_secs(60),
+        "10,000 topics took {took:?}"
+    );
     handle.stop().await.unwrap();
     let begun = Instant::now();
-    let handle = Service::start(&Runtime::real(), config(folder.path())).await.unwrap();
+    let handle = Service::start(&Runtime::real(), config(folder.path()))
+        .await
+        .unwrap();
     eprintln!("restart with 10,000 topics: {:?}", begun.elapsed());
     assert_eq!(handle.image().topic_count(), 10_000);
     handle.stop().await.unwrap();
@@ -118,7 +158,10 @@ fn decisions_fail_after_a_stop() {
     run_process(1, &disk, async |runtime| {
         let handle = Service::start(&runtime, config(DATA)).await.unwrap();
         handle.stop().await.unwrap();
-        assert!(matches!(create(&handle, "late", 1).await, Err(Error::Stopped { .. })));
+        assert!(matches!(
+            create(&handle, "late", 1).await,
+            Err(Error::Stopped { .. })
+        ));
         assert!(matches!(handle.health(), Err(Error::Stopped { .. })));
     });
 }

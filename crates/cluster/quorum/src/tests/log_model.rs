@@ -1,5 +1,5 @@
-//! Compares the log with a model: appends, truncations, purges and votes in any order, with a power failure after every
-//! few steps.
+//! Compares the log with a model: appends, truncations, purges and votes in any order, with a power
+//! failure after every few steps.
 
 use super::run_process;
 use crate::log::store::LogStore;
@@ -29,7 +29,8 @@ enum Step {
     Purge {
         share: u8,
     },
-    /// A snapshot of entries that the log never had: the log is emptied and continues after the snapshot.
+    /// A snapshot of entries that the log never had: the log is emptied and continues after the
+    /// snapshot.
     Skip {
         ahead: u8,
     },
@@ -66,29 +67,54 @@ impl Model {
 
     /// Index at `share` 255ths of the entries.
     fn at(&self, share: u8) -> Option<u64> {
-        self.entries.keys().nth(self.entries.len().saturating_sub(1) * usize::from(share) / 255).copied()
+        self.entries
+            .keys()
+            .nth(self.entries.len().saturating_sub(1) * usize::from(share) / 255)
+            .copied()
     }
 
     async fn check(&self, log: &mut LogStore) {
         let mut reader = log.get_log_reader().await;
         let entries = reader.try_get_log_entries(..).await.unwrap();
         assert_eq!(entries, self.entries.values().cloned().collect::<Vec<_>>());
-        assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id.map(|id| id.index), self.purged);
-        assert_eq!(reader.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term), self.term);
+        assert_eq!(
+            log.get_log_state()
+                .await
+                .unwrap()
+                .last_purged_log_id
+                .map(|id| id.index),
+            self.purged
+        );
+        assert_eq!(
+            reader
+                .read_vote()
+                .await
+                .unwrap()
+                .map_or(0, |vote| vote.leader_id.term),
+            self.term
+        );
     }
 
     async fn step(&mut self, log: &mut LogStore, step: &Step) {
         match step {
             Step::Append { count, records } => {
-                let epoch = |number| Record::Controller { epoch: ControllerEpoch(number) };
+                let epoch = |number| Record::Controller {
+                    epoch: ControllerEpoch(number),
+                };
                 let records = Arc::new((0..i32::from(*records)).map(epoch).collect::<Vec<_>>());
-                let payload = || Payload::Normal(Proposal { term: self.term, records: records.clone() });
+                let payload = || {
+                    Payload::Normal(Proposal {
+                        term: self.term,
+                        records: records.clone(),
+                    })
+                };
                 let first = self.next();
                 let entries: Vec<Entry> = (first..first + u64::from(*count))
                     .map(|index| Entry::new(log_id(self.term, index), payload()))
                     .collect();
                 log.blocking_append(entries.clone()).await.unwrap();
-                self.entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
+                self.entries
+                    .extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
             }
             Step::Truncate { share } => {
                 let Some(void) = self.at(*share) else { return };
@@ -110,7 +136,9 @@ impl Model {
             }
             Step::Vote => {
                 self.term += 1;
-                log.save_vote(&Vote::new(self.term, ReplicaId::from(1))).await.unwrap();
+                log.save_vote(&Vote::new(self.term, ReplicaId::from(1)))
+                    .await
+                    .unwrap();
             }
             Step::Crash { .. } => {}
         }

@@ -57,7 +57,11 @@ impl Net {
         processes.0 += 1;
         let process = processes.0;
         processes.1.insert(own.clone(), process);
-        Endpoint { net: self.clone(), own, process }
+        Endpoint {
+            net: self.clone(),
+            own,
+            process,
+        }
     }
 
     /// Changes the boot id of a machine whose node does not run.
@@ -82,24 +86,38 @@ impl Net {
 
 #[async_trait]
 impl Peers for Endpoint {
-    async fn call(&self, to: &str, api: u16, body: Bytes, limit: Duration) -> Result<Bytes, CallError> {
+    async fn call(
+        &self,
+        to: &str,
+        api: u16,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, CallError> {
         let late = async {
             tokio::time::sleep(limit).await;
-            Err(CallError::Lost { address: to.to_owned(), reason: "time ran out".to_owned() })
+            Err(CallError::Lost {
+                address: to.to_owned(),
+                reason: "time ran out".to_owned(),
+            })
         };
         let Self { net, own, process } = self;
         if net.is_cut([own, to]) || net.processes.lock().2.contains(process) {
             return late.await;
         }
         let node = net.nodes.lock().get(to).cloned();
-        let node =
-            node.ok_or_else(|| CallError::Unreachable { address: to.to_owned(), reason: "refused".to_owned() })?;
+        let node = node.ok_or_else(|| CallError::Unreachable {
+            address: to.to_owned(),
+            reason: "refused".to_owned(),
+        })?;
         let answer = tokio::select! {
             answer = node.handle(api, body) => answer.map_err(CallError::Failed),
             late = late => late,
         };
         if net.is_cut([own, to]) || *net.lost_responses.lock() == Some(api) {
-            return Err(CallError::Lost { address: to.to_owned(), reason: "the connection ended".to_owned() });
+            return Err(CallError::Lost {
+                address: to.to_owned(),
+                reason: "the connection ended".to_owned(),
+            });
         }
         answer
     }
@@ -116,19 +134,40 @@ impl Peers for Endpoint {
 pub fn settings(net: &Arc<Net>, node: i32) -> Config {
     let mut settings = config(super::DATA);
     settings.node_id = BrokerId(node);
-    settings.listeners.push(Listener { name: CLUSTER_LISTENER.into(), host: format!("node-{node}"), port: 9093 });
+    settings.listeners.push(Listener {
+        name: CLUSTER_LISTENER.into(),
+        host: format!("node-{node}"),
+        port: 9093,
+    });
     settings.form = node == 1;
-    settings.seeds = if node == 1 { Vec::new() } else { vec![address(1)] };
+    settings.seeds = if node == 1 {
+        Vec::new()
+    } else {
+        vec![address(1)]
+    };
     settings.cluster_id = Some(ClusterId(uuid::Uuid::from_u128(77)));
     settings.peers = Arc::new(net.wire(address(node)));
     settings.boot_id = Some(net.reboots.lock().entry(node).or_default().to_string());
-    (settings.snapshot_entries, settings.kept_entries, settings.segment_bytes_max) = (40, 5, 4 << 10);
+    (
+        settings.snapshot_entries,
+        settings.kept_entries,
+        settings.segment_bytes_max,
+    ) = (40, 5, 4 << 10);
     settings
 }
 
 /// Starts a process of a node. It answers calls before it enters the cluster, like a real one.
-pub async fn start_node(runtime: &Runtime, net: &Arc<Net>, settings: Config, disk: &Arc<SimDisk>) -> Handle {
-    let own = Runtime { disk: disk.clone(), tasks: Tasks::new(), ..runtime.clone() };
+pub async fn start_node(
+    runtime: &Runtime,
+    net: &Arc<Net>,
+    settings: Config,
+    disk: &Arc<SimDisk>,
+) -> Handle {
+    let own = Runtime {
+        disk: disk.clone(),
+        tasks: Tasks::new(),
+        ..runtime.clone()
+    };
     let node = settings.node_id.0;
     let connect = |handle: Handle| async move {
         net.connect(node, &handle);

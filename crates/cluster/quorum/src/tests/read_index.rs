@@ -10,10 +10,20 @@ use std::sync::Arc;
 
 /// Creates a topic with one partition, and returns the partition and its leader epoch.
 async fn create_on(node: &Handle, replicas: &[i32]) -> (TopicPartition, LeaderEpoch) {
-    let layout = topics::Layout::Assigned([(0, replicas.iter().copied().map(BrokerId).collect())].into());
-    let created = node.ask(topics::Create { layout, ..topic("tiered", 1) }).await.unwrap();
+    let layout =
+        topics::Layout::Assigned([(0, replicas.iter().copied().map(BrokerId).collect())].into());
+    let created = node
+        .ask(topics::Create {
+            layout,
+            ..topic("tiered", 1)
+        })
+        .await
+        .unwrap();
     let partition = TopicPartition::new(created.id, PartitionIndex(0));
-    (partition, node.image().partition(partition).unwrap().leader_epoch)
+    (
+        partition,
+        node.image().partition(partition).unwrap().leader_epoch,
+    )
 }
 
 #[test]
@@ -50,8 +60,14 @@ fn a_controller_that_is_cut_off_confirms_nothing() {
         assert!(old.confirm_leadership(partition, epoch).await);
         cluster.net.isolate(1);
         assert!(!old.confirm_leadership(partition, epoch).await);
-        until(&runtime, &cluster.nodes[1], |image| image.partition(partition).unwrap().leader_epoch > epoch).await;
-        assert_eq!(old.image().partition(partition).unwrap().leader, old.node_id());
+        until(&runtime, &cluster.nodes[1], |image| {
+            image.partition(partition).unwrap().leader_epoch > epoch
+        })
+        .await;
+        assert_eq!(
+            old.image().partition(partition).unwrap().leader,
+            old.node_id()
+        );
         assert!(!old.confirm_leadership(partition, epoch).await);
     });
 }

@@ -11,17 +11,30 @@ fn later_decisions_see_the_accepted_proposals_and_no_rejected_one() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {
         let cluster = three_nodes(&runtime, &disks).await;
-        let (controller, term) = (&cluster.nodes[0], cluster.nodes[0].state().term);
-        [2, 3].into_iter().for_each(|node| cluster.net.isolate(node));
+        let controller = &cluster.nodes[0];
+        let term = cluster.nodes[0].state().term;
+        [2, 3]
+            .into_iter()
+            .for_each(|node| cluster.net.isolate(node));
         assert!(create(controller, "accepted", 1).now_or_never().is_none());
         runtime.clock.sleep(Duration::from_millis(1_500)).await;
 
-        // The leader's lease has expired. The second caller is gone before its proposal is rejected.
-        assert!(matches!(create(controller, "rejected", 2).await, Err(Error::Superseded)));
-        assert!(matches!(create(controller, "accepted", 3).await, Err(Error::Refused(_))));
+        // The leader's lease has expired. The second caller is gone before its proposal is
+        // rejected.
+        assert!(matches!(
+            create(controller, "rejected", 2).await,
+            Err(Error::Superseded)
+        ));
+        assert!(matches!(
+            create(controller, "accepted", 3).await,
+            Err(Error::Refused(_))
+        ));
         assert!(create(controller, "cancelled", 4).now_or_never().is_none());
         assert!(
-            matches!(controller.decide(super::read_topics).await, Err(Error::Superseded)),
+            matches!(
+                controller.decide(super::read_topics).await,
+                Err(Error::Superseded)
+            ),
             "it has seen a void decision"
         );
 

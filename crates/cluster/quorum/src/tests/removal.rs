@@ -18,14 +18,30 @@ fn a_node_that_was_cut_off_stops_only_if_it_was_removed() {
         run_process(1, &disks[0], async |runtime| {
             let cluster = three_nodes(&runtime, &disks).await;
             cluster.net.isolate(node);
-            until(&runtime, &cluster.nodes[1], |image| !image.is_alive(BrokerId(node))).await;
+            until(&runtime, &cluster.nodes[1], |image| {
+                !image.is_alive(BrokerId(node))
+            })
+            .await;
             if is_removed {
-                cluster.nodes[1].ask(brokers::Unregister { broker: BrokerId(node) }).await.unwrap();
+                cluster.nodes[1]
+                    .ask(brokers::Unregister {
+                        broker: BrokerId(node),
+                    })
+                    .await
+                    .unwrap();
             }
-            assert!(timeout(TIMEOUT, cluster.nodes[place].until_excluded()).await.is_err());
+            assert!(
+                timeout(TIMEOUT, cluster.nodes[place].until_excluded())
+                    .await
+                    .is_err()
+            );
             cluster.net.heal();
             let excluded = timeout(TIMEOUT, cluster.nodes[place].until_excluded()).await;
-            assert_eq!(matches!(excluded, Ok(Error::Removed { .. })), is_removed, "node {node}");
+            assert_eq!(
+                matches!(excluded, Ok(Error::Removed { .. })),
+                is_removed,
+                "node {node}"
+            );
         });
     }
 }

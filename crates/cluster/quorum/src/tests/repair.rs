@@ -13,9 +13,14 @@ const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 
 fn files(disk: &SimDisk, ending: &str) -> Vec<(PathBuf, usize)> {
     let metadata = Path::new(DATA).join("metadata");
-    let files = disk.files().into_iter().filter(|(path, _)| path.starts_with(&metadata));
+    let files = disk
+        .files()
+        .into_iter()
+        .filter(|(path, _)| path.starts_with(&metadata));
     let files = files.filter(|(path, _)| path.to_string_lossy().ends_with(ending));
-    files.map(|(path, len)| (path, usize::try_from(len).unwrap())).collect()
+    files
+        .map(|(path, len)| (path, usize::try_from(len).unwrap()))
+        .collect()
 }
 
 /// Runs a node that creates the topics, in several log files if they are `small`.
@@ -23,7 +28,15 @@ fn disk_with_topics(is_clean: bool, small: bool, snapshot: bool) -> Arc<SimDisk>
     let disk = Arc::new(SimDisk::new());
     run_process(1, &disk, async |runtime| {
         let segment_bytes_max = if small { 1 << 10 } else { 16 << 20 };
-        let handle = Service::start(&runtime, Config { segment_bytes_max, ..config(DATA) }).await.unwrap();
+        let handle = Service::start(
+            &runtime,
+            Config {
+                segment_bytes_max,
+                ..config(DATA)
+            },
+        )
+        .await
+        .unwrap();
         for (number, name) in (0..).zip(TOPICS) {
             create(&handle, name, number).await.unwrap();
             if snapshot && number == 1 {
@@ -43,57 +56,86 @@ fn found() -> Vec<FoundTopic> {
     let found = |(number, name): (u128, &str)| FoundTopic {
         id: topic(name, number).id,
         name: name.to_owned(),
-        partitions: (0..2).map(|index| (PartitionIndex(index), LeaderEpoch(4))).collect(),
+        partitions: (0..2)
+            .map(|index| (PartitionIndex(index), LeaderEpoch(4)))
+            .collect(),
         configs: BTreeMap::new(),
     };
     (0..).zip(TOPICS).map(found).collect()
 }
 
 async fn open(runtime: &Runtime) -> ClosedMetadata {
-    ClosedMetadata::open(runtime, Path::new(DATA)).await.unwrap().unwrap()
+    ClosedMetadata::open(runtime, Path::new(DATA))
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 #[test]
 fn intact_metadata_have_no_damage() {
-    for (is_clean, small, snapshot) in
-        [(true, false, false), (false, true, false), (true, true, true), (false, false, true)]
-    {
+    for (is_clean, small, snapshot) in [
+        (true, false, false),
+        (false, true, false),
+        (true, true, true),
+        (false, false, true),
+    ] {
         let disk = disk_with_topics(is_clean, small, snapshot);
         run_process(2, &disk, async |runtime| {
             let metadata = open(&runtime).await;
             assert_eq!(metadata.damages(), []);
             assert_eq!(metadata.losses(&found()).unwrap(), [] as [String; 0]);
-            assert!(ClosedMetadata::open(&runtime, Path::new("/elsewhere")).await.unwrap().is_none());
+            assert!(
+                ClosedMetadata::open(&runtime, Path::new("/elsewhere"))
+                    .await
+                    .unwrap()
+                    .is_none()
+            );
         });
     }
 }
 
 #[test]
 fn a_node_with_a_damaged_log_starts_after_a_repair() {
-    for (is_clean, small, snapshot) in
-        [(true, false, false), (false, true, false), (true, true, true), (false, false, true)]
-    {
+    for (is_clean, small, snapshot) in [
+        (true, false, false),
+        (false, true, false),
+        (true, true, true),
+        (false, false, true),
+    ] {
         let logs = files(&disk_with_topics(is_clean, small, snapshot), ".log");
         for (path, len) in logs {
             for at in (0..len).step_by(len / 14 + 1) {
                 let disk = disk_with_topics(is_clean, small, snapshot);
                 assert!(disk.flip(&path, at, 0x20));
-                let case = format!("{} byte {at}, {is_clean} {small} {snapshot}", path.display());
+                let case = format!(
+                    "{} byte {at}, {is_clean} {small} {snapshot}",
+                    path.display()
+                );
                 let damages = run_process(2, &disk, async |runtime| open(&runtime).await.damages());
                 if damages.is_empty() {
                     // The last write counts as unfinished if no clean shutdown followed.
                     assert!(!is_clean, "{case}");
                     continue;
                 }
-                assert!(damages.iter().all(|damage| damage.path.starts_with(DATA)), "{case}: {damages:?}");
+                assert!(
+                    damages.iter().all(|damage| damage.path.starts_with(DATA)),
+                    "{case}: {damages:?}"
+                );
                 let error = start_error(&disk);
-                assert!(error.to_string().contains("`millstream log repair /data`"), "{case}: {error}");
+                assert!(
+                    error.to_string().contains("`millstream log repair /data`"),
+                    "{case}: {error}"
+                );
                 run_process(3, &disk, async |runtime| {
                     let metadata = open(&runtime).await;
-                    assert!(!metadata.losses(&found()).unwrap().is_empty() || at < 24 || snapshot, "{case}");
+                    assert!(
+                        !metadata.losses(&found()).unwrap().is_empty() || at < 24 || snapshot,
+                        "{case}"
+                    );
                     let kept = metadata.repair(&runtime, &found()).await.unwrap();
                     assert!(
-                        kept.iter().any(|copy| copy.to_string_lossy().contains(&*path.to_string_lossy())),
+                        kept.iter()
+                            .any(|copy| copy.to_string_lossy().contains(&*path.to_string_lossy())),
                         "{case}"
                     );
                     assert_eq!(open(&runtime).await.damages(), [], "{case}");
@@ -104,7 +146,9 @@ fn a_node_with_a_damaged_log_starts_after_a_repair() {
                         let mut names = topic_names(&handle.image());
                         names.retain(|name| TOPICS.contains(&name.as_str()));
                         assert_eq!(names, TOPICS, "{case}");
-                        create(&handle, &format!("new-{seed}"), u128::from(seed) + 100).await.unwrap();
+                        create(&handle, &format!("new-{seed}"), u128::from(seed) + 100)
+                            .await
+                            .unwrap();
                         handle.stop().await.unwrap();
                     });
                 }
@@ -133,7 +177,11 @@ fn a_damaged_state_file_is_replaced() {
         assert!(disk.flip(&Path::new(DATA).join("metadata/quorum-state"), 20, 2));
         run_process(2, &disk, async |runtime| {
             assert_eq!(open(&runtime).await.damages().len(), 1);
-            open(&runtime).await.repair(&runtime, &found()).await.unwrap();
+            open(&runtime)
+                .await
+                .repair(&runtime, &found())
+                .await
+                .unwrap();
         });
         run_process(3, &disk, async |runtime| {
             let handle = start(&runtime).await;

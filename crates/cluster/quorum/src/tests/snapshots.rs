@@ -38,7 +38,10 @@ fn with_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
 
 fn with_new_machines(seed: u64, test: impl AsyncFnOnce(&mut Machines)) {
     run_process(seed, &Arc::new(SimDisk::new()), async |runtime| {
-        let all = [(); 3].map(|()| Machine { disk: Arc::new(SimDisk::new()), process: None });
+        let all = [(); 3].map(|()| Machine {
+            disk: Arc::new(SimDisk::new()),
+            process: None,
+        });
         let mut machines = Machines {
             runtime,
             net: Arc::default(),
@@ -64,8 +67,14 @@ impl Machines {
         if self.machine(node).process.is_some() {
             return;
         }
-        let (tasks, slot, net) = (Tasks::new(), Arc::new(Mutex::new(None)), self.net.clone());
-        let own = Runtime { disk: self.machine(node).disk.clone(), tasks: tasks.clone(), ..self.runtime.clone() };
+        let tasks = Tasks::new();
+        let slot = Arc::new(Mutex::new(None));
+        let net = self.net.clone();
+        let own = Runtime {
+            disk: self.machine(node).disk.clone(),
+            tasks: tasks.clone(),
+            ..self.runtime.clone()
+        };
         let mut config = settings(&net, node);
         config.seeds.extend(self.seeds.iter().cloned());
         self.machine(node).process = Some((tasks.clone(), slot.clone()));
@@ -76,7 +85,10 @@ impl Machines {
                 std::future::ready(Ok::<_, Error>(()))
             };
             // Like a service manager, the test starts the node again after an error.
-            while Service::start_with(&own, config.clone(), &connect).await.is_err() {
+            while Service::start_with(&own, config.clone(), &connect)
+                .await
+                .is_err()
+            {
                 own.clock.sleep(Duration::from_secs(1)).await;
             }
         });
@@ -84,7 +96,9 @@ impl Machines {
 
     async fn kill(&mut self, node: i32) {
         let handle = self.handle(node);
-        let Some((tasks, _)) = self.machine(node).process.take() else { return };
+        let Some((tasks, _)) = self.machine(node).process.take() else {
+            return;
+        };
         self.net.end(node);
         self.machine(node).disk = self.snapshot(node);
         tasks.stop();
@@ -111,10 +125,14 @@ impl Machines {
     /// Asks a node for a new topic. Returns whether the change was acknowledged within `limit`.
     async fn change(&mut self, node: i32, limit: Duration) -> bool {
         self.requests += 1;
-        let (name, id) = (format!("topic-{}", self.requests), self.requests);
+        let name = format!("topic-{}", self.requests);
+        let id = self.requests;
         let deadline = self.runtime.clock.elapsed() + limit;
         while self.runtime.clock.elapsed() < deadline {
-            if let Some(handle) = self.handle(node).filter(|handle| handle.broker_epoch().is_some()) {
+            if let Some(handle) = self
+                .handle(node)
+                .filter(|handle| handle.broker_epoch().is_some())
+            {
                 let created = tokio::time::timeout(limit, handle.ask(topic(&name, id))).await;
                 return matches!(created, Ok(Ok(_))) && self.acknowledged.insert(name);
             }
@@ -123,7 +141,8 @@ impl Machines {
         false
     }
 
-    /// Heals the network, starts all nodes, and waits until each is a voter with all acknowledged changes.
+    /// Heals the network, starts all nodes, and waits until each is a voter with all acknowledged
+    /// changes.
     async fn expect_all_changes(&mut self) {
         self.net.heal();
         (1..=3).for_each(|node| self.start(node));
@@ -131,17 +150,31 @@ impl Machines {
             self.pause(1_000).await;
             let handles = [1, 2, 3].map(|node| self.handle(node));
             let is_complete = |handle: &Handle| {
-                let (image, state) = (handle.image(), handle.state());
-                let is_settled = state.voters.len() == 3 && state.learners.is_empty() && !state.is_changing;
-                let is_running = handle.broker_epoch().is_some() && image.brokers().all(|broker| !broker.fenced);
-                is_settled && is_running && self.acknowledged.iter().all(|name| image.topic_named(name).is_some())
+                let image = handle.image();
+                let state = handle.state();
+                let is_settled =
+                    state.voters.len() == 3 && state.learners.is_empty() && !state.is_changing;
+                let is_running =
+                    handle.broker_epoch().is_some() && image.brokers().all(|broker| !broker.fenced);
+                is_settled
+                    && is_running
+                    && self
+                        .acknowledged
+                        .iter()
+                        .all(|name| image.topic_named(name).is_some())
             };
-            if handles.iter().all(|handle| handle.as_ref().is_some_and(is_complete)) {
+            if handles
+                .iter()
+                .all(|handle| handle.as_ref().is_some_and(is_complete))
+            {
                 return;
             }
         }
         let states = [1, 2, 3].map(|node| self.handle(node).map(|one| (one.state(), one.health())));
-        panic!("the nodes do not run with {:?}: {states:#?}", self.acknowledged);
+        panic!(
+            "the nodes do not run with {:?}: {states:#?}",
+            self.acknowledged
+        );
     }
 
     async fn pause(&self, ms: u64) {
@@ -201,11 +234,18 @@ fn rebooted_nodes_do_not_wait_for_a_node_that_waits_on_a_copy() {
 #[test]
 fn rebooted_nodes_do_not_wait_for_a_node_that_returns_under_a_new_directory_id() {
     with_machines(1, async |machines| {
-        let (copy, old) = (machines.machine(3).disk.copied(), machines.handle(3).unwrap().replica_id());
+        let copy = machines.machine(3).disk.copied();
+        let old = machines.handle(3).unwrap().replica_id();
         machines.restore(3, &copy).await;
         machines.pause(5_000).await;
-        let own = Runtime { disk: machines.machine(3).disk.clone(), tasks: Tasks::new(), ..machines.runtime.clone() };
-        let renewed = Service::open(&own, settings(&machines.net, 3)).await.unwrap();
+        let own = Runtime {
+            disk: machines.machine(3).disk.clone(),
+            tasks: Tasks::new(),
+            ..machines.runtime.clone()
+        };
+        let renewed = Service::open(&own, settings(&machines.net, 3))
+            .await
+            .unwrap();
         assert_ne!(renewed.replica_id(), old);
         renewed.stop().await.unwrap();
         for node in 1..=2 {
@@ -258,10 +298,16 @@ fn a_snapshot_that_serves_alone_stops_when_the_members_start() {
             machines.kill(node).await;
         }
         machines.start(1);
-        assert!(machines.change(1, WAITING).await, "a node without cluster settings does not wait");
+        assert!(
+            machines.change(1, WAITING).await,
+            "a node without cluster settings does not wait"
+        );
         (2..=3).for_each(|node| machines.start(node));
         assert!(machines.change(2, WAITING).await);
-        assert!(matches!(machines.handle(1).unwrap().health(), Err(Error::OldCopy { .. })));
+        assert!(matches!(
+            machines.handle(1).unwrap().health(),
+            Err(Error::OldCopy { .. })
+        ));
     });
 }
 
@@ -286,7 +332,8 @@ fn acknowledged_changes_survive_random_reboots_and_restores() {
     for seed in 0..seeds {
         eprintln!("seed {seed}");
         with_machines(seed, async |machines| {
-            let (random, restored) = (machines.runtime.random.clone(), i32::try_from(seed % 3).unwrap() + 1);
+            let random = machines.runtime.random.clone();
+            let restored = i32::try_from(seed % 3).unwrap() + 1;
             let mut snapshot = machines.snapshot(restored);
             for _ in 0..30 {
                 let node = i32::try_from(random.below(3)).unwrap() + 1;
@@ -305,7 +352,9 @@ fn acknowledged_changes_survive_random_reboots_and_restores() {
                     3 => snapshot = machines.snapshot(restored),
                     4 | 5 => machines.net.isolate(node),
                     6 | 7 => machines.net.heal(),
-                    _ => (1..=3).filter(|other| *other != node).for_each(|other| machines.start(other)),
+                    _ => (1..=3)
+                        .filter(|other| *other != node)
+                        .for_each(|other| machines.start(other)),
                 }
                 machines.change(node, Duration::from_secs(4)).await;
             }
@@ -313,5 +362,8 @@ fn acknowledged_changes_survive_random_reboots_and_restores() {
             total += machines.acknowledged.len();
         });
     }
-    assert!(total as u64 > seeds * 2, "only {total} changes were acknowledged");
+    assert!(
+        total as u64 > seeds * 2,
+        "only {total} changes were acknowledged"
+    );
 }

@@ -1,4 +1,5 @@
-//! Unit test of the state machine: an entry has no effect if its term differs from the term of its decision.
+//! Unit test of the state machine: an entry has no effect if its term differs from the term of its
+//! decision.
 
 use super::run_process;
 use crate::log::state_machine::{Progress, Published, StateMachine};
@@ -19,30 +20,62 @@ async fn machine(runtime: &Runtime) -> (StateMachine, Published) {
         image: watch::Sender::new(Arc::new(Image::default())),
         progress: watch::Sender::new(Progress::default()),
     };
-    (StateMachine::open(runtime, dir, published.clone()).await.unwrap(), published)
+    (
+        StateMachine::open(runtime, dir, published.clone())
+            .await
+            .unwrap(),
+        published,
+    )
 }
 
 fn entry(term: u64, index: u64, decided_in: u64, record: Record) -> Entry {
-    Entry::new(log_id(term, index), Payload::Normal(Proposal { term: decided_in, records: Arc::new(vec![record]) }))
+    Entry::new(
+        log_id(term, index),
+        Payload::Normal(Proposal {
+            term: decided_in,
+            records: Arc::new(vec![record]),
+        }),
+    )
 }
 
 fn block(next: i64) -> Record {
-    Record::ProducerIdBlock { broker: millstream_types::BrokerId(1), next: ProducerId(next) }
+    Record::ProducerIdBlock {
+        broker: millstream_types::BrokerId(1),
+        next: ProducerId(next),
+    }
 }
 
 async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) -> std::io::Result<()> {
-    machine.apply(futures::stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await
+    machine
+        .apply(futures::stream::iter(
+            entries.into_iter().map(|entry| Ok((entry, None))),
+        ))
+        .await
 }
 
 #[test]
 fn a_proposal_of_another_term_changes_nothing() {
     run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (mut machine, published) = machine(&runtime).await;
-        let entries = vec![entry(2, 0, 2, block(1000)), entry(2, 1, 1, block(9000)), entry(3, 2, 3, block(2000))];
+        let entries = vec![
+            entry(2, 0, 2, block(1000)),
+            entry(2, 1, 1, block(9000)),
+            entry(3, 2, 3, block(2000)),
+        ];
         apply(&mut machine, entries).await.unwrap();
         let image = published.image.borrow().clone();
-        assert_eq!((image.next_producer_id().0, image.controller_epoch().0), (2000, 3));
-        assert_eq!(*published.progress.borrow(), Progress { term: 3, proposals: 1, index: Some(2) });
+        assert_eq!(
+            (image.next_producer_id().0, image.controller_epoch().0),
+            (2000, 3)
+        );
+        assert_eq!(
+            *published.progress.borrow(),
+            Progress {
+                term: 3,
+                proposals: 1,
+                index: Some(2)
+            }
+        );
     });
 }
 
@@ -50,10 +83,28 @@ fn a_proposal_of_another_term_changes_nothing() {
 fn an_inapplicable_entry_fails_and_changes_nothing() {
     run_process(1, &Arc::new(SimDisk::new()), async |runtime| {
         let (mut machine, published) = machine(&runtime).await;
-        apply(&mut machine, vec![entry(1, 0, 1, block(1000))]).await.unwrap();
-        let error =
-            apply(&mut machine, vec![entry(1, 1, 1, Record::RemoveTopic { topic: TopicId::ZERO })]).await.unwrap_err();
-        assert!(error.to_string().contains("entry 1.1 of the metadata log can't be applied"), "{error}");
+        apply(&mut machine, vec![entry(1, 0, 1, block(1000))])
+            .await
+            .unwrap();
+        let error = apply(
+            &mut machine,
+            vec![entry(
+                1,
+                1,
+                1,
+                Record::RemoveTopic {
+                    topic: TopicId::ZERO,
+                },
+            )],
+        )
+        .await
+        .unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .contains("entry 1.1 of the metadata log can't be applied"),
+            "{error}"
+        );
         assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 0)));
         assert_eq!(published.image.borrow().next_producer_id().0, 1000);
     });

@@ -23,7 +23,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Tasks> for Builder {
             progress: watch::Sender::new(Progress::default()),
         };
         let tasks = Tasks::new();
-        let log = LogStore::open(&runtime, &tasks, dir, 1 << 10).await.unwrap();
+        let log = LogStore::open(&runtime, &tasks, dir, 1 << 10)
+            .await
+            .unwrap();
         let machine = StateMachine::open(&runtime, dir, published).await.unwrap();
         Ok((tasks, log, machine))
     }

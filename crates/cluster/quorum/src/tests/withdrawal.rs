@@ -13,30 +13,57 @@ use std::time::Duration;
 fn a_node_with_a_failed_disk_is_fenced_if_others_can_take_over() {
     let disks = disks();
     run_process(1, &disks[0], async |runtime| {
-        let (cluster, failed) = (three_nodes(&runtime, &disks).await, Arc::new(Mutex::new(vec![1])));
+        let cluster = three_nodes(&runtime, &disks).await;
+        let failed = Arc::new(Mutex::new(vec![1]));
         for node in cluster.nodes.clone() {
             let failed = failed.clone();
             runtime.tasks.spawn_until_stopped("disks", async move {
                 // Another disk of each node is full, which is no reason to withdraw.
                 let blocks_metadata = || failed.lock().contains(&node.node_id().0);
-                let check = || DiskHealth { problem: Some("full".to_owned()), blocks_metadata: blocks_metadata() };
+                let check = || DiskHealth {
+                    problem: Some("full".to_owned()),
+                    blocks_metadata: blocks_metadata(),
+                };
                 node.watch_disks(check).await;
             });
         }
-        let (third, first) = (&cluster.nodes[2], BrokerId(1));
+        let third = &cluster.nodes[2];
+        let first = BrokerId(1);
         until(&runtime, third, |image| !image.is_alive(first)).await;
         runtime.clock.sleep(Duration::from_secs(10)).await;
-        assert!(!third.image().is_alive(first) && third.image().home() != first && third.controller() != Some(first));
-        assert_eq!(third.health_of(first).await.unwrap().disks.problem.as_deref(), Some("full"));
+        assert!(
+            !third.image().is_alive(first)
+                && third.image().home() != first
+                && third.controller() != Some(first)
+        );
+        assert_eq!(
+            third
+                .health_of(first)
+                .await
+                .unwrap()
+                .disks
+                .problem
+                .as_deref(),
+            Some("full")
+        );
 
         failed.lock().push(2);
         runtime.clock.sleep(Duration::from_secs(10)).await;
-        assert!(third.image().brokers().all(|broker| !broker.fenced), "one node is no majority");
+        assert!(
+            third.image().brokers().all(|broker| !broker.fenced),
+            "one node is no majority"
+        );
 
         *failed.lock() = vec![2];
-        until(&runtime, third, |image| image.is_alive(first) && !image.is_alive(BrokerId(2))).await;
+        until(&runtime, third, |image| {
+            image.is_alive(first) && !image.is_alive(BrokerId(2))
+        })
+        .await;
         failed.lock().clear();
-        until(&runtime, third, |image| image.brokers().all(|broker| !broker.fenced)).await;
+        until(&runtime, third, |image| {
+            image.brokers().all(|broker| !broker.fenced)
+        })
+        .await;
     });
 }
 
@@ -47,7 +74,11 @@ fn a_member_stops_after_a_failed_write_of_metadata() {
         let cluster = three_nodes(&runtime, &disks).await;
         disks[2].set_fault(Some(Fault::WriteError));
         cluster.nodes[0].ask(topic("orders", 1)).await.unwrap();
-        let excluded = tokio::time::timeout(Duration::from_secs(10), cluster.nodes[2].until_excluded()).await;
-        assert!(matches!(excluded, Ok(Error::Stopped { .. })), "{excluded:?}");
+        let excluded =
+            tokio::time::timeout(Duration::from_secs(10), cluster.nodes[2].until_excluded()).await;
+        assert!(
+            matches!(excluded, Ok(Error::Stopped { .. })),
+            "{excluded:?}"
+        );
     });
 }

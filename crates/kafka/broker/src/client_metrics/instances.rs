@@ -54,8 +54,8 @@ impl Instance {
         &self.subscription
     }
 
-    /// Registers a request for the subscription. It is allowed if the interval is over, if the subscriptions changed,
-    /// or after a push with an outdated subscription was refused.
+    /// Registers a request for the subscription. It is allowed if the interval is over, if the
+    /// subscriptions changed, or after a push with an outdated subscription was refused.
     pub(crate) fn request_subscription(&mut self, now: Duration) -> Result<(), Refused> {
         if !self.is_within_interval(now) {
             self.requested_at = Some(now);
@@ -71,9 +71,10 @@ impl Instance {
         self.has_stale_subscription = true;
     }
 
-    /// Checks whether the client may push now: for the first time after it requested its subscription, when its
-    /// interval is over, or for the terminating push. This check precedes decoding, so that a refused push costs
-    /// nothing. A push after the terminating push is refused once, as in Kafka.
+    /// Checks whether the client may push now: for the first time after it requested its
+    /// subscription, when its interval is over, or for the terminating push. This check precedes
+    /// decoding, so that a refused push costs nothing. A push after the terminating push is refused
+    /// once, as in Kafka.
     pub(crate) fn may_push(&mut self, terminating: bool, now: Duration) -> Result<(), Refused> {
         self.has_stale_subscription = false;
         if std::mem::replace(&mut self.terminated, terminating) {
@@ -96,13 +97,19 @@ impl Instance {
         }
         let label = self.id.to_string();
         for point in points {
-            if !self.series.contains_key(&point.name) && self.series.len() >= SERIES_PER_INSTANCE_MAX {
+            if !self.series.contains_key(&point.name)
+                && self.series.len() >= SERIES_PER_INSTANCE_MAX
+            {
                 metrics.counter(&CLIENT_METRICS_DROPPED, &[]).inc();
                 continue;
             }
             let exported = metrics.value(&CLIENT_METRIC, &[client_id, &label, &point.name]);
             let value = self.series.entry(point.name).or_default();
-            *value = if point.is_delta { *value + point.value } else { point.value };
+            *value = if point.is_delta {
+                *value + point.value
+            } else {
+                point.value
+            };
             exported.set(*value);
         }
         if self.terminated {
@@ -115,7 +122,8 @@ impl Instance {
     }
 
     fn is_within_interval(&self, now: Duration) -> bool {
-        self.seen_at().is_some_and(|at| now < at + self.subscription.interval())
+        self.seen_at()
+            .is_some_and(|at| now < at + self.subscription.interval())
     }
 
     fn forget_series(&mut self, metrics: &Metrics) {
@@ -131,7 +139,8 @@ impl Instance {
 pub(crate) struct Instances(HashMap<Uuid, Instance>);
 
 impl Instances {
-    /// Returns the state of a client instance. Its subscription is computed once per `version` of the subscriptions.
+    /// Returns the state of a client instance. Its subscription is computed once per `version` of
+    /// the subscriptions.
     pub(crate) fn client(
         &mut self,
         metrics: &Metrics,
@@ -140,7 +149,11 @@ impl Instances {
         subscription: impl FnOnce() -> ClientSubscription,
     ) -> &mut Instance {
         if !self.0.contains_key(&id) && self.0.len() >= INSTANCES_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, instance)| instance.seen_at()).map(|(id, _)| *id);
+            let oldest = self
+                .0
+                .iter()
+                .min_by_key(|(_, instance)| instance.seen_at())
+                .map(|(id, _)| *id);
             if let Some(mut gone) = oldest.and_then(|id| self.0.remove(&id)) {
                 gone.forget_series(metrics);
             }
@@ -150,7 +163,8 @@ impl Instances {
             Entry::Occupied(entry) => {
                 let instance = entry.into_mut();
                 if instance.version != version {
-                    let before = std::mem::replace(instance, Instance::new(id, version, subscription()));
+                    let before =
+                        std::mem::replace(instance, Instance::new(id, version, subscription()));
                     (instance.client_id, instance.series) = (before.client_id, before.series);
                 }
                 instance
@@ -170,36 +184,63 @@ mod tests {
     }
 
     /// Returns a client with a push interval of ten seconds.
-    fn client<'a>(instances: &'a mut Instances, metrics: &Metrics, version: u64) -> &'a mut Instance {
+    fn client<'a>(
+        instances: &'a mut Instances,
+        metrics: &Metrics,
+        version: u64,
+    ) -> &'a mut Instance {
         instances.client(metrics, ID, version, subscription)
     }
 
     const fn subscription() -> ClientSubscription {
-        ClientSubscription { id: 1, metrics: Vec::new(), interval_ms: 10_000 }
+        ClientSubscription {
+            id: 1,
+            metrics: Vec::new(),
+            interval_ms: 10_000,
+        }
     }
 
     fn point(name: &str, value: f64, is_delta: bool) -> Point {
-        Point { name: name.into(), value, is_delta }
+        Point {
+            name: name.into(),
+            value,
+            is_delta,
+        }
     }
 
     #[test]
     fn push_interval_is_enforced() {
-        let (metrics, mut instances) = (Metrics::new(), Instances::default());
-        assert_eq!(client(&mut instances, &metrics, 1).request_subscription(at(100)), Ok(()));
-        assert_eq!(client(&mut instances, &metrics, 1).request_subscription(at(101)), Err(Refused::Throttled));
+        let metrics = Metrics::new();
+        let mut instances = Instances::default();
+        assert_eq!(
+            client(&mut instances, &metrics, 1).request_subscription(at(100)),
+            Ok(())
+        );
+        assert_eq!(
+            client(&mut instances, &metrics, 1).request_subscription(at(101)),
+            Err(Refused::Throttled)
+        );
         let client = client(&mut instances, &metrics, 2);
-        assert_eq!(client.request_subscription(at(101)), Ok(()), "the subscription has changed");
+        assert_eq!(
+            client.request_subscription(at(101)),
+            Ok(()),
+            "the subscription has changed"
+        );
         client.mark_stale();
         assert_eq!(client.request_subscription(at(101)), Ok(()));
         assert_eq!(client.may_push(false, at(102)), Ok(()), "it has just asked");
         assert_eq!(client.may_push(false, at(111)), Err(Refused::Throttled));
         assert_eq!(client.may_push(false, at(112)), Ok(()));
-        assert_eq!(client.request_subscription(at(113)), Err(Refused::Throttled));
+        assert_eq!(
+            client.request_subscription(at(113)),
+            Err(Refused::Throttled)
+        );
     }
 
     #[test]
     fn subscription_is_computed_once_per_version() {
-        let (metrics, mut instances) = (Metrics::new(), Instances::default());
+        let metrics = Metrics::new();
+        let mut instances = Instances::default();
         let mut times = 0;
         for version in [1, 1, 2, 2] {
             instances.client(&metrics, ID, version, || {
@@ -212,41 +253,62 @@ mod tests {
 
     #[test]
     fn terminating_push_is_immediate_and_final() {
-        let (metrics, mut instances) = (Metrics::new(), Instances::default());
+        let metrics = Metrics::new();
+        let mut instances = Instances::default();
         let client = client(&mut instances, &metrics, 1);
         assert_eq!(client.may_push(false, at(1)), Ok(()));
         client.export(&metrics, "c", vec![point("a", 1.0, false)]);
         assert!(metrics.export().contains("kafka_client_metric{"));
         assert_eq!(client.may_push(true, at(1)), Ok(()));
         client.export(&metrics, "c", vec![point("a", 1.0, false)]);
-        assert!(!metrics.export().contains("kafka_client_metric{"), "a terminated client is not reported");
+        assert!(
+            !metrics.export().contains("kafka_client_metric{"),
+            "a terminated client is not reported"
+        );
         assert_eq!(client.may_push(true, at(20)), Err(Refused::Terminated));
     }
 
     #[test]
     fn deltas_are_added_up_and_gauges_are_not() {
-        let (metrics, mut instances) = (Metrics::new(), Instances::default());
+        let metrics = Metrics::new();
+        let mut instances = Instances::default();
         for version in [1, 2] {
             let client = client(&mut instances, &metrics, version);
-            client.export(&metrics, "c", vec![point("sum", 2.5, true), point("gauge", 2.5, false)]);
+            client.export(
+                &metrics,
+                "c",
+                vec![point("sum", 2.5, true), point("gauge", 2.5, false)],
+            );
         }
         let text = metrics.export();
-        let exported =
-            |name: &str| text.lines().find(|line| line.contains(&format!("metric=\"{name}\""))).unwrap().to_owned();
+        let exported = |name: &str| {
+            text.lines()
+                .find(|line| line.contains(&format!("metric=\"{name}\"")))
+                .unwrap()
+                .to_owned()
+        };
         assert!(exported("sum").ends_with(" 5"), "{}", exported("sum"));
         assert!(exported("gauge").ends_with(" 2.5"), "{}", exported("gauge"));
     }
 
     #[test]
     fn clients_and_their_metrics_are_bounded() {
-        let (metrics, mut instances) = (Metrics::new(), Instances::default());
+        let metrics = Metrics::new();
+        let mut instances = Instances::default();
         for number in 0..INSTANCES_MAX as u128 + 5 {
             let now = Duration::from_millis(u64::try_from(number).unwrap());
-            instances.client(&metrics, Uuid::from_u128(number), 1, subscription).may_push(false, now).unwrap();
+            instances
+                .client(&metrics, Uuid::from_u128(number), 1, subscription)
+                .may_push(false, now)
+                .unwrap();
         }
         assert_eq!(instances.0.len(), INSTANCES_MAX);
-        assert!(!instances.0.contains_key(&Uuid::from_u128(0)), "the longest idle client is evicted");
-        let points = (0..SERIES_PER_INSTANCE_MAX + 3).map(|number| point(&number.to_string(), 1.0, false));
+        assert!(
+            !instances.0.contains_key(&Uuid::from_u128(0)),
+            "the longest idle client is evicted"
+        );
+        let points =
+            (0..SERIES_PER_INSTANCE_MAX + 3).map(|number| point(&number.to_string(), 1.0, false));
         let client = client(&mut instances, &metrics, 1);
         client.export(&metrics, "c", points.collect());
         assert_eq!(client.series.len(), SERIES_PER_INSTANCE_MAX);

@@ -69,7 +69,10 @@ pub(crate) fn subscription_for(image: &Image, client: &Client<'_>) -> ClientSubs
             continue;
         }
         metrics.extend(items(option_value(options, METRICS)).map(str::to_owned));
-        let wanted = option_value(options, INTERVAL).trim().parse().unwrap_or(IDLE_INTERVAL_MS);
+        let wanted = option_value(options, INTERVAL)
+            .trim()
+            .parse()
+            .unwrap_or(IDLE_INTERVAL_MS);
         interval_ms = Some(interval_ms.map_or(wanted, |known: i32| known.min(wanted)));
     }
     let metrics: Vec<String> = match metrics.contains(ALL) {
@@ -81,7 +84,11 @@ pub(crate) fn subscription_for(image: &Image, client: &Client<'_>) -> ClientSubs
     (&metrics, interval_ms, client.instance).hash(&mut hasher);
     let folded = hasher.finish().to_be_bytes();
     let id = i32::from_be_bytes([folded[0], folded[1], folded[2], folded[3]]);
-    ClientSubscription { id, metrics, interval_ms }
+    ClientSubscription {
+        id,
+        metrics,
+        interval_ms,
+    }
 }
 
 /// Validates a list of match patterns. The error describes the invalid pattern.
@@ -95,17 +102,25 @@ fn option_value<'a>(options: &'a BTreeMap<String, String>, name: &str) -> &'a st
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 fn patterns(text: &str) -> Result<Vec<(&str, Regex)>, String> {
     let pattern = |item| {
         // Kafka splits at each `=` and ignores trailing ones.
-        let split = str::trim_end_matches(item, '=').split_once('=').filter(|(_, pattern)| !pattern.contains('='));
+        let split = str::trim_end_matches(item, '=')
+            .split_once('=')
+            .filter(|(_, pattern)| !pattern.contains('='));
         let (label, pattern) = split.ok_or_else(|| format!("{item:?} is not label=pattern"))?;
-        let (label, pattern) = (label.trim(), pattern.trim());
+        let label = label.trim();
+        let pattern = pattern.trim();
         if !LABELS.contains(&label) {
-            return Err(format!("{label:?} is not a label of clients; expected one of {}", LABELS.join(", ")));
+            return Err(format!(
+                "{label:?} is not a label of clients; expected one of {}",
+                LABELS.join(", ")
+            ));
         }
         // A pattern must match the whole value.
         let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())?;
@@ -115,7 +130,9 @@ fn patterns(text: &str) -> Result<Vec<(&str, Regex)>, String> {
 }
 
 fn matches_client(text: &str, client: &Client<'_>) -> bool {
-    let Ok(patterns) = patterns(text) else { return false };
+    let Ok(patterns) = patterns(text) else {
+        return false;
+    };
     patterns.iter().all(|(label, pattern)| match *label {
         "client_id" => pattern.is_match(client.id),
         "client_instance_id" => pattern.is_match(&client.instance.to_string()),
@@ -135,36 +152,57 @@ mod tests {
     fn image(subscriptions: &[(&str, &str, &str, &str)]) -> Image {
         let mut image = Image::default();
         for (name, metrics, matched, interval) in subscriptions {
-            let changes = [(METRICS, metrics), (MATCH, matched), (INTERVAL, interval)].map(|(option, value)| Alter {
-                name: option.to_owned(),
-                operation: Operation::Set((*value).to_owned()),
-            });
-            image.replay_all(&alter(&image, name, &changes, false).unwrap().records).unwrap();
+            let changes = [(METRICS, metrics), (MATCH, matched), (INTERVAL, interval)].map(
+                |(option, value)| Alter {
+                    name: option.to_owned(),
+                    operation: Operation::Set((*value).to_owned()),
+                },
+            );
+            image
+                .replay_all(&alter(&image, name, &changes, false).unwrap().records)
+                .unwrap();
         }
         image
     }
 
     fn client(id: &str) -> Client<'_> {
         let source = "10.0.0.1:5000".parse().unwrap();
-        Client { id, instance: Uuid::from_u128(7), software_name: "librdkafka", software_version: "2.5", source }
+        Client {
+            id,
+            instance: Uuid::from_u128(7),
+            software_name: "librdkafka",
+            software_version: "2.5",
+            source,
+        }
     }
 
     #[test]
     fn matching_subscriptions_are_merged() {
         let image = image(&[
             ("a", "producer.,consumer.", "client_id=shop-.*", "5000"),
-            ("b", "producer.x", "client_software_name=librdkafka,client_source_address=10\\..*", "1000"),
+            (
+                "b",
+                "producer.x",
+                "client_software_name=librdkafka,client_source_address=10\\..*",
+                "1000",
+            ),
             ("c", "*", "client_id=other", "100"),
         ]);
         let subscription_of = |id| subscription_for(&image, &client(id));
         let shop = subscription_of("shop-1");
         assert_eq!(
             (shop.metrics, shop.interval_ms),
-            (vec!["consumer.".into(), "producer.".into(), "producer.x".into()], 1000)
+            (
+                vec!["consumer.".into(), "producer.".into(), "producer.x".into()],
+                1000
+            )
         );
         assert_eq!(subscription_of("shop").metrics, ["producer.x"]);
         assert_eq!(
-            (subscription_of("other").metrics, subscription_of("other").interval_ms),
+            (
+                subscription_of("other").metrics,
+                subscription_of("other").interval_ms
+            ),
             (vec!["*".to_owned()], 100)
         );
     }
@@ -172,22 +210,42 @@ mod tests {
     #[test]
     fn no_subscription_requests_no_metrics() {
         let subscription = subscription_for(&Image::default(), &client("x"));
-        assert_eq!((subscription.metrics, subscription.interval_ms), (vec![], IDLE_INTERVAL_MS));
+        assert_eq!(
+            (subscription.metrics, subscription.interval_ms),
+            (vec![], IDLE_INTERVAL_MS)
+        );
     }
 
     #[test]
     fn subscription_id_changes_with_its_metrics() {
-        let (few, many) = (image(&[("a", "x", "", "1000")]), image(&[("a", "x,y", "", "1000")]));
-        assert_eq!(subscription_for(&few, &client("c")).id, subscription_for(&few, &client("c")).id);
-        assert_ne!(subscription_for(&few, &client("c")).id, subscription_for(&many, &client("c")).id);
+        let few = image(&[("a", "x", "", "1000")]);
+        let many = image(&[("a", "x,y", "", "1000")]);
+        assert_eq!(
+            subscription_for(&few, &client("c")).id,
+            subscription_for(&few, &client("c")).id
+        );
+        assert_ne!(
+            subscription_for(&few, &client("c")).id,
+            subscription_for(&many, &client("c")).id
+        );
     }
 
     #[test]
     fn patterns_are_checked() {
-        for right in ["", "client_id=a.*", "client_id=a, client_source_port=[0-9]+"] {
+        for right in [
+            "",
+            "client_id=a.*",
+            "client_id=a, client_source_port=[0-9]+",
+        ] {
             assert_eq!(check_patterns(right), Ok(()), "{right}");
         }
-        for wrong in ["abc", "nope=1", "client_id=[", "client_id=", "client_id=a=b"] {
+        for wrong in [
+            "abc",
+            "nope=1",
+            "client_id=[",
+            "client_id=",
+            "client_id=a=b",
+        ] {
             assert!(check_patterns(wrong).is_err(), "{wrong}");
         }
     }

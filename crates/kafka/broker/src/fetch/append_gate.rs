@@ -1,7 +1,7 @@
 //! Lets the fetch of a follower wait for the end of the Produce requests that are being written.
 //!
-//! The first append of a request wakes the fetches of all followers. Without this wait, they would return a part of the
-//! request, and the rest would cost a second round trip.
+//! The first append of a request wakes the fetches of all followers. Without this wait, they would
+//! return a part of the request, and the rest would cost a second round trip.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
@@ -22,7 +22,8 @@ impl AppendGate {
         AppendGuard(self)
     }
 
-    /// Waits for a moment at which no request is being written. A busy node may have none, so callers limit the wait.
+    /// Waits for a moment at which no request is being written. A busy node may have none, so
+    /// callers limit the wait.
     pub(crate) async fn wait_until_open(&self) {
         let idle = self.idle.notified();
         if self.writing.load(Ordering::SeqCst) > 0 {
@@ -48,12 +49,16 @@ mod tests {
     fn the_gate_opens_after_the_last_request() {
         let gate = AppendGate::default();
         assert!(gate.wait_until_open().now_or_never().is_some());
-        let (first, second) = (gate.close(), gate.close());
+        let first = gate.close();
+        let second = gate.close();
         let mut opened = Box::pin(gate.wait_until_open());
         drop(first);
         assert!((&mut opened).now_or_never().is_none());
         drop(second);
         let _next = gate.close();
-        assert!(opened.now_or_never().is_some(), "a later request does not extend the wait");
+        assert!(
+            opened.now_or_never().is_some(),
+            "a later request does not extend the wait"
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Fetch sessions of followers. A session belongs to a connection between two brokers. Unlike a consumer's fetch, a follower's
-//! fetch reads only the partitions that have changed, so that its cost does not depend on the number of partitions.
+//! Fetch sessions of followers. A session belongs to a connection between two brokers. Unlike a
+//! consumer's fetch, a follower's fetch reads only the partitions that have changed, so that its
+//! cost does not depend on the number of partitions.
 //!
 //! ```text
 //!   positions in the request --+
@@ -60,8 +61,8 @@ pub(crate) struct FollowerSession {
     /// Partitions to read, in the order in which they share the size limit of a response.
     due: VecDeque<TopicPartition>,
     is_due: BTreeSet<TopicPartition>,
-    /// Partitions that had records or an error in the last response. These partitions are read again even if the
-    /// follower sends no new position.
+    /// Partitions that had records or an error in the last response. These partitions are read
+    /// again even if the follower sends no new position.
     answered: Vec<TopicPartition>,
 }
 
@@ -87,7 +88,10 @@ impl FollowerSession {
     fn apply(&mut self, request: FollowerRequest) {
         for wanted in request.wanted {
             let id = wanted.position.partition;
-            let reported = self.followed.get(&id).and_then(|followed| followed.reported);
+            let reported = self
+                .followed
+                .get(&id)
+                .and_then(|followed| followed.reported);
             self.followed.insert(id, Followed { wanted, reported });
             self.add_due(id);
         }
@@ -123,22 +127,36 @@ impl FollowerSession {
 
     /// Partitions that are due but do not fit into the response.
     pub(crate) fn rest(&self) -> impl Iterator<Item = FollowerPosition> {
-        self.due.iter().filter_map(|id| Some(self.followed.get(id)?.wanted))
+        self.due
+            .iter()
+            .filter_map(|id| Some(self.followed.get(id)?.wanted))
     }
 
     /// Returns whether the response has something that the follower does not know.
     pub(crate) fn has_changed(&self, id: TopicPartition, reported: Reported) -> bool {
-        self.followed.get(&id).is_none_or(|followed| followed.reported != Some(reported))
+        self.followed
+            .get(&id)
+            .is_none_or(|followed| followed.reported != Some(reported))
     }
 
-    /// Returns whether the leader has deleted records since the last response, so that the follower must delete them too.
+    /// Returns whether the leader has deleted records since the last response, so that the follower
+    /// must delete them too.
     pub(crate) fn has_deleted(&self, id: TopicPartition, log_start: Offset) -> bool {
-        let reported = self.followed.get(&id).and_then(|followed| followed.reported);
+        let reported = self
+            .followed
+            .get(&id)
+            .and_then(|followed| followed.reported);
         reported.is_some_and(|reported| reported.log_start < log_start)
     }
 
-    /// Records the response for a partition. `needs_answer` is set if the response has records, an error or a diverging epoch.
-    pub(crate) fn record_response(&mut self, id: TopicPartition, reported: Reported, needs_answer: bool) {
+    /// Records the response for a partition. `needs_answer` is set if the response has records, an
+    /// error or a diverging epoch.
+    pub(crate) fn record_response(
+        &mut self,
+        id: TopicPartition,
+        reported: Reported,
+        needs_answer: bool,
+    ) {
         if let Some(followed) = self.followed.get_mut(&id) {
             followed.reported = Some(reported);
         }
@@ -153,14 +171,21 @@ impl FollowerSession {
 pub(crate) struct FollowerSessions(Mutex<HashMap<u64, FollowerSession>>);
 
 impl FollowerSessions {
-    /// Takes the session of a connection while its request is handled. Returns `None` if the request does not continue it.
-    pub(crate) fn take(&self, connection: u64, request: FollowerRequest) -> Option<FollowerSession> {
+    /// Takes the session of a connection while its request is handled. Returns `None` if the
+    /// request does not continue it.
+    pub(crate) fn take(
+        &self,
+        connection: u64,
+        request: FollowerRequest,
+    ) -> Option<FollowerSession> {
         let known = self.0.lock().remove(&connection);
         let mut session = match request.epoch {
-            NO_SESSION | INITIAL_EPOCH => {
-                FollowerSession { epoch: request.epoch, ..FollowerSession::new(request.broker, request.broker_epoch) }
-            }
-            epoch => known.filter(|session| session.epoch == epoch && session.broker == request.broker)?,
+            NO_SESSION | INITIAL_EPOCH => FollowerSession {
+                epoch: request.epoch,
+                ..FollowerSession::new(request.broker, request.broker_epoch)
+            },
+            epoch => known
+                .filter(|session| session.epoch == epoch && session.broker == request.broker)?,
         };
         if session.epoch != NO_SESSION {
             session.epoch = session.epoch.checked_add(1).unwrap_or(1);
@@ -198,32 +223,60 @@ mod tests {
             leader_epoch: LeaderEpoch(0),
             last_fetched_epoch: LeaderEpoch(0),
         };
-        FollowerPosition { position, max_bytes: 100 }
+        FollowerPosition {
+            position,
+            max_bytes: 100,
+        }
     }
 
     fn request(epoch: i32, wanted: &[FollowerPosition]) -> FollowerRequest {
-        let (broker, broker_epoch) = (BrokerId(2), BrokerEpoch(1));
-        FollowerRequest { broker, broker_epoch, epoch, wanted: wanted.to_vec(), forgotten: Vec::new() }
+        let broker = BrokerId(2);
+        let broker_epoch = BrokerEpoch(1);
+        FollowerRequest {
+            broker,
+            broker_epoch,
+            epoch,
+            wanted: wanted.to_vec(),
+            forgotten: Vec::new(),
+        }
     }
 
     fn due(session: &mut FollowerSession) -> Vec<i32> {
-        std::iter::from_fn(|| session.next_due()).map(|wanted| wanted.position.partition.partition.0).collect()
+        std::iter::from_fn(|| session.next_due())
+            .map(|wanted| wanted.position.partition.partition.0)
+            .collect()
     }
 
-    const REPORTED: Reported = Reported { high_watermark: Offset(5), log_start: Offset(0), error_code: 0 };
+    const REPORTED: Reported = Reported {
+        high_watermark: Offset(5),
+        log_start: Offset(0),
+        error_code: 0,
+    };
 
     #[test]
     fn only_changed_partitions_are_read() {
         let sessions = FollowerSessions::default();
-        let mut session = sessions.take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)])).unwrap();
+        let mut session = sessions
+            .take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)]))
+            .unwrap();
         assert_eq!((session.id(), due(&mut session)), (SESSION, vec![0, 1, 2]));
         session.record_response(id(1), REPORTED, true);
         session.record_response(id(2), REPORTED, false);
         sessions.put(9, session);
         let mut session = sessions.take(9, request(1, &[wanted(0, 7)])).unwrap();
-        assert_eq!(due(&mut session), [0, 1], "the follower sent no new position for partition 1");
+        assert_eq!(
+            due(&mut session),
+            [0, 1],
+            "the follower sent no new position for partition 1"
+        );
         assert!(!session.has_changed(id(2), REPORTED));
-        assert!(session.has_changed(id(2), Reported { high_watermark: Offset(6), ..REPORTED }));
+        assert!(session.has_changed(
+            id(2),
+            Reported {
+                high_watermark: Offset(6),
+                ..REPORTED
+            }
+        ));
         sessions.put(9, session);
         assert!(due(&mut sessions.take(9, request(2, &[])).unwrap()).is_empty());
     }
@@ -231,20 +284,30 @@ mod tests {
     #[test]
     fn skipped_partitions_come_first_next_time() {
         let sessions = FollowerSessions::default();
-        let mut session = sessions.take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)])).unwrap();
+        let mut session = sessions
+            .take(9, request(0, &[wanted(0, 0), wanted(1, 0), wanted(2, 0)]))
+            .unwrap();
         session.next_due();
         session.record_response(id(0), REPORTED, true);
         assert_eq!(session.rest().count(), 2);
         sessions.put(9, session);
-        assert_eq!(due(&mut sessions.take(9, request(1, &[wanted(0, 5)])).unwrap()), [1, 2, 0]);
+        assert_eq!(
+            due(&mut sessions.take(9, request(1, &[wanted(0, 5)])).unwrap()),
+            [1, 2, 0]
+        );
     }
 
     #[test]
     fn forgotten_partitions_are_not_read() {
         let sessions = FollowerSessions::default();
-        let session = sessions.take(9, request(0, &[wanted(0, 0), wanted(1, 0)])).unwrap();
+        let session = sessions
+            .take(9, request(0, &[wanted(0, 0), wanted(1, 0)]))
+            .unwrap();
         sessions.put(9, session);
-        let forgets = FollowerRequest { forgotten: vec![id(0)], ..request(1, &[]) };
+        let forgets = FollowerRequest {
+            forgotten: vec![id(0)],
+            ..request(1, &[])
+        };
         assert_eq!(due(&mut sessions.take(9, forgets).unwrap()), [1]);
     }
 
@@ -252,10 +315,16 @@ mod tests {
     fn a_session_ends_with_its_connection() {
         let sessions = FollowerSessions::default();
         sessions.put(9, sessions.take(9, request(0, &[wanted(0, 0)])).unwrap());
-        assert!(sessions.take(8, request(1, &[])).is_none(), "another connection");
+        assert!(
+            sessions.take(8, request(1, &[])).is_none(),
+            "another connection"
+        );
         sessions.remove(9);
         assert!(sessions.take(9, request(1, &[])).is_none());
         sessions.put(9, sessions.take(9, request(0, &[wanted(0, 0)])).unwrap());
-        assert!(sessions.take(9, request(5, &[])).is_none(), "a request is missing");
+        assert!(
+            sessions.take(9, request(5, &[])).is_none(),
+            "a request is missing"
+        );
     }
 }

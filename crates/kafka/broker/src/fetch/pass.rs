@@ -18,7 +18,8 @@ pub(crate) struct Target {
 pub(crate) enum PartitionRead {
     /// Records, or no records at the end of the log.
     Read(Read),
-    /// The log was truncated after the reader fetched from it. The reader must truncate to the common offset (KIP-595).
+    /// The log was truncated after the reader fetched from it. The reader must truncate to the
+    /// common offset (KIP-595).
     Diverges(EpochEnd, Bounds),
     /// The partition cannot be read.
     Failed(Failure),
@@ -41,8 +42,8 @@ pub(crate) struct Budget {
     pub(crate) isolation: Isolation,
 }
 
-/// Reads the partitions in order. The first one with records returns at least one batch, however large, so that a
-/// consumer always makes progress (KIP-74).
+/// Reads the partitions in order. The first one with records returns at least one batch, however
+/// large, so that a consumer always makes progress (KIP-74).
 pub(crate) async fn run(targets: &[Target], budget: Budget) -> Vec<PartitionRead> {
     let mut left = budget.max_bytes;
     let mut at_least_one = true;
@@ -57,12 +58,22 @@ pub(crate) async fn run(targets: &[Target], budget: Budget) -> Vec<PartitionRead
     found
 }
 
-async fn read(target: &Target, max_bytes: usize, at_least_one: bool, isolation: Isolation) -> PartitionRead {
+async fn read(
+    target: &Target,
+    max_bytes: usize,
+    at_least_one: bool,
+    isolation: Isolation,
+) -> PartitionRead {
     let handle = match &target.handle {
         Ok(handle) => handle,
         Err(failure) => return PartitionRead::Failed(failure.clone()),
     };
-    let PartitionFetch { offset, leader_epoch, last_fetched_epoch, .. } = target.wanted;
+    let PartitionFetch {
+        offset,
+        leader_epoch,
+        last_fetched_epoch,
+        ..
+    } = target.wanted;
     if last_fetched_epoch != LeaderEpoch::NONE {
         match diverges(handle, leader_epoch, last_fetched_epoch, offset) {
             Ok(None) => {}
@@ -70,12 +81,22 @@ async fn read(target: &Target, max_bytes: usize, at_least_one: bool, isolation: 
             Err(failure) => return PartitionRead::Failed(failure),
         }
     }
-    let request = ReadRequest { from: offset, max_bytes, at_least_one, leader_epoch, isolation };
+    let request = ReadRequest {
+        from: offset,
+        max_bytes,
+        at_least_one,
+        leader_epoch,
+        isolation,
+    };
     match handle.read(request).await {
-        // Kafka has no specific code for a negative limit, and checks it only if there are records to read.
+        // Kafka has no specific code for a negative limit, and checks it only if there are records
+        // to read.
         Ok(read) if target.wanted.max_bytes < 0 && offset < read.bounds.end(isolation) => {
             handle.meter().failed_fetch_requests.inc();
-            let message = format!("the maximum size is {} bytes; expected 0 or more", target.wanted.max_bytes);
+            let message = format!(
+                "the maximum size is {} bytes; expected 0 or more",
+                target.wanted.max_bytes
+            );
             PartitionRead::Failed(Failure::new(ResponseError::UnknownServerError, message))
         }
         Ok(read) => PartitionRead::Read(read),
@@ -102,6 +123,8 @@ fn diverges(
 
 /// Returns whether to respond now instead of waiting for more records.
 pub(crate) fn is_enough(found: &[PartitionRead], min_bytes: usize) -> bool {
-    let special = found.iter().any(|found| !matches!(found, PartitionRead::Read(_)));
+    let special = found
+        .iter()
+        .any(|found| !matches!(found, PartitionRead::Read(_)));
     special || found.iter().map(PartitionRead::bytes).sum::<usize>() >= min_bytes
 }

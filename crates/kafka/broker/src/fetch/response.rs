@@ -1,12 +1,13 @@
-//! Fetch response: header fields from a read pass, and slots for the records, which stay in their files.
+//! Fetch response: header fields from a read pass, and slots for the records, which stay in their
+//! files.
 
 use crate::fetch::pass::PartitionRead;
 use crate::fetch::session::{Key, Outcome, TopicKey};
 use millstream_net::Part;
 use millstream_partition::{AbortedTxn, Chunk, EpochEnd, Isolation};
 use millstream_protocol::{
-    AbortedTransaction, DivergingEpoch, Error, FetchAnswer, FetchFrame, PartitionAnswer, Piece, StrBytes, TopicAnswer,
-    encode_fetch,
+    AbortedTransaction, DivergingEpoch, Error, FetchAnswer, FetchFrame, PartitionAnswer, Piece,
+    StrBytes, TopicAnswer, encode_fetch,
 };
 use millstream_types::{Offset, PartitionIndex, TopicId};
 
@@ -21,7 +22,12 @@ pub(crate) struct FetchResponseBuilder {
 
 impl FetchResponseBuilder {
     pub(crate) const fn new(answer: FetchAnswer, isolation: Isolation) -> Self {
-        Self { answer, records: Vec::new(), last: None, isolation }
+        Self {
+            answer,
+            records: Vec::new(),
+            last: None,
+            isolation,
+        }
     }
 
     /// Adds the result of one partition.
@@ -32,7 +38,9 @@ impl FetchResponseBuilder {
             self.last = Some(topic.clone());
         }
         let (answer, chunks) = partition_answer(PartitionIndex(*partition), found, self.isolation);
-        if let (Some(topic), Some(records)) = (self.answer.topics.last_mut(), self.records.last_mut()) {
+        if let (Some(topic), Some(records)) =
+            (self.answer.topics.last_mut(), self.records.last_mut())
+        {
             topic.partitions.push(answer);
             records.push(chunks);
         }
@@ -40,18 +48,27 @@ impl FetchResponseBuilder {
 
     /// Adds a topic whose partitions have no records.
     pub(crate) fn add_empty(&mut self, topic: TopicAnswer) {
-        self.records.push(topic.partitions.iter().map(|_| Vec::new()).collect());
+        self.records
+            .push(topic.partitions.iter().map(|_| Vec::new()).collect());
         self.answer.topics.push(topic);
     }
 
     /// Total size of the records in bytes.
     pub(crate) fn records_len(&self) -> usize {
-        self.answer.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.records_len).sum()
+        self.answer
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.records_len)
+            .sum()
     }
 
     /// Encodes the frame. The records stay in their files.
     pub(crate) fn encode(self, version: i16, correlation_id: i32) -> Result<Vec<Part>, Error> {
-        Ok(fill_slots(encode_fetch(&self.answer, version, correlation_id)?, self.records))
+        Ok(fill_slots(
+            encode_fetch(&self.answer, version, correlation_id)?,
+            self.records,
+        ))
     }
 }
 
@@ -62,8 +79,12 @@ pub(crate) fn fill_slots(frame: FetchFrame, mut records: Vec<Vec<Vec<Chunk>>>) -
         match piece {
             Piece::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
             Piece::Payload { topic, partition } => {
-                let slot = records.get_mut(topic).and_then(|topic| topic.get_mut(partition));
-                let chunks = std::mem::take(slot.expect("one slot was made for each partition of the answer"));
+                let slot = records
+                    .get_mut(topic)
+                    .and_then(|topic| topic.get_mut(partition));
+                let chunks = std::mem::take(
+                    slot.expect("one slot was made for each partition of the answer"),
+                );
                 parts.extend(chunks.into_iter().map(part));
             }
         }
@@ -72,7 +93,10 @@ pub(crate) fn fill_slots(frame: FetchFrame, mut records: Vec<Vec<Vec<Chunk>>>) -
 }
 
 fn aborted_transaction(txn: &AbortedTxn) -> AbortedTransaction {
-    AbortedTransaction { producer: txn.producer, first_offset: txn.first_offset }
+    AbortedTransaction {
+        producer: txn.producer,
+        first_offset: txn.first_offset,
+    }
 }
 
 fn part(chunk: Chunk) -> Part {
@@ -87,7 +111,11 @@ fn topic_answer(topic: &TopicKey) -> TopicAnswer {
         TopicKey::Id(id) => (StrBytes::default(), *id),
         TopicKey::Name(name) => (StrBytes::from_string(name.to_string()), TopicId::ZERO),
     };
-    TopicAnswer { name, id, partitions: Vec::new() }
+    TopicAnswer {
+        name,
+        id,
+        partitions: Vec::new(),
+    }
 }
 
 /// Returns the fields that a session compares with the previous response.
@@ -99,12 +127,18 @@ pub(crate) fn session_outcome(found: &PartitionRead) -> Outcome {
             bytes: read.len,
             is_mandatory: false,
         },
-        PartitionRead::Diverges(_, bounds) => {
-            Outcome { high_watermark: bounds.high_watermark, log_start: bounds.log_start, bytes: 0, is_mandatory: true }
-        }
-        PartitionRead::Failed(_) => {
-            Outcome { high_watermark: Offset::NONE, log_start: Offset::NONE, bytes: 0, is_mandatory: true }
-        }
+        PartitionRead::Diverges(_, bounds) => Outcome {
+            high_watermark: bounds.high_watermark,
+            log_start: bounds.log_start,
+            bytes: 0,
+            is_mandatory: true,
+        },
+        PartitionRead::Failed(_) => Outcome {
+            high_watermark: Offset::NONE,
+            log_start: Offset::NONE,
+            bytes: 0,
+            is_mandatory: true,
+        },
     }
 }
 
@@ -114,11 +148,20 @@ fn partition_answer(
     isolation: Isolation,
 ) -> (PartitionAnswer, Vec<Chunk>) {
     let (bounds, records, records_len, diverging, aborted) = match found {
-        PartitionRead::Failed(failure) => return (PartitionAnswer::empty(partition, failure.code.code()), Vec::new()),
-        PartitionRead::Read(read) => (read.bounds, read.records, read.len, None, read.aborted),
-        PartitionRead::Diverges(EpochEnd { epoch, end_offset }, bounds) => {
-            (bounds, Vec::new(), 0, Some(DivergingEpoch { epoch, end_offset }), Vec::new())
+        PartitionRead::Failed(failure) => {
+            return (
+                PartitionAnswer::empty(partition, failure.code.code()),
+                Vec::new(),
+            );
         }
+        PartitionRead::Read(read) => (read.bounds, read.records, read.len, None, read.aborted),
+        PartitionRead::Diverges(EpochEnd { epoch, end_offset }, bounds) => (
+            bounds,
+            Vec::new(),
+            0,
+            Some(DivergingEpoch { epoch, end_offset }),
+            Vec::new(),
+        ),
     };
     let answer = PartitionAnswer {
         high_watermark: bounds.high_watermark,

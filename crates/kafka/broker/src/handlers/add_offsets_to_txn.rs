@@ -17,16 +17,26 @@ impl Broker {
         request: AddOffsetsToTxnRequest,
     ) -> AddOffsetsToTxnResponse {
         let added = self.add_offsets(&request).await;
-        let code = added.map_or_else(|error| code(error, call.version >= PRODUCER_FENCED_SINCE), |()| 0);
+        let code = added.map_or_else(
+            |error| code(error, call.version >= PRODUCER_FENCED_SINCE),
+            |()| 0,
+        );
         AddOffsetsToTxnResponse::default().with_error_code(code)
     }
 
     async fn add_offsets(&self, request: &AddOffsetsToTxnRequest) -> Result<(), Error> {
-        self.coordinator.coordinates_transactions_of(&request.transactional_id)?;
+        self.coordinator
+            .coordinates_transactions_of(&request.transactional_id)?;
         let index = self.coordinator.partition_of(&request.group_id).await?;
         let identity = (request.producer_id, request.producer_epoch);
-        let transactional_producer = transactional_producer(&request.transactional_id, identity, Version::Classic);
-        let partition = Partition { topic: OFFSETS_TOPIC.to_owned(), index: index.0 };
-        self.coordinator.add_partitions(&transactional_producer, [partition].into_iter().collect()).await
+        let transactional_producer =
+            transactional_producer(&request.transactional_id, identity, Version::Classic);
+        let partition = Partition {
+            topic: OFFSETS_TOPIC.to_owned(),
+            index: index.0,
+        };
+        self.coordinator
+            .add_partitions(&transactional_producer, [partition].into_iter().collect())
+            .await
     }
 }

@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn. Clients send one transaction; since version 4, brokers send several, either to add or only to
-//! verify partitions.
+//! AddPartitionsToTxn. Clients send one transaction; since version 4, brokers send several, either
+//! to add or only to verify partitions.
 
 use crate::service::{Broker, Call};
 use crate::topics;
@@ -38,24 +38,39 @@ impl Broker {
                 .with_producer_id(request.v3_and_below_producer_id)
                 .with_producer_epoch(request.v3_and_below_producer_epoch)
                 .with_topics(request.v3_and_below_topics);
-            let results = match call.access.transactional_id(Operation::Write, &transaction.transactional_id) {
-                Ok(()) => self.add_to_transaction(call, &transaction, Version::Classic).await,
+            let results = match call
+                .access
+                .transactional_id(Operation::Write, &transaction.transactional_id)
+            {
+                Ok(()) => {
+                    self.add_to_transaction(call, &transaction, Version::Classic)
+                        .await
+                }
                 Err(failure) => results(&transaction.topics, |_, _| failure.code.code()),
             };
-            return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
+            return AddPartitionsToTxnResponse::default()
+                .with_results_by_topic_v3_and_below(results);
         }
         if let Err(failure) = call.access.cluster(Operation::ClusterAction) {
             return AddPartitionsToTxnResponse::default().with_error_code(failure.code.code());
         }
         let mut seen: BTreeSet<&TransactionalId> = BTreeSet::new();
-        if !request.transactions.iter().all(|transaction| seen.insert(&transaction.transactional_id)) {
-            return AddPartitionsToTxnResponse::default().with_error_code(ResponseError::InvalidRequest.code());
+        if !request
+            .transactions
+            .iter()
+            .all(|transaction| seen.insert(&transaction.transactional_id))
+        {
+            return AddPartitionsToTxnResponse::default()
+                .with_error_code(ResponseError::InvalidRequest.code());
         }
         let mut results = Vec::with_capacity(request.transactions.len());
         for transaction in request.transactions {
             let topic_results = match transaction.verify_only {
                 true => self.verify_one(call, &transaction),
-                false => self.add_to_transaction(call, &transaction, Version::EpochBump).await,
+                false => {
+                    self.add_to_transaction(call, &transaction, Version::EpochBump)
+                        .await
+                }
             };
             results.push(
                 AddPartitionsToTxnResult::default()
@@ -76,8 +91,14 @@ impl Broker {
         if let Some(refused) = self.refused(call, transaction) {
             return refused;
         }
-        let answer = self.coordinator.add_partitions(&producer_of(transaction, version), partitions(transaction)).await;
-        let code = answer.map_or_else(|error| code(error, call.version >= PRODUCER_FENCED_SINCE), |()| 0);
+        let answer = self
+            .coordinator
+            .add_partitions(&producer_of(transaction, version), partitions(transaction))
+            .await;
+        let code = answer.map_or_else(
+            |error| code(error, call.version >= PRODUCER_FENCED_SINCE),
+            |()| 0,
+        );
         results(&transaction.topics, |_, _| code)
     }
 
@@ -89,21 +110,32 @@ impl Broker {
     ) -> Option<Vec<AddPartitionsToTxnTopicResult>> {
         let image = self.image();
         let refusal = |topic: &AddPartitionsToTxnTopic, index: i32| match () {
-            // Only brokers write to internal topics. Kafka reports an authorization error to clients.
+            // Only brokers write to internal topics. Kafka reports an authorization error to
+            // clients.
             () if call.version < BATCHED_SINCE && topics::is_internal(&topic.name) => {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
-            () if call.version < BATCHED_SINCE && call.access.topic(Operation::Write, &topic.name).is_err() => {
+            () if call.version < BATCHED_SINCE
+                && call.access.topic(Operation::Write, &topic.name).is_err() =>
+            {
                 Some(ResponseError::TopicAuthorizationFailed)
             }
-            () if !topics::has_partition(&image, &topic.name, index) => Some(ResponseError::UnknownTopicOrPartition),
+            () if !topics::has_partition(&image, &topic.name, index) => {
+                Some(ResponseError::UnknownTopicOrPartition)
+            }
             () => None,
         };
-        let is_refused =
-            |topic: &AddPartitionsToTxnTopic| topic.partitions.iter().any(|index| refusal(topic, *index).is_some());
+        let is_refused = |topic: &AddPartitionsToTxnTopic| {
+            topic
+                .partitions
+                .iter()
+                .any(|index| refusal(topic, *index).is_some())
+        };
         transaction.topics.iter().any(is_refused).then(|| {
             results(&transaction.topics, |topic, index| {
-                refusal(topic, index).unwrap_or(ResponseError::OperationNotAttempted).code()
+                refusal(topic, index)
+                    .unwrap_or(ResponseError::OperationNotAttempted)
+                    .code()
             })
         })
     }
@@ -117,18 +149,24 @@ impl Broker {
             return refused;
         }
         let requested = partitions(transaction);
-        let added: Result<BTreeSet<Partition>, Error> =
-            self.coordinator.added_partitions(&producer_of(transaction, Version::Classic), &requested);
+        let added: Result<BTreeSet<Partition>, Error> = self
+            .coordinator
+            .added_partitions(&producer_of(transaction, Version::Classic), &requested);
         match added {
             Err(error) => {
                 let code = code(error, true);
                 results(&transaction.topics, |_, _| code)
             }
             Ok(added) => results(&transaction.topics, |topic, index| {
-                let partition = Partition { topic: topic.name.to_string(), index };
+                let partition = Partition {
+                    topic: topic.name.to_string(),
+                    index,
+                };
                 match added.contains(&partition) {
                     true => 0,
-                    false if call.version >= ABORTABLE_SINCE => ResponseError::TransactionAbortable.code(),
+                    false if call.version >= ABORTABLE_SINCE => {
+                        ResponseError::TransactionAbortable.code()
+                    }
                     false => ResponseError::InvalidTxnState.code(),
                 }
             }),
@@ -136,7 +174,10 @@ impl Broker {
     }
 }
 
-fn producer_of(transaction: &AddPartitionsToTxnTransaction, version: Version) -> TransactionalProducer {
+fn producer_of(
+    transaction: &AddPartitionsToTxnTransaction,
+    version: Version,
+) -> TransactionalProducer {
     transactional_producer(
         &transaction.transactional_id,
         (transaction.producer_id, transaction.producer_epoch),
@@ -147,7 +188,14 @@ fn producer_of(transaction: &AddPartitionsToTxnTransaction, version: Version) ->
 fn partitions(transaction: &AddPartitionsToTxnTransaction) -> BTreeSet<Partition> {
     let of_topic = |topic: &AddPartitionsToTxnTopic| {
         let name = topic.name.to_string();
-        topic.partitions.clone().into_iter().map(move |index| Partition { topic: name.clone(), index })
+        topic
+            .partitions
+            .clone()
+            .into_iter()
+            .map(move |index| Partition {
+                topic: name.clone(),
+                index,
+            })
     };
     transaction.topics.iter().flat_map(of_topic).collect()
 }
@@ -166,5 +214,9 @@ fn results(
             .with_name(topic.name.clone())
             .with_results_by_partition(partitions.collect())
     };
-    topics.iter().filter(|topic| !topic.partitions.is_empty()).map(of_topic).collect()
+    topics
+        .iter()
+        .filter(|topic| !topic.partitions.is_empty())
+        .map(of_topic)
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs, and its predecessor AlterConfigs, which replaces all options of a resource.
+//! IncrementalAlterConfigs, and its predecessor AlterConfigs, which replaces all options of a
+//! resource.
 
 use crate::authorization::COLD_STORAGE;
 use crate::client_metrics::subscription::check_patterns;
@@ -39,57 +40,91 @@ impl Broker {
             .collect();
         let mut checked = Vec::with_capacity(request.resources.len());
         for resource in &request.resources {
-            let is_duplicate = duplicated.contains(&(resource.resource_type, resource.resource_name.clone()));
+            let is_duplicate =
+                duplicated.contains(&(resource.resource_type, resource.resource_name.clone()));
             checked.push(if is_duplicate {
-                Err(Failure::new(ResponseError::InvalidRequest, "each resource must appear at most once"))
+                Err(Failure::new(
+                    ResponseError::InvalidRequest,
+                    "each resource must appear at most once",
+                ))
             } else {
                 self.check_resource(call, resource).await
             });
         }
-        // As in Kafka, one invalid operation fails all resources of the request except broker loggers.
-        let of_controller = |resource: &AlterConfigsResource| resource.resource_type != BROKER_LOGGER;
+        // As in Kafka, one invalid operation fails all resources of the request except broker
+        // loggers.
+        let of_controller =
+            |resource: &AlterConfigsResource| resource.resource_type != BROKER_LOGGER;
         let well = request.resources.iter().zip(&checked);
         let well = well.filter(|(resource, checked)| checked.is_ok() && of_controller(resource));
-        let unknown = well.flat_map(|(resource, _)| &resource.configs).find_map(|config| operation(config).err());
+        let unknown = well
+            .flat_map(|(resource, _)| &resource.configs)
+            .find_map(|config| operation(config).err());
         let mut responses = Vec::with_capacity(request.resources.len());
         for (resource, checked) in request.resources.into_iter().zip(checked) {
-            let (kind, name) = (resource.resource_type, resource.resource_name);
+            let kind = resource.resource_type;
+            let name = resource.resource_name;
             let done = match (checked, &unknown) {
                 (Err(failure), _) => Err(failure),
                 (Ok(()), Some(failure)) if kind != BROKER_LOGGER => Err(failure.clone()),
                 (Ok(()), _) => match self.check_broker_scope(kind, &name, &resource.configs) {
-                    Ok(()) => self.alter(kind, &name, &resource.configs, request.validate_only).await,
+                    Ok(()) => {
+                        self.alter(kind, &name, &resource.configs, request.validate_only)
+                            .await
+                    }
                     Err(failure) => Err(failure),
                 },
             };
             if done.is_ok() && !request.validate_only {
-                call.access.audit_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+                call.access.audit_configs(
+                    kind,
+                    &name,
+                    resource.configs.iter().map(|config| config.name.as_str()),
+                );
             }
-            let response = Altered::default().with_resource_type(kind).with_resource_name(name);
+            let response = Altered::default()
+                .with_resource_type(kind)
+                .with_resource_name(name);
             responses.push(match done {
                 Ok(()) => response,
-                Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                Err(failure) => response
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             });
         }
         IncrementalAlterConfigsResponse::default().with_responses(responses)
     }
 
-    /// Runs the checks that a Kafka broker makes before it forwards a request to the controller. The broker checks its
-    /// own options fully, and other resources only in part.
-    async fn check_resource(&self, call: &Call<'_>, resource: &AlterConfigsResource) -> Result<(), Failure> {
-        let (kind, name, configs) = (resource.resource_type, &resource.resource_name, &resource.configs);
+    /// Runs the checks that a Kafka broker makes before it forwards a request to the controller.
+    /// The broker checks its own options fully, and other resources only in part.
+    async fn check_resource(
+        &self,
+        call: &Call<'_>,
+        resource: &AlterConfigsResource,
+    ) -> Result<(), Failure> {
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
+        let configs = &resource.configs;
         let mut seen = BTreeSet::new();
         if let Some(duplicated) = configs.iter().find(|config| !seen.insert(&config.name)) {
             let message = format!("the option {:?} appears twice", duplicated.name);
             return Err(Failure::new(ResponseError::InvalidRequest, message));
         }
-        if let Some(config) = configs.iter().find(|config| config.config_operation != DELETE && config.value.is_none())
+        if let Some(config) = configs
+            .iter()
+            .find(|config| config.config_operation != DELETE && config.value.is_none())
         {
             return Err(missing_value(&config.name));
         }
         self.check_permission(call, kind, name)?;
-        if let Some(config) = configs.iter().find(|config| config.name.as_str() == COLD_STORAGE) {
-            let value = config.value.as_deref().filter(|_| config.config_operation != DELETE);
+        if let Some(config) = configs
+            .iter()
+            .find(|config| config.name.as_str() == COLD_STORAGE)
+        {
+            let value = config
+                .value
+                .as_deref()
+                .filter(|_| config.config_operation != DELETE);
             self.check_cold_storage(call, kind, name, value)?;
         }
         match kind {
@@ -98,7 +133,10 @@ impl Broker {
             BROKER => {
                 let unknown = configs.iter().find_map(|config| operation(config).err());
                 if let Some(failure) = unknown {
-                    return Err(Failure { code: ResponseError::InvalidRequest, ..failure });
+                    return Err(Failure {
+                        code: ResponseError::InvalidRequest,
+                        ..failure
+                    });
                 }
                 self.alter(kind, name, configs, true).await
             }
@@ -106,8 +144,8 @@ impl Broker {
         }
     }
 
-    /// Checks the broker's id, and then the permission. Unlike in Kafka, values are validated only after the permission
-    /// check, because validation reads the files that the values name.
+    /// Checks the broker's id, and then the permission. Unlike in Kafka, values are validated only
+    /// after the permission check, because validation reads the files that the values name.
     fn check_permission(&self, call: &Call<'_>, kind: i8, name: &str) -> Result<(), Failure> {
         if kind == BROKER && !name.is_empty() {
             self.check_is_this_broker(name)?;
@@ -115,48 +153,90 @@ impl Broker {
         call.access.configs(AlterConfigs, kind, name)
     }
 
-    fn check_cold_storage(&self, call: &Call<'_>, kind: i8, name: &str, value: Option<&str>) -> Result<(), Failure> {
+    fn check_cold_storage(
+        &self,
+        call: &Call<'_>,
+        kind: i8,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(), Failure> {
         if kind != TOPIC {
             return Ok(());
         }
-        let is_on = self.image().topic_named(name).is_some_and(|topic| topic.config.remote_storage_enable);
+        let is_on = self
+            .image()
+            .topic_named(name)
+            .is_some_and(|topic| topic.config.remote_storage_enable);
         call.access.check_cold_storage(is_on, value)
     }
 
-    /// Runs the check that a Kafka broker leaves to the controller: whether these options can be set on a single
-    /// broker.
-    fn check_broker_scope(&self, kind: i8, name: &str, configs: &[AlterableConfig]) -> Result<(), Failure> {
+    /// Runs the check that a Kafka broker leaves to the controller: whether these options can be
+    /// set on a single broker.
+    fn check_broker_scope(
+        &self,
+        kind: i8,
+        name: &str,
+        configs: &[AlterableConfig],
+    ) -> Result<(), Failure> {
         if kind != BROKER {
             return Ok(());
         }
         let broker = self.resource(kind, name)?;
-        Ok(configs.iter().try_for_each(|config| check_cluster_wide(&broker, &config.name))?)
+        Ok(configs
+            .iter()
+            .try_for_each(|config| check_cluster_wide(&broker, &config.name))?)
     }
 
-    pub(crate) async fn alter_configs(&self, call: &Call<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    pub(crate) async fn alter_configs(
+        &self,
+        call: &Call<'_>,
+        request: AlterConfigsRequest,
+    ) -> AlterConfigsResponse {
         let mut responses = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
-            let (kind, name) = (resource.resource_type, resource.resource_name);
-            let options = resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
-            let done = match resource.configs.iter().find(|config| config.value.is_none()) {
+            let kind = resource.resource_type;
+            let name = resource.resource_name;
+            let options = resource
+                .configs
+                .iter()
+                .map(|config| (config.name.clone(), config.value.clone()));
+            let done = match resource
+                .configs
+                .iter()
+                .find(|config| config.value.is_none())
+            {
                 Some(config) => Err(missing_value(&config.name)),
                 None if kind == BROKER_LOGGER => Err(unknown_resource_type(kind)),
                 None => self.check_permission(call, kind, &name),
             };
             // The last value of a repeated option wins, and a missing option gets its default.
-            let cold = resource.configs.iter().rfind(|config| config.name.as_str() == COLD_STORAGE);
+            let cold = resource
+                .configs
+                .iter()
+                .rfind(|config| config.name.as_str() == COLD_STORAGE);
             let cold = cold.and_then(|config| config.value.as_deref());
             let done = match done.and_then(|()| self.check_cold_storage(call, kind, &name, cold)) {
-                Ok(()) => self.replace(kind, &name, options.collect(), request.validate_only).await,
+                Ok(()) => {
+                    self.replace(kind, &name, options.collect(), request.validate_only)
+                        .await
+                }
                 refused => refused,
             };
             if done.is_ok() && !request.validate_only {
-                call.access.audit_configs(kind, &name, resource.configs.iter().map(|config| config.name.as_str()));
+                call.access.audit_configs(
+                    kind,
+                    &name,
+                    resource.configs.iter().map(|config| config.name.as_str()),
+                );
             }
-            let response = Replaced::default().with_resource_type(kind).with_resource_name(name);
+            let response = Replaced::default()
+                .with_resource_type(kind)
+                .with_resource_name(name);
             responses.push(match done {
                 Ok(()) => response,
-                Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                Err(failure) => response
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             });
         }
         AlterConfigsResponse::default().with_responses(responses)
@@ -174,18 +254,35 @@ impl Broker {
             return Self::alter_loggers(changes, validate_only);
         }
         if kind == CLIENT_METRICS {
-            return self.alter_client_metrics(name, changes, validate_only).await;
+            return self
+                .alter_client_metrics(name, changes, validate_only)
+                .await;
         }
         let resource = self.resource(kind, name)?;
         check_lists(&resource, &changes)?;
         // Unsetting an option that cannot be set is a no-op, as in Kafka.
-        let set = configs.iter().filter(|config| config.config_operation != DELETE);
-        self.check_named(&resource, name, set.clone().map(|config| config.name.as_str()))?;
+        let set = configs
+            .iter()
+            .filter(|config| config.config_operation != DELETE);
+        self.check_named(
+            &resource,
+            name,
+            set.clone().map(|config| config.name.as_str()),
+        )?;
         if kind == BROKER {
-            let set = set.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
-            self.check_dynamic_values(name, &set.collect::<Vec<_>>()).await?;
+            let set =
+                set.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
+            self.check_dynamic_values(name, &set.collect::<Vec<_>>())
+                .await?;
         }
-        Ok(self.quorum.ask(IncrementalAlter { resource, changes, validate_only }).await?)
+        Ok(self
+            .quorum
+            .ask(IncrementalAlter {
+                resource,
+                changes,
+                validate_only,
+            })
+            .await?)
     }
 
     async fn replace(
@@ -201,40 +298,83 @@ impl Broker {
             values.insert(name.to_string(), value.to_string());
         }
         if kind == CLIENT_METRICS {
-            let set = values.into_iter().map(|(name, value)| Alter { name, operation: Operation::Set(value) });
+            let set = values.into_iter().map(|(name, value)| Alter {
+                name,
+                operation: Operation::Set(value),
+            });
             let image = self.image();
-            let before = image.client_metrics().get(name).map(|options| (**options).clone()).unwrap_or_default();
-            let unset = before.into_keys().filter(|name| !options.iter().any(|(option, _)| option.as_str() == name));
-            let unset = unset.map(|name| Alter { name, operation: Operation::Delete });
-            return self.alter_client_metrics(name, set.chain(unset).collect(), validate_only).await;
+            let before = image
+                .client_metrics()
+                .get(name)
+                .map(|options| (**options).clone())
+                .unwrap_or_default();
+            let unset = before
+                .into_keys()
+                .filter(|name| !options.iter().any(|(option, _)| option.as_str() == name));
+            let unset = unset.map(|name| Alter {
+                name,
+                operation: Operation::Delete,
+            });
+            return self
+                .alter_client_metrics(name, set.chain(unset).collect(), validate_only)
+                .await;
         }
         let resource = self.resource(kind, name)?;
-        self.check_named(&resource, name, options.iter().map(|(name, _)| name.as_str()))?;
+        self.check_named(
+            &resource,
+            name,
+            options.iter().map(|(name, _)| name.as_str()),
+        )?;
         if kind == BROKER {
-            let set = values.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            self.check_dynamic_values(name, &set.collect::<Vec<_>>()).await?;
+            let set = values
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str()));
+            self.check_dynamic_values(name, &set.collect::<Vec<_>>())
+                .await?;
         }
-        Ok(self.quorum.ask(Replace { resource, options: values, validate_only }).await?)
+        Ok(self
+            .quorum
+            .ask(Replace {
+                resource,
+                options: values,
+                validate_only,
+            })
+            .await?)
     }
 
-    async fn alter_client_metrics(&self, name: &str, changes: Vec<Alter>, validate_only: bool) -> Result<(), Failure> {
+    async fn alter_client_metrics(
+        &self,
+        name: &str,
+        changes: Vec<Alter>,
+        validate_only: bool,
+    ) -> Result<(), Failure> {
         // Patterns are validated last, as in Kafka.
         client_metrics::alter(&self.image(), name, &changes, true)?;
         let patterns = changes.iter().filter(|change| change.name == MATCH);
         for change in patterns {
             if let Operation::Set(text) = &change.operation {
-                check_patterns(text).map_err(|reason| Failure::new(ResponseError::InvalidConfig, reason))?;
+                check_patterns(text)
+                    .map_err(|reason| Failure::new(ResponseError::InvalidConfig, reason))?;
             }
         }
         let name = name.to_owned();
-        Ok(self.quorum.ask(AlterSubscription { name, changes, validate_only }).await?)
+        Ok(self
+            .quorum
+            .ask(AlterSubscription {
+                name,
+                changes,
+                validate_only,
+            })
+            .await?)
     }
 
     /// Parses the resource, even if it cannot have options.
     fn resource(&self, kind: i8, name: &str) -> Result<Resource, Failure> {
         match kind {
             TOPIC => Ok(Resource::Topic(TopicRef::Name(name.to_owned()))),
-            BROKER => Ok(Resource::Broker((!name.is_empty()).then_some(self.settings.node))),
+            BROKER => Ok(Resource::Broker(
+                (!name.is_empty()).then_some(self.settings.node),
+            )),
             GROUP => Ok(Resource::Group(name.to_owned())),
             other => Err(unknown_resource_type(other)),
         }
@@ -253,16 +393,19 @@ impl Broker {
             }
             Resource::Topic(_) => Ok(check_name(name)?),
             Resource::Broker(_) => self.check_broker_options(name, options),
-            Resource::Group(_) if name.is_empty() => {
-                Err(Failure::new(ResponseError::InvalidRequest, "group name can't be empty"))
-            }
+            Resource::Group(_) if name.is_empty() => Err(Failure::new(
+                ResponseError::InvalidRequest,
+                "group name can't be empty",
+            )),
             Resource::Group(_) => Ok(()),
         }
     }
 }
 
 fn unknown_resource_type(kind: i8) -> Failure {
-    let message = format!("unknown resource type {kind}: expected {TOPIC} topic, {BROKER} broker or {GROUP} group");
+    let message = format!(
+        "unknown resource type {kind}: expected {TOPIC} topic, {BROKER} broker or {GROUP} group"
+    );
     Failure::new(ResponseError::InvalidRequest, message)
 }
 
@@ -294,12 +437,21 @@ fn operation(config: &AlterableConfig) -> Result<i8, Failure> {
 }
 
 fn change(config: &AlterableConfig) -> Result<Alter, Failure> {
-    let value = || config.value.as_ref().map(ToString::to_string).ok_or_else(|| missing_value(&config.name));
+    let value = || {
+        config
+            .value
+            .as_ref()
+            .map(ToString::to_string)
+            .ok_or_else(|| missing_value(&config.name))
+    };
     let operation = match operation(config)? {
         SET => Operation::Set(value()?),
         APPEND => Operation::Append(value()?),
         SUBTRACT => Operation::Subtract(value()?),
         _ => Operation::Delete,
     };
-    Ok(Alter { name: config.name.to_string(), operation })
+    Ok(Alter {
+        name: config.name.to_string(),
+        operation,
+    })
 }

@@ -6,26 +6,42 @@ use millstream_protocol::{ResponseError, api_versions_response};
 
 /// First version with the name and version of the client's software (KIP-511).
 const SOFTWARE_NAME_SINCE: i16 = 3;
-/// APIs that are listed only while a client metrics subscription exists. Kafka lists them only with a plugin that
-/// receives the metrics.
-const TELEMETRY: [i16; 2] = [ApiKey::GetTelemetrySubscriptions as i16, ApiKey::PushTelemetry as i16];
+/// APIs that are listed only while a client metrics subscription exists. Kafka lists them only with
+/// a plugin that receives the metrics.
+const TELEMETRY: [i16; 2] = [
+    ApiKey::GetTelemetrySubscriptions as i16,
+    ApiKey::PushTelemetry as i16,
+];
 /// Maximum stored length of a software name or version in bytes.
 const SOFTWARE_BYTES_MAX: usize = 64;
 
 impl Broker {
-    pub(crate) fn api_versions(&self, call: &Call<'_>, request: &ApiVersionsRequest) -> ApiVersionsResponse {
-        let named = [&request.client_software_name, &request.client_software_version];
-        if call.version >= SOFTWARE_NAME_SINCE && !named.into_iter().all(|name| is_software_name(name)) {
-            return ApiVersionsResponse::default().with_error_code(ResponseError::InvalidRequest.code());
+    pub(crate) fn api_versions(
+        &self,
+        call: &Call<'_>,
+        request: &ApiVersionsRequest,
+    ) -> ApiVersionsResponse {
+        let named = [
+            &request.client_software_name,
+            &request.client_software_version,
+        ];
+        if call.version >= SOFTWARE_NAME_SINCE
+            && !named.into_iter().all(|name| is_software_name(name))
+        {
+            return ApiVersionsResponse::default()
+                .with_error_code(ResponseError::InvalidRequest.code());
         }
         self.remember_software(call, request);
         let image = self.image();
         // The features never change while a node runs, so any epoch that never decreases is valid.
-        let mut answer = api_versions_response(i64::from(image.controller_epoch().0.max(0)), call.version);
-        // A client that sees these APIs requests its subscription at once, and librdkafka logs the client instance id
-        // it gets.
+        let mut answer =
+            api_versions_response(i64::from(image.controller_epoch().0.max(0)), call.version);
+        // A client that sees these APIs requests its subscription at once, and librdkafka logs the
+        // client instance id it gets.
         if image.client_metrics().is_empty() {
-            answer.api_keys.retain(|api| !TELEMETRY.contains(&api.api_key));
+            answer
+                .api_keys
+                .retain(|api| !TELEMETRY.contains(&api.api_key));
         }
         answer
     }
@@ -35,9 +51,12 @@ impl Broker {
     /// Stores the name and version of the client's software until its connection closes.
     fn remember_software(&self, call: &Call<'_>, request: &ApiVersionsRequest) {
         let kept = |text: &str| text[..text.floor_char_boundary(SOFTWARE_BYTES_MAX)].to_owned();
-        let (name, version) = (kept(&request.client_software_name), kept(&request.client_software_version));
+        let name = kept(&request.client_software_name);
+        let version = kept(&request.client_software_version);
         if !name.is_empty() {
-            self.software.lock().insert(call.connection, Software { name, version });
+            self.software
+                .lock()
+                .insert(call.connection, Software { name, version });
         }
     }
 }
@@ -46,7 +65,9 @@ impl Broker {
 fn is_software_name(name: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let ends = [name.as_bytes().first(), name.as_bytes().last()];
-    ends.into_iter().all(|end| end.is_some_and(u8::is_ascii_alphanumeric)) && name.bytes().all(is_inner)
+    ends.into_iter()
+        .all(|end| end.is_some_and(u8::is_ascii_alphanumeric))
+        && name.bytes().all(is_inner)
 }
 
 #[cfg(test)]

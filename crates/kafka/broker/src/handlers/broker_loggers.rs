@@ -1,4 +1,5 @@
-//! Log levels of this broker as a config resource: IncrementalAlterConfigs and DescribeConfigs of type 8.
+//! Log levels of this broker as a config resource: IncrementalAlterConfigs and DescribeConfigs of
+//! type 8.
 
 use crate::codes::Failure;
 use crate::service::Broker;
@@ -14,12 +15,17 @@ impl Broker {
     /// Sets the levels of this broker's loggers, all or none.
     pub(crate) fn alter_loggers(changes: Vec<Alter>, validate_only: bool) -> Result<(), Failure> {
         let mut levels = Vec::with_capacity(changes.len());
-        for Alter { name: logger, operation } in changes {
+        for Alter {
+            name: logger,
+            operation,
+        } in changes
+        {
             let level = match operation {
                 Operation::Delete => None,
                 Operation::Set(level) => Some(level),
                 Operation::Append(_) | Operation::Subtract(_) => {
-                    let message = format!("the level of {logger:?} is not a list: set it or delete it");
+                    let message =
+                        format!("the level of {logger:?} is not a list: set it or delete it");
                     return Err(Failure::new(ResponseError::InvalidRequest, message));
                 }
             };
@@ -33,7 +39,10 @@ impl Broker {
     }
 
     /// Returns the current levels.
-    pub(crate) fn loggers(&self, name: &str) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
+    pub(crate) fn loggers(
+        &self,
+        name: &str,
+    ) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
         self.check_is_this_broker(name)?;
         let entries = loggers::levels().into_iter().map(|(logger, level)| {
             DescribeConfigsResourceResult::default()
@@ -49,7 +58,9 @@ impl Broker {
 fn failure(error: Error) -> Failure {
     let code = match &error {
         Error::RootLevel => ResponseError::InvalidRequest,
-        Error::UnknownLogger { .. } | Error::UnknownLevel { .. } | Error::Filter { .. } => ResponseError::InvalidConfig,
+        Error::UnknownLogger { .. } | Error::UnknownLevel { .. } | Error::Filter { .. } => {
+            ResponseError::InvalidConfig
+        }
         Error::NotInitialized | Error::AlreadyInitialized => ResponseError::UnknownServerError,
     };
     Failure::new(code, error.to_string())

@@ -5,7 +5,8 @@ use crate::client_metrics::subscription::{Client, ClientSubscription, subscripti
 use crate::client_metrics::{DECOMPRESSED_BYTES_MAX, PUSH_BYTES_MAX};
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::{
-    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest, PushTelemetryResponse,
+    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryRequest,
+    PushTelemetryResponse,
 };
 use millstream_protocol::{ResponseError, StrBytes, telemetry};
 use millstream_record::Codec;
@@ -28,7 +29,8 @@ impl Broker {
         let mut instances = self.client_instances.lock();
         let client = self.client(call, instance, &mut instances);
         if let Err(refused) = client.request_subscription(now) {
-            return GetTelemetrySubscriptionsResponse::default().with_error_code(code(refused).code());
+            return GetTelemetrySubscriptionsResponse::default()
+                .with_error_code(code(refused).code());
         }
         let subscription = client.subscription();
         // Clients use the first codec in this list that they support.
@@ -40,18 +42,33 @@ impl Broker {
             .with_push_interval_ms(subscription.interval_ms)
             .with_telemetry_max_bytes(i32::try_from(PUSH_BYTES_MAX).unwrap_or(i32::MAX))
             .with_delta_temporality(true)
-            .with_requested_metrics(subscription.metrics.iter().cloned().map(StrBytes::from_string).collect())
+            .with_requested_metrics(
+                subscription
+                    .metrics
+                    .iter()
+                    .cloned()
+                    .map(StrBytes::from_string)
+                    .collect(),
+            )
     }
 
     /// Responds after the pushed metrics are exported.
-    pub(crate) fn push_telemetry(&self, call: &Call<'_>, request: &PushTelemetryRequest) -> PushTelemetryResponse {
+    pub(crate) fn push_telemetry(
+        &self,
+        call: &Call<'_>,
+        request: &PushTelemetryRequest,
+    ) -> PushTelemetryResponse {
         match self.accept_push(call, request) {
             Ok(()) => PushTelemetryResponse::default(),
             Err(code) => PushTelemetryResponse::default().with_error_code(code.code()),
         }
     }
 
-    fn accept_push(&self, call: &Call<'_>, request: &PushTelemetryRequest) -> Result<(), ResponseError> {
+    fn accept_push(
+        &self,
+        call: &Call<'_>,
+        request: &PushTelemetryRequest,
+    ) -> Result<(), ResponseError> {
         let instance = request.client_instance_id;
         if RESERVED.contains(&instance) {
             return Err(ResponseError::InvalidRequest);
@@ -67,17 +84,28 @@ impl Broker {
         if request.metrics.is_empty() {
             return Ok(());
         }
-        let plain =
-            codec.decompress(&request.metrics, DECOMPRESSED_BYTES_MAX).map_err(|_| ResponseError::InvalidRecord)?;
+        let plain = codec
+            .decompress(&request.metrics, DECOMPRESSED_BYTES_MAX)
+            .map_err(|_| ResponseError::InvalidRecord)?;
         let points = telemetry::points(&plain).map_err(|_| ResponseError::InvalidRecord)?;
         client.export(&self.metrics, call.client_id, points);
         Ok(())
     }
 
-    fn client<'a>(&self, call: &Call<'_>, instance: Uuid, instances: &'a mut Instances) -> &'a mut Instance {
+    fn client<'a>(
+        &self,
+        call: &Call<'_>,
+        instance: Uuid,
+        instances: &'a mut Instances,
+    ) -> &'a mut Instance {
         let image = self.image();
         instances.client(&self.metrics, instance, version(&image), || {
-            let software = self.software.lock().get(&call.connection).cloned().unwrap_or_default();
+            let software = self
+                .software
+                .lock()
+                .get(&call.connection)
+                .cloned()
+                .unwrap_or_default();
             let client = Client {
                 id: call.client_id,
                 instance,
@@ -95,11 +123,16 @@ impl Broker {
 }
 
 /// Returns the codec of a push, after checking its subscription id.
-fn codec(request: &PushTelemetryRequest, subscription: &ClientSubscription) -> Result<Codec, ResponseError> {
+fn codec(
+    request: &PushTelemetryRequest,
+    subscription: &ClientSubscription,
+) -> Result<Codec, ResponseError> {
     if request.subscription_id != subscription.id {
         return Err(ResponseError::UnknownSubscriptionId);
     }
-    let codec = u8::try_from(request.compression_type).ok().and_then(|id| Codec::from_id(id).ok());
+    let codec = u8::try_from(request.compression_type)
+        .ok()
+        .and_then(|id| Codec::from_id(id).ok());
     codec.ok_or(ResponseError::UnsupportedCompressionType)
 }
 

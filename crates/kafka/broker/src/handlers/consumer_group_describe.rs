@@ -26,16 +26,19 @@ impl Broker {
     ) -> ConsumerGroupDescribeResponse {
         let image = self.image();
         let groups = request.group_ids.into_iter().map(|id| {
-            let mut group = match visible(call, &image, &id, || Ok(self.coordinator.describe_consumer(&id)?)) {
+            let mut group = match visible(call, &image, &id, || {
+                Ok(self.coordinator.describe_consumer(&id)?)
+            }) {
                 Ok(description) => described(description, &image, call.version),
-                Err(failure) => {
-                    DescribedGroup::default().with_error_code(failure.code.code()).with_error_message(failure.text())
-                }
+                Err(failure) => DescribedGroup::default()
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             };
             group.group_id = id;
             // A missing group has no authorized operations.
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
+                group.authorized_operations =
+                    call.access.operations(Resource::group(&group.group_id));
             }
             group
         });
@@ -43,7 +46,8 @@ impl Broker {
     }
 }
 
-/// Returns the description of a group if the client may describe the group and all its assigned topics.
+/// Returns the description of a group if the client may describe the group and all its assigned
+/// topics.
 pub(super) fn visible(
     call: &Call<'_>,
     image: &Image,
@@ -52,7 +56,10 @@ pub(super) fn visible(
 ) -> Result<ConsumerDescription, Failure> {
     call.access.group(Operation::Describe, group)?;
     let description = describe()?;
-    let topics = description.members.iter().flat_map(|member| member.assignment.keys().chain(member.target.keys()));
+    let topics = description
+        .members
+        .iter()
+        .flat_map(|member| member.assignment.keys().chain(member.target.keys()));
     call.access.check_assigned_topics(image, topics)?;
     Ok(description)
 }
@@ -63,7 +70,13 @@ fn described(description: ConsumerDescription, image: &Image, version: i16) -> D
         .with_group_epoch(description.epoch)
         .with_assignment_epoch(description.target_epoch)
         .with_assignor_name(StrBytes::from_static_str(description.assignor))
-        .with_members(description.members.into_iter().map(|one| member(one, image, version)).collect())
+        .with_members(
+            description
+                .members
+                .into_iter()
+                .map(|one| member(one, image, version))
+                .collect(),
+        )
 }
 
 fn member(member: DescribedConsumer, image: &Image, version: i16) -> Member {
@@ -80,7 +93,13 @@ fn member(member: DescribedConsumer, image: &Image, version: i16) -> Member {
         .with_member_epoch(member.epoch)
         .with_client_id(metadata.client_id.into())
         .with_client_host(metadata.client_host.into())
-        .with_subscribed_topic_names(metadata.topics.into_iter().map(|name| TopicName(name.into())).collect())
+        .with_subscribed_topic_names(
+            metadata
+                .topics
+                .into_iter()
+                .map(|name| TopicName(name.into()))
+                .collect(),
+        )
         .with_subscribed_topic_regex(Some(metadata.regex.unwrap_or_default().into()))
         .with_assignment(assignment(member.assignment, image))
         .with_target_assignment(assignment(member.target, image))

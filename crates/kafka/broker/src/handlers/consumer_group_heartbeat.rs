@@ -2,7 +2,9 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use kafka_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
+use kafka_protocol::messages::consumer_group_heartbeat_request::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
 use kafka_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as Assigned,
 };
@@ -30,8 +32,11 @@ impl Broker {
             epoch: request.member_epoch,
             instance: request.instance_id.as_ref().map(text),
             rack: request.rack_id.as_ref().map(text),
-            rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|&ms| ms != NO_REBALANCE_TIMEOUT),
-            topics: request.subscribed_topic_names.map(|names| names.iter().map(|name| name.to_string()).collect()),
+            rebalance_timeout_ms: Some(request.rebalance_timeout_ms)
+                .filter(|&ms| ms != NO_REBALANCE_TIMEOUT),
+            topics: request
+                .subscribed_topic_names
+                .map(|names| names.iter().map(|name| name.to_string()).collect()),
             regex: request.subscribed_topic_regex.as_ref().map(text),
             assignor: request.server_assignor.as_ref().map(text),
             owned: request.topic_partitions.map(owned),
@@ -65,7 +70,9 @@ fn owned(topics: Vec<TopicPartitions>) -> Partitions {
 fn success_response(response: HeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
     let assignment = response.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
-            Assigned::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())
+            Assigned::default()
+                .with_topic_id(topic.0)
+                .with_partitions(partitions.into_iter().collect())
         });
         Assignment::default().with_topic_partitions(topics.collect())
     });

@@ -2,8 +2,12 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use kafka_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
-use kafka_protocol::messages::create_partitions_response::{CreatePartitionsResponse, CreatePartitionsTopicResult};
+use kafka_protocol::messages::create_partitions_request::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use kafka_protocol::messages::create_partitions_response::{
+    CreatePartitionsResponse, CreatePartitionsTopicResult,
+};
 use millstream_metadata::Image;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::partitions::{Grow, added};
@@ -35,18 +39,29 @@ impl Broker {
             let result = CreatePartitionsTopicResult::default().with_name(name);
             results.push(match done {
                 Ok(()) => result,
-                Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                Err(failure) => result
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             });
         }
         CreatePartitionsResponse::default().with_results(results)
     }
 
-    async fn grow(&self, call: &Call<'_>, topic: CreatePartitionsTopic, validate_only: bool) -> Result<(), Failure> {
+    async fn grow(
+        &self,
+        call: &Call<'_>,
+        topic: CreatePartitionsTopic,
+        validate_only: bool,
+    ) -> Result<(), Failure> {
         call.access.topic(Operation::Alter, &topic.name)?;
         crate::topics::check_not_reserved(&topic.name)?;
         let assignments = topic.assignments.map(|assignments| {
-            let brokers =
-                assignments.iter().map(|one| one.broker_ids.iter().map(|broker| BrokerId(broker.0)).collect());
+            let brokers = assignments.iter().map(|one| {
+                one.broker_ids
+                    .iter()
+                    .map(|broker| BrokerId(broker.0))
+                    .collect()
+            });
             brokers.collect::<Vec<Vec<BrokerId>>>()
         });
         let request = Grow {
@@ -56,9 +71,11 @@ impl Broker {
             draw: self.runtime.random.next_u64(),
             validate_only,
         };
-        // As in Kafka, the requested partitions are charged to the quota before it is known whether they can be placed.
+        // As in Kafka, the requested partitions are charged to the quota before it is known whether
+        // they can be placed.
         let count = |image: &Image| usize::try_from(added(image, &request).ok()?).ok();
-        call.mutations.charge(&self.image(), call.version >= STRICT_QUOTA_SINCE, count)?;
+        call.mutations
+            .charge(&self.image(), call.version >= STRICT_QUOTA_SINCE, count)?;
         self.quorum.ask(request).await?;
         if !validate_only {
             call.access.audit(Resource::topic(&topic.name));

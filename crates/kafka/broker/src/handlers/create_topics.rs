@@ -21,7 +21,11 @@ const STRICT_QUOTA_SINCE: i16 = 6;
 const DEFAULT: i32 = -1;
 
 impl Broker {
-    pub(crate) async fn create_topics(&self, call: &Call<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    pub(crate) async fn create_topics(
+        &self,
+        call: &Call<'_>,
+        request: CreateTopicsRequest,
+    ) -> CreateTopicsResponse {
         let duplicated = duplicates(&request.topics);
         let mut results = Vec::with_capacity(request.topics.len());
         let mut answered = BTreeSet::new();
@@ -37,10 +41,12 @@ impl Broker {
                 }
                 continue;
             }
-            results.push(match self.create_one(call, topic, request.validate_only).await {
-                Ok(result) => result,
-                Err(failure) => failed(name, failure),
-            });
+            results.push(
+                match self.create_one(call, topic, request.validate_only).await {
+                    Ok(result) => result,
+                    Err(failure) => failed(name, failure),
+                },
+            );
         }
         CreateTopicsResponse::default().with_topics(results)
     }
@@ -57,7 +63,8 @@ impl Broker {
         }
         crate::topics::check_not_reserved(&topic.name)?;
         let configs = options(&topic);
-        call.access.check_cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
+        call.access
+            .check_cold_storage(false, configs.get(COLD_STORAGE).and_then(Option::as_deref))?;
         let layout = match self.layout(&topic) {
             Ok(layout) => layout,
             // An invalid name or option takes precedence over an invalid layout.
@@ -66,16 +73,40 @@ impl Broker {
                 return Err(failure);
             }
         };
-        let overrides: BTreeMap<String, String> =
-            configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-        let create = Create { name: topic.name.to_string(), id: self.new_topic_id(), layout, configs, validate_only };
-        let Created { id, partitions, replication_factor } =
-            self.create_topic(call, create, call.version >= STRICT_QUOTA_SINCE).await?;
-        if !call.access.allows(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
-            let result = CreatableTopicResult::default().with_name(topic.name).with_topic_id(id.0);
-            return Ok(result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code()));
+        let overrides: BTreeMap<String, String> = configs
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+            .collect();
+        let create = Create {
+            name: topic.name.to_string(),
+            id: self.new_topic_id(),
+            layout,
+            configs,
+            validate_only,
+        };
+        let Created {
+            id,
+            partitions,
+            replication_factor,
+        } = self
+            .create_topic(call, create, call.version >= STRICT_QUOTA_SINCE)
+            .await?;
+        if !call
+            .access
+            .allows(Operation::DescribeConfigs, Resource::topic(&topic.name))
+        {
+            let result = CreatableTopicResult::default()
+                .with_name(topic.name)
+                .with_topic_id(id.0);
+            return Ok(
+                result.with_topic_config_error_code(ResponseError::TopicAuthorizationFailed.code())
+            );
         }
-        let views = config_views::of_topic(&self.image(), &overrides, usize::from(replication_factor.unsigned_abs()));
+        let views = config_views::of_topic(
+            &self.image(),
+            &overrides,
+            usize::from(replication_factor.unsigned_abs()),
+        );
         Ok(CreatableTopicResult::default()
             .with_name(topic.name)
             .with_topic_id(id.0)
@@ -85,37 +116,66 @@ impl Broker {
     }
 
     fn layout(&self, topic: &CreatableTopic) -> Result<Layout, Failure> {
-        let (partitions, factor) = (topic.num_partitions, topic.replication_factor);
+        let partitions = topic.num_partitions;
+        let factor = topic.replication_factor;
         if topic.assignments.is_empty() {
-            let partitions = if partitions == DEFAULT { self.settings.num_partitions } else { partitions };
-            let factor = if i32::from(factor) == DEFAULT { self.settings.replication_factor } else { factor };
+            let partitions = if partitions == DEFAULT {
+                self.settings.num_partitions
+            } else {
+                partitions
+            };
+            let factor = if i32::from(factor) == DEFAULT {
+                self.settings.replication_factor
+            } else {
+                factor
+            };
             return Ok(self.default_layout(partitions, factor));
         }
         if partitions != DEFAULT || i32::from(factor) != DEFAULT {
-            let set = if i32::from(factor) == DEFAULT { "numPartitions" } else { "replication factor" };
-            let message = format!("a manual partition assignment was specified, but {set} was not set to -1.");
+            let set = if i32::from(factor) == DEFAULT {
+                "numPartitions"
+            } else {
+                "replication factor"
+            };
+            let message = format!(
+                "a manual partition assignment was specified, but {set} was not set to -1."
+            );
             return Err(Failure::new(ResponseError::InvalidRequest, message));
         }
         let mut assigned = BTreeMap::new();
         for assignment in &topic.assignments {
-            let brokers: Vec<BrokerId> = assignment.broker_ids.iter().map(|broker| BrokerId(broker.0)).collect();
-            if assigned.insert(assignment.partition_index, brokers).is_some() {
-                let message =
-                    format!("found multiple manual partition assignments for partition {}", assignment.partition_index);
-                return Err(Failure::new(ResponseError::InvalidReplicaAssignment, message));
+            let brokers: Vec<BrokerId> = assignment
+                .broker_ids
+                .iter()
+                .map(|broker| BrokerId(broker.0))
+                .collect();
+            if assigned
+                .insert(assignment.partition_index, brokers)
+                .is_some()
+            {
+                let message = format!(
+                    "found multiple manual partition assignments for partition {}",
+                    assignment.partition_index
+                );
+                return Err(Failure::new(
+                    ResponseError::InvalidReplicaAssignment,
+                    message,
+                ));
             }
         }
         Ok(Layout::Assigned(assigned))
     }
 }
 
-/// Returns the options by name. As in Kafka, the last value of a repeated option wins. If any entry of the option is
-/// null, the option has no value.
+/// Returns the options by name. As in Kafka, the last value of a repeated option wins. If any entry
+/// of the option is null, the option has no value.
 fn options(topic: &CreatableTopic) -> BTreeMap<String, Option<String>> {
     let mut options = BTreeMap::new();
     for config in &topic.configs {
         let value = config.value.as_ref().map(ToString::to_string);
-        let option = options.entry(config.name.to_string()).or_insert_with(|| value.clone());
+        let option = options
+            .entry(config.name.to_string())
+            .or_insert_with(|| value.clone());
         *option = option.take().and(value);
     }
     options
@@ -123,12 +183,19 @@ fn options(topic: &CreatableTopic) -> BTreeMap<String, Option<String>> {
 
 fn duplicates(topics: &[CreatableTopic]) -> BTreeSet<TopicName> {
     let mut seen = BTreeSet::new();
-    topics.iter().filter(|topic| !seen.insert(&topic.name)).map(|topic| topic.name.clone()).collect()
+    topics
+        .iter()
+        .filter(|topic| !seen.insert(&topic.name))
+        .map(|topic| topic.name.clone())
+        .collect()
 }
 
 fn failed(name: TopicName, failure: Failure) -> CreatableTopicResult {
     let code = failure.code.code();
-    CreatableTopicResult::default().with_name(name).with_error_code(code).with_error_message(failure.text())
+    CreatableTopicResult::default()
+        .with_name(name)
+        .with_error_code(code)
+        .with_error_message(failure.text())
 }
 
 fn config(view: View) -> CreatableTopicConfigs {

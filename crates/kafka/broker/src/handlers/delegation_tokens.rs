@@ -1,4 +1,5 @@
-//! The four delegation token APIs. They respond like a Kafka broker without a secret key for tokens (KIP-48).
+//! The four delegation token APIs. They respond like a Kafka broker without a secret key for tokens
+//! (KIP-48).
 
 use crate::service::Call;
 use kafka_protocol::messages::{
@@ -24,28 +25,46 @@ fn refusal(call: &Call<'_>) -> ResponseError {
     }
 }
 
-/// Timestamp in an error response. Kafka leaves it at 0 if it has no secret key, and returns -1 with all other errors.
+/// Timestamp in an error response. Kafka leaves it at 0 if it has no secret key, and returns -1
+/// with all other errors.
 const fn error_timestamp(refusal: ResponseError) -> i64 {
-    if matches!(refusal, ResponseError::DelegationTokenAuthDisabled) { 0 } else { NEVER }
+    if matches!(refusal, ResponseError::DelegationTokenAuthDisabled) {
+        0
+    } else {
+        NEVER
+    }
 }
 
 pub fn create_delegation_token(
     call: &Call<'_>,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    let requester = (StrBytes::from_static_str(USER), StrBytes::from(call.user.to_owned()));
+    let requester = (
+        StrBytes::from_static_str(USER),
+        StrBytes::from(call.user.to_owned()),
+    );
     let owner = request.owner_principal_name.filter(|name| !name.is_empty());
-    let (kind, name) =
-        owner.map_or_else(|| requester.clone(), |name| (request.owner_principal_type.unwrap_or_default(), name));
-    let owner = Resource { kind: ResourceType::User, name: &format!("{kind}:{name}") };
-    let may_create =
-        || (&kind, &name) == (&requester.0, &requester.1) || call.access.check(Operation::CreateTokens, owner).is_ok();
+    let (kind, name) = owner.map_or_else(
+        || requester.clone(),
+        |name| (request.owner_principal_type.unwrap_or_default(), name),
+    );
+    let owner = Resource {
+        kind: ResourceType::User,
+        name: &format!("{kind}:{name}"),
+    };
+    let may_create = || {
+        (&kind, &name) == (&requester.0, &requester.1)
+            || call.access.check(Operation::CreateTokens, owner).is_ok()
+    };
     let refusal = match refusal(call) {
         ResponseError::DelegationTokenAuthDisabled if !may_create() => {
             ResponseError::DelegationTokenAuthorizationFailed
         }
         ResponseError::DelegationTokenAuthDisabled
-            if request.renewers.iter().any(|renewer| renewer.principal_type.as_str() != USER) =>
+            if request
+                .renewers
+                .iter()
+                .any(|renewer| renewer.principal_type.as_str() != USER) =>
         {
             ResponseError::InvalidPrincipalType
         }
@@ -59,9 +78,9 @@ pub fn create_delegation_token(
         .with_expiry_timestamp_ms(error_timestamp(refusal))
         .with_max_timestamp_ms(error_timestamp(refusal));
     match call.version >= REQUESTER_SINCE {
-        true => {
-            response.with_token_requester_principal_type(requester.0).with_token_requester_principal_name(requester.1)
-        }
+        true => response
+            .with_token_requester_principal_type(requester.0)
+            .with_token_requester_principal_name(requester.1),
         false => response,
     }
 }

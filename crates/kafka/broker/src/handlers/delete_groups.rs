@@ -4,12 +4,19 @@ use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::delete_groups_request::DeleteGroupsRequest;
-use kafka_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use kafka_protocol::messages::delete_groups_response::{
+    DeletableGroupResult, DeleteGroupsResponse,
+};
 use millstream_metadata::access::{Operation, Resource};
 
 impl Broker {
-    pub(crate) async fn delete_groups(&self, call: &Call<'_>, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
-        let (mut names, mut denied) = (Vec::new(), std::collections::BTreeMap::new());
+    pub(crate) async fn delete_groups(
+        &self,
+        call: &Call<'_>,
+        request: DeleteGroupsRequest,
+    ) -> DeleteGroupsResponse {
+        let mut names = Vec::new();
+        let mut denied = std::collections::BTreeMap::new();
         for name in request.groups_names {
             match call.access.group(Operation::Delete, &name) {
                 Ok(()) => names.push(name.to_string()),
@@ -17,7 +24,9 @@ impl Broker {
             }
         }
         let denied = denied.into_iter().map(|(name, failure)| {
-            DeletableGroupResult::default().with_group_id(name).with_error_code(failure.code.code())
+            DeletableGroupResult::default()
+                .with_group_id(name)
+                .with_error_code(failure.code.code())
         });
         let deleted = self.coordinator.delete(&names).await;
         names.iter().for_each(|name| self.shares.close_group(name));
@@ -26,7 +35,9 @@ impl Broker {
                 call.access.audit(Resource::group(&group));
             }
             let code = deleted.map_or_else(|error| Failure::from(error).code.code(), |()| 0);
-            DeletableGroupResult::default().with_group_id(GroupId(group.into())).with_error_code(code)
+            DeletableGroupResult::default()
+                .with_group_id(GroupId(group.into()))
+                .with_error_code(code)
         });
         DeleteGroupsResponse::default().with_results(results.chain(denied).collect())
     }

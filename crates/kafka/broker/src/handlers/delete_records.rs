@@ -16,24 +16,42 @@ use std::time::Duration;
 const NONE: i64 = -1;
 
 impl Broker {
-    pub(crate) async fn delete_records(&self, call: &Call<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    pub(crate) async fn delete_records(
+        &self,
+        call: &Call<'_>,
+        request: DeleteRecordsRequest,
+    ) -> DeleteRecordsResponse {
         let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             let name = &topic.name;
             let partitions = topic.partitions.iter().map(|partition| async move {
-                let result = DeleteRecordsPartitionResult::default().with_partition_index(partition.partition_index);
-                match self.delete_before(call, (name, partition.partition_index), Offset(partition.offset), limit).await
+                let result = DeleteRecordsPartitionResult::default()
+                    .with_partition_index(partition.partition_index);
+                match self
+                    .delete_before(
+                        call,
+                        (name, partition.partition_index),
+                        Offset(partition.offset),
+                        limit,
+                    )
+                    .await
                 {
                     Ok(start) => result.with_low_watermark(start.0),
-                    Err(failure) => result.with_low_watermark(NONE).with_error_code(failure.code.code()),
+                    Err(failure) => result
+                        .with_low_watermark(NONE)
+                        .with_error_code(failure.code.code()),
                 }
             });
             let partitions = join_all(partitions).await;
             if partitions.is_empty() {
                 continue;
             }
-            topics.push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
+            topics.push(
+                DeleteRecordsTopicResult::default()
+                    .with_name(topic.name)
+                    .with_partitions(partitions),
+            );
         }
         DeleteRecordsResponse::default().with_topics(topics)
     }
@@ -50,11 +68,14 @@ impl Broker {
         let handle = self.partition(topic, partition)?;
         crate::topics::check_writable(&self.image(), topic)?;
         if crate::topics::is_internal(topic) {
-            let message = format!("records of the internal topic {topic:?} can't be deleted by offset");
+            let message =
+                format!("records of the internal topic {topic:?} can't be deleted by offset");
             return Err(Failure::new(ResponseError::InvalidTopicException, message));
         }
         let start = handle.delete_records(before).await?;
-        call.access.audit(format_args!("topic:{topic} partition {partition} before {start}"));
+        call.access.audit(format_args!(
+            "topic:{topic} partition {partition} before {start}"
+        ));
         Ok(handle.wait_for_low_watermark(start, limit).await?)
     }
 }

@@ -1,4 +1,5 @@
-//! DeleteShareGroupOffsets (KIP-932): deletes a share group's offsets of some topics. The group must have no members.
+//! DeleteShareGroupOffsets (KIP-932): deletes a share group's offsets of some topics. The group
+//! must have no members.
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
@@ -18,7 +19,8 @@ impl Broker {
         call: &Call<'_>,
         request: DeleteShareGroupOffsetsRequest,
     ) -> DeleteShareGroupOffsetsResponse {
-        let (mut topics, mut denied) = (Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut denied = Vec::new();
         for topic in request.topics {
             match call.access.topic(Operation::Read, &topic.topic_name) {
                 Ok(()) => topics.push(topic.topic_name.to_string()),
@@ -30,13 +32,21 @@ impl Broker {
                 ),
             }
         }
-        let deleted = self.coordinator.delete_share_offsets(&request.group_id, Some(topics)).await;
+        let deleted = self
+            .coordinator
+            .delete_share_offsets(&request.group_id, Some(topics))
+            .await;
         self.shares.close_group(&request.group_id);
         match deleted {
             Ok(topics) => {
                 call.access.audit(Resource::group(&request.group_id));
-                DeleteShareGroupOffsetsResponse::default()
-                    .with_responses(topics.into_iter().map(topic_response).chain(denied).collect())
+                DeleteShareGroupOffsetsResponse::default().with_responses(
+                    topics
+                        .into_iter()
+                        .map(topic_response)
+                        .chain(denied)
+                        .collect(),
+                )
             }
             Err(error) => {
                 let failure = Failure::from(error);
@@ -49,7 +59,11 @@ impl Broker {
 }
 
 fn topic_response(topic: DeletedTopic) -> DeleteShareGroupOffsetsResponseTopic {
-    let id = if topic.result.is_ok() { topic.id.unwrap_or(TopicId::ZERO) } else { TopicId::ZERO };
+    let id = if topic.result.is_ok() {
+        topic.id.unwrap_or(TopicId::ZERO)
+    } else {
+        TopicId::ZERO
+    };
     let answer = DeleteShareGroupOffsetsResponseTopic::default()
         .with_topic_name(TopicName(topic.name.into()))
         .with_topic_id(id.0);
@@ -57,7 +71,9 @@ fn topic_response(topic: DeletedTopic) -> DeleteShareGroupOffsetsResponseTopic {
         Ok(()) => answer,
         Err(error) => {
             let failure = Failure::from(error);
-            answer.with_error_code(failure.code.code()).with_error_message(failure.text())
+            answer
+                .with_error_code(failure.code.code())
+                .with_error_message(failure.text())
         }
     }
 }

@@ -4,7 +4,9 @@ use crate::endpoints;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::describe_cluster_request::DescribeClusterRequest;
-use kafka_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use kafka_protocol::messages::describe_cluster_response::{
+    DescribeClusterBroker, DescribeClusterResponse,
+};
 use millstream_metadata::access::Resource;
 use millstream_protocol::ResponseError;
 
@@ -22,13 +24,19 @@ impl Broker {
         let response = DescribeClusterResponse::default();
         let refused = match request.endpoint_type {
             BROKERS => None,
-            CONTROLLERS => {
-                Some((ResponseError::MismatchedEndpointType, "only a controller's listener describes controllers"))
-            }
-            _ => Some((ResponseError::UnsupportedEndpointType, "the endpoint type is unknown; expected 1 brokers")),
+            CONTROLLERS => Some((
+                ResponseError::MismatchedEndpointType,
+                "only a controller's listener describes controllers",
+            )),
+            _ => Some((
+                ResponseError::UnsupportedEndpointType,
+                "the endpoint type is unknown; expected 1 brokers",
+            )),
         };
         if let Some((code, message)) = refused {
-            return response.with_error_code(code.code()).with_error_message(Some(message.into()));
+            return response
+                .with_error_code(code.code())
+                .with_error_message(Some(message.into()));
         }
         let image = self.image();
         let brokers = image
@@ -44,7 +52,13 @@ impl Broker {
                 .with_is_fenced(endpoint.fenced)
         });
         let mut response = response
-            .with_cluster_id(image.cluster_id().map(|id| id.to_string()).unwrap_or_default().into())
+            .with_cluster_id(
+                image
+                    .cluster_id()
+                    .map(|id| id.to_string())
+                    .unwrap_or_default()
+                    .into(),
+            )
             .with_controller_id(WireBroker(self.settings.node.0))
             .with_brokers(brokers.collect());
         if request.include_cluster_authorized_operations {

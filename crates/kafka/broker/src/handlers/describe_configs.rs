@@ -4,9 +4,12 @@ use crate::codes::Failure;
 use crate::config_views::{self, View};
 use crate::service::{Broker, Call};
 use crate::topics;
-use kafka_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use kafka_protocol::messages::describe_configs_request::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
 use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
+    DescribeConfigsSynonym,
 };
 use millstream_metadata::access::Operation;
 use millstream_protocol::{ResponseError, StrBytes};
@@ -20,29 +23,46 @@ pub(crate) const GROUP: i8 = 32;
 const KINDS: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 impl Broker {
-    pub(crate) fn describe_configs(&self, call: &Call<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-        if request.resources.iter().any(|resource| !KINDS.contains(&resource.resource_type)) {
+    pub(crate) fn describe_configs(
+        &self,
+        call: &Call<'_>,
+        request: DescribeConfigsRequest,
+    ) -> DescribeConfigsResponse {
+        if request
+            .resources
+            .iter()
+            .any(|resource| !KINDS.contains(&resource.resource_type))
+        {
             return refused(request);
         }
-        let (synonyms, docs) = (request.include_synonyms, request.include_documentation);
+        let synonyms = request.include_synonyms;
+        let docs = request.include_documentation;
         let results = request.resources.into_iter().map(|resource| {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
-            let allowed =
-                call.access.configs(Operation::DescribeConfigs, resource.resource_type, &resource.resource_name);
+            let allowed = call.access.configs(
+                Operation::DescribeConfigs,
+                resource.resource_type,
+                &resource.resource_name,
+            );
             let entries = allowed.and_then(|()| match resource.resource_type {
                 BROKER_LOGGER => self.loggers(&resource.resource_name),
-                _ => self
-                    .views(&resource)
-                    .map(|views| views.into_iter().map(|view| describe(view, synonyms, docs)).collect::<Vec<_>>()),
+                _ => self.views(&resource).map(|views| {
+                    views
+                        .into_iter()
+                        .map(|view| describe(view, synonyms, docs))
+                        .collect::<Vec<_>>()
+                }),
             });
             match entries {
                 Ok(mut configs) => {
                     configs.retain(|config| is_wanted(&resource, config));
                     result.with_configs(configs)
                 }
-                Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                Err(failure) => result
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             }
         });
         DescribeConfigsResponse::default().with_results(results.collect())
@@ -55,7 +75,11 @@ impl Broker {
             TOPIC => {
                 millstream_metadata::topics::check_name(name)?;
                 let topic = topics::named(&image, name)?;
-                Ok(config_views::of_topic(&image, &topic.overrides, topic.replication_factor()))
+                Ok(config_views::of_topic(
+                    &image,
+                    &topic.overrides,
+                    topic.replication_factor(),
+                ))
             }
             BROKER if name.is_empty() => Ok(config_views::of_all_brokers(&image)),
             BROKER => {
@@ -72,11 +96,15 @@ impl Broker {
                 Err(Failure::new(ResponseError::InvalidRequest, message))
             }
             CLIENT_METRICS => Ok(config_views::of_client_metrics(&image, name)),
-            GROUP if name.is_empty() => Err(Failure::new(ResponseError::InvalidRequest, "group name can't be empty")),
+            GROUP if name.is_empty() => Err(Failure::new(
+                ResponseError::InvalidRequest,
+                "group name can't be empty",
+            )),
             GROUP => Ok(config_views::of_group(&image, name)),
             other => {
-                let message =
-                    format!("unknown resource type {other}: expected {TOPIC} topic, {BROKER} broker or {GROUP} group");
+                let message = format!(
+                    "unknown resource type {other}: expected {TOPIC} topic, {BROKER} broker or {GROUP} group"
+                );
                 Err(Failure::new(ResponseError::InvalidRequest, message))
             }
         }
@@ -101,7 +129,8 @@ impl Broker {
     }
 }
 
-/// Response to a request that names a resource without options. It fails every resource of the request.
+/// Response to a request that names a resource without options. It fails every resource of the
+/// request.
 fn refused(request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.into_iter().map(|resource| {
         let message = "the request names a resource type that has no options; expected 2 topic, 4 broker, 8 loggers, 16 client metrics or 32 group";

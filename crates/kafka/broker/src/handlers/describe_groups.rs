@@ -11,12 +11,17 @@ use millstream_group::{DescribedMember, Description};
 use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::ResponseError;
 
-/// First version with an error for a missing group (KIP-1043). Earlier versions describe it as dead.
+/// First version with an error for a missing group (KIP-1043). Earlier versions describe it as
+/// dead.
 const GROUP_NOT_FOUND_SINCE: i16 = 6;
 const DEAD: StrBytes = StrBytes::from_static_str("Dead");
 
 impl Broker {
-    pub(crate) fn describe_groups(&self, call: &Call<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    pub(crate) fn describe_groups(
+        &self,
+        call: &Call<'_>,
+        request: DescribeGroupsRequest,
+    ) -> DescribeGroupsResponse {
         let groups = request.groups.into_iter().map(|id| {
             let allowed = call.access.group(Operation::Describe, &id);
             let mut group = match allowed.and_then(|()| Ok(self.coordinator.describe(&id)?)) {
@@ -25,7 +30,8 @@ impl Broker {
             };
             group.group_id = id;
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
+                group.authorized_operations =
+                    call.access.operations(Resource::group(&group.group_id));
             }
             group
         });
@@ -38,7 +44,10 @@ fn failed(call: &Call<'_>, failure: Failure) -> DescribedGroup {
     let group = DescribedGroup::default();
     match is_unknown {
         true if call.version < GROUP_NOT_FOUND_SINCE => group.with_group_state(DEAD),
-        true => group.with_group_state(DEAD).with_error_code(failure.code.code()).with_error_message(failure.text()),
+        true => group
+            .with_group_state(DEAD)
+            .with_error_code(failure.code.code())
+            .with_error_message(failure.text()),
         false => group.with_error_code(failure.code.code()),
     }
 }

@@ -12,11 +12,17 @@ use millstream_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsRespo
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Broker {
-    pub(crate) async fn describe_log_dirs(&self, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    pub(crate) async fn describe_log_dirs(
+        &self,
+        request: DescribeLogDirsRequest,
+    ) -> DescribeLogDirsResponse {
         let wanted = request.message.topics.map(|topics| {
             let pairs = topics.into_iter().flat_map(|topic| {
                 let name = topic.topic.to_string();
-                topic.partitions.into_iter().map(move |partition| (name.clone(), partition))
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(move |partition| (name.clone(), partition))
             });
             pairs.collect::<BTreeSet<(String, i32)>>()
         });
@@ -24,12 +30,22 @@ impl Broker {
             None => true,
             Some(wanted) => wanted.contains(&(handle.topic().to_owned(), handle.id().partition.0)),
         };
-        let moving: Vec<MovingReplica> =
-            self.partitions.moving().into_iter().filter(|moving| is_wanted(&moving.replica)).collect();
-        let wanted: Vec<PartitionHandle> = self.partitions.all().into_iter().filter(is_wanted).collect();
+        let moving: Vec<MovingReplica> = self
+            .partitions
+            .moving()
+            .into_iter()
+            .filter(|moving| is_wanted(&moving.replica))
+            .collect();
+        let wanted: Vec<PartitionHandle> = self
+            .partitions
+            .all()
+            .into_iter()
+            .filter(is_wanted)
+            .collect();
         let mut results = Vec::new();
         for folder in self.partitions.folders() {
-            let result = DescribeLogDirsResult::default().with_log_dir(text(folder.path.display().to_string()));
+            let result = DescribeLogDirsResult::default()
+                .with_log_dir(text(folder.path.display().to_string()));
             let space = match folder.failure {
                 None => self.runtime.disk.space(&folder.path).await.ok(),
                 Some(_) => None,
@@ -37,27 +53,40 @@ impl Broker {
             // An offline directory is listed with its error only, as in Kafka.
             results.push(match space {
                 Some((free, total)) => {
-                    let here = wanted.iter().filter(|handle| handle.data_folder() == folder.path);
+                    let here = wanted
+                        .iter()
+                        .filter(|handle| handle.data_folder() == folder.path);
                     let coming = moving.iter().filter(|moving| moving.folder == folder.path);
-                    let all = here.map(describe).chain(coming.map(describe_future_replica));
-                    result.with_topics(topics(all)).with_usable_bytes(signed(free)).with_total_bytes(signed(total))
+                    let all = here
+                        .map(describe)
+                        .chain(coming.map(describe_future_replica));
+                    result
+                        .with_topics(topics(all))
+                        .with_usable_bytes(signed(free))
+                        .with_total_bytes(signed(total))
                 }
                 None => result.with_error_code(ResponseError::KafkaStorageError.code()),
             });
         }
         // No directory is ever cordoned.
-        kafka_protocol::messages::DescribeLogDirsResponse::default().with_results(results).into()
+        kafka_protocol::messages::DescribeLogDirsResponse::default()
+            .with_results(results)
+            .into()
     }
 }
 
-fn topics<'a>(all: impl Iterator<Item = (&'a str, DescribeLogDirsPartition)>) -> Vec<DescribeLogDirsTopic> {
+fn topics<'a>(
+    all: impl Iterator<Item = (&'a str, DescribeLogDirsPartition)>,
+) -> Vec<DescribeLogDirsTopic> {
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (topic, partition) in all {
         topics.entry(topic).or_default().push(partition);
     }
     let entries = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
-        DescribeLogDirsTopic::default().with_name(TopicName(text(name.to_owned()))).with_partitions(partitions)
+        DescribeLogDirsTopic::default()
+            .with_name(TopicName(text(name.to_owned())))
+            .with_partitions(partitions)
     });
     entries.collect()
 }

@@ -16,9 +16,14 @@ impl Broker {
         request: DescribeProducersRequest,
     ) -> DescribeProducersResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partition_indexes.iter().map(|index| self.producers_of(call, &topic.name, *index));
+            let partitions = topic
+                .partition_indexes
+                .iter()
+                .map(|index| self.producers_of(call, &topic.name, *index));
             let partitions = partitions.collect();
-            TopicResponse::default().with_name(topic.name).with_partitions(partitions)
+            TopicResponse::default()
+                .with_name(topic.name)
+                .with_partitions(partitions)
         });
         DescribeProducersResponse::default().with_topics(topics.collect())
     }
@@ -28,8 +33,11 @@ impl Broker {
         let found = millstream_metadata::topics::check_name(topic).map_err(Failure::from);
         let found = found.and_then(|()| call.access.topic(Operation::Read, topic));
         match found.and_then(|()| self.partition(topic, index)) {
-            Ok(handle) => response.with_active_producers(handle.active_producers().iter().map(described).collect()),
-            Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),
+            Ok(handle) => response
+                .with_active_producers(handle.active_producers().iter().map(described).collect()),
+            Err(failure) => response
+                .with_error_code(failure.code.code())
+                .with_error_message(failure.text()),
         }
     }
 }

@@ -8,7 +8,8 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
 };
 use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponse as Response, DescribeShareGroupOffsetsResponseGroup as Group,
-    DescribeShareGroupOffsetsResponsePartition as Partition, DescribeShareGroupOffsetsResponseTopic as Topic,
+    DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use millstream_group::share::{ShareKey, Summary, UNKNOWN};
 use millstream_metadata::Image;
@@ -35,12 +36,17 @@ impl Broker {
                 Ok(topics) => Group::default().with_topics(topics),
                 Err(failure) => {
                     lags.truncate(before);
-                    Group::default().with_error_code(failure.code.code()).with_error_message(failure.text())
+                    Group::default()
+                        .with_error_code(failure.code.code())
+                        .with_error_message(failure.text())
                 }
             };
             groups.push(answer.with_group_id(id));
         }
-        DescribeShareGroupOffsetsResponse { message: Response::default().with_groups(groups), lags }
+        DescribeShareGroupOffsetsResponse {
+            message: Response::default().with_groups(groups),
+            lags,
+        }
     }
 
     async fn share_offsets(
@@ -63,16 +69,30 @@ impl Broker {
             let mut answers = Vec::with_capacity(partitions.len());
             for partition in partitions {
                 let (answer, lag) = match topic {
-                    Some(topic) => self.share_offset(ShareKey { group: id.clone(), topic, partition }).await,
-                    None => {
-                        (denied.clone().map_or_else(|| without_offset(partition), |it| refused(partition, it)), UNKNOWN)
+                    Some(topic) => {
+                        self.share_offset(ShareKey {
+                            group: id.clone(),
+                            topic,
+                            partition,
+                        })
+                        .await
                     }
+                    None => (
+                        denied
+                            .clone()
+                            .map_or_else(|| without_offset(partition), |it| refused(partition, it)),
+                        UNKNOWN,
+                    ),
                 };
                 answers.push(answer);
                 lags.push(lag);
             }
             let topic = Topic::default().with_topic_id(topic.unwrap_or(TopicId::ZERO).0);
-            topics.push(topic.with_topic_name(TopicName(name.into())).with_partitions(answers));
+            topics.push(
+                topic
+                    .with_topic_name(TopicName(name.into()))
+                    .with_partitions(answers),
+            );
         }
         Ok(topics)
     }
@@ -83,10 +103,17 @@ impl Broker {
         image: &Image,
     ) -> Result<RequestedTopics, Failure> {
         let Some(topics) = group.topics else {
-            let shared = self.coordinator.shared_partitions(&group.group_id)?.into_iter();
+            let shared = self
+                .coordinator
+                .shared_partitions(&group.group_id)?
+                .into_iter();
             let named = shared.filter_map(|(id, partitions)| {
                 let topic = image.topic(id)?;
-                Some((topic.name.to_string(), Some(id), partitions.into_iter().collect()))
+                Some((
+                    topic.name.to_string(),
+                    Some(id),
+                    partitions.into_iter().collect(),
+                ))
             });
             return Ok(named.collect());
         };
@@ -104,28 +131,43 @@ impl Broker {
         match self.coordinator.share_summary(&key) {
             Ok(summary) => {
                 let answer = without_offset(key.partition).with_start_offset(summary.start);
-                (answer.with_leader_epoch(summary.leader_epoch), self.share_lag(&key, &summary))
+                (
+                    answer.with_leader_epoch(summary.leader_epoch),
+                    self.share_lag(&key, &summary),
+                )
             }
             Err(error) => (refused(key.partition, error.into()), UNKNOWN),
         }
     }
 
-    /// Number of unacknowledged records between the group's start offset and the end of the partition. It is negative
-    /// if the start offset was set beyond the end.
+    /// Number of unacknowledged records between the group's start offset and the end of the
+    /// partition. It is negative if the start offset was set beyond the end.
     fn share_lag(&self, key: &ShareKey, summary: &Summary) -> i64 {
         if summary.start == UNKNOWN || i64::from(summary.complete) == UNKNOWN {
             return UNKNOWN;
         }
-        let partition = TopicPartition { topic: key.topic, partition: PartitionIndex(key.partition) };
-        let end = self.partitions.get(partition).map(|partition| partition.bounds().high_watermark.0);
-        end.map_or(UNKNOWN, |end| end - summary.start - i64::from(summary.complete))
+        let partition = TopicPartition {
+            topic: key.topic,
+            partition: PartitionIndex(key.partition),
+        };
+        let end = self
+            .partitions
+            .get(partition)
+            .map(|partition| partition.bounds().high_watermark.0);
+        end.map_or(UNKNOWN, |end| {
+            end - summary.start - i64::from(summary.complete)
+        })
     }
 }
 
 fn without_offset(partition: i32) -> Partition {
-    Partition::default().with_partition_index(partition).with_start_offset(UNKNOWN)
+    Partition::default()
+        .with_partition_index(partition)
+        .with_start_offset(UNKNOWN)
 }
 
 fn refused(partition: i32, failure: Failure) -> Partition {
-    without_offset(partition).with_error_code(failure.code.code()).with_error_message(failure.text())
+    without_offset(partition)
+        .with_error_code(failure.code.code())
+        .with_error_message(failure.text())
 }

@@ -6,7 +6,8 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId as WireBroker, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
+    BrokerId as WireBroker, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    TopicName,
 };
 use millstream_metadata::access::{Operation, Resource};
 use millstream_metadata::{Image, Partition, Topic};
@@ -14,7 +15,8 @@ use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::{BrokerId, TopicPartition};
 use std::collections::BTreeSet;
 
-/// Maximum number of partitions per response, regardless of the request (Kafka's `max.request.partition.size.limit`).
+/// Maximum number of partitions per response, regardless of the request (Kafka's
+/// `max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2_000;
 
 impl Broker {
@@ -23,11 +25,21 @@ impl Broker {
         call: &Call<'_>,
         request: DescribeTopicPartitionsRequest,
     ) -> DescribeTopicPartitionsResponse {
-        let cursor = request.cursor.map(|cursor| (cursor.topic_name.to_string(), cursor.partition_index));
-        let named: BTreeSet<String> = request.topics.iter().map(|topic| topic.name.to_string()).collect();
+        let cursor = request
+            .cursor
+            .map(|cursor| (cursor.topic_name.to_string(), cursor.partition_index));
+        let named: BTreeSet<String> = request
+            .topics
+            .iter()
+            .map(|topic| topic.name.to_string())
+            .collect();
         let all = named.is_empty();
         let image = self.image();
-        let mut names = if all { image.topics().map(|topic| topic.name.to_string()).collect() } else { named.clone() };
+        let mut names = if all {
+            image.topics().map(|topic| topic.name.to_string()).collect()
+        } else {
+            named.clone()
+        };
         if let Some((first, partition)) = &cursor {
             if *partition < 0 || !(all || named.contains(first)) {
                 return refused(named);
@@ -38,20 +50,38 @@ impl Broker {
         if all {
             names.retain(|name| call.access.can_describe(Resource::topic(name)));
         } else {
-            denied.extend(names.extract_if(.., |name| call.access.topic(Operation::Describe, name).is_err()));
+            denied.extend(names.extract_if(.., |name| {
+                call.access.topic(Operation::Describe, name).is_err()
+            }));
         }
-        let start = cursor.filter(|(name, _)| names.first() == Some(name)).map_or(0, |(_, partition)| partition);
-        let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PARTITIONS_MAX);
-        let mut page =
-            Page { broker: self, image: &image, listener: call.listener, left: limit, topics: Vec::new(), next: None };
+        let start = cursor
+            .filter(|(name, _)| names.first() == Some(name))
+            .map_or(0, |(_, partition)| partition);
+        let limit = usize::try_from(request.response_partition_limit)
+            .unwrap_or(0)
+            .clamp(1, PARTITIONS_MAX);
+        let mut page = Page {
+            broker: self,
+            image: &image,
+            listener: call.listener,
+            left: limit,
+            topics: Vec::new(),
+            next: None,
+        };
         page.fill(names, start, all);
         for topic in &mut page.topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
             topic.topic_authorized_operations = call.access.operations(Resource::topic(name));
         }
         let code = ResponseError::TopicAuthorizationFailed;
-        page.topics.extend(denied.iter().map(|name| failed(name, code).with_is_internal(false)));
-        DescribeTopicPartitionsResponse::default().with_topics(page.topics).with_next_cursor(page.next)
+        page.topics.extend(
+            denied
+                .iter()
+                .map(|name| failed(name, code).with_is_internal(false)),
+        );
+        DescribeTopicPartitionsResponse::default()
+            .with_topics(page.topics)
+            .with_next_cursor(page.next)
     }
 }
 
@@ -89,7 +119,11 @@ impl Page<'_> {
 
     /// Adds a topic from partition `start`. Returns the next partition if the page is full.
     fn topic(&mut self, topic: &Topic, start: i32) -> Option<i32> {
-        let rest: Vec<_> = topic.partitions().filter(|(index, _)| index.0 >= start).take(self.left + 1).collect();
+        let rest: Vec<_> = topic
+            .partitions()
+            .filter(|(index, _)| index.0 >= start)
+            .take(self.left + 1)
+            .collect();
         let entries = rest
             .iter()
             .take(self.left)
@@ -99,7 +133,9 @@ impl Page<'_> {
         self.left = self.left.saturating_sub(rest.len());
         self.topics.push(
             DescribeTopicPartitionsResponseTopic::default()
-                .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
+                .with_name(Some(TopicName(StrBytes::from_string(
+                    topic.name.to_string(),
+                ))))
                 .with_topic_id(topic.id.0)
                 .with_is_internal(crate::topics::is_internal(&topic.name))
                 .with_partitions(entries),
@@ -107,7 +143,11 @@ impl Page<'_> {
         next
     }
 
-    fn partition(&self, id: TopicPartition, state: &Partition) -> DescribeTopicPartitionsResponsePartition {
+    fn partition(
+        &self,
+        id: TopicPartition,
+        state: &Partition,
+    ) -> DescribeTopicPartitionsResponsePartition {
         let leadership = self.broker.leadership(self.image, self.listener, id, state);
         let brokers = |ids: &[BrokerId]| ids.iter().map(|id| WireBroker(id.0)).collect::<Vec<_>>();
         DescribeTopicPartitionsResponsePartition::default()
@@ -144,8 +184,11 @@ fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
     failed(name, code).with_is_internal(false)
 }
 
-/// Response to an invalid cursor. The protocol has no top-level error code, so every topic gets the error.
+/// Response to an invalid cursor. The protocol has no top-level error code, so every topic gets the
+/// error.
 fn refused(named: BTreeSet<String>) -> DescribeTopicPartitionsResponse {
-    let topics = named.iter().map(|name| failed(name, ResponseError::InvalidRequest).with_is_internal(false));
+    let topics = named
+        .iter()
+        .map(|name| failed(name, ResponseError::InvalidRequest).with_is_internal(false));
     DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
 }

@@ -5,7 +5,9 @@ use crate::service::{Broker, Call};
 use kafka_protocol::messages::describe_transactions_response::{
     DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId as WireProducer, TopicName, TransactionalId};
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, ProducerId as WireProducer, TopicName, TransactionalId,
+};
 use kafka_protocol::protocol::StrBytes;
 use millstream_metadata::access::{Operation, Resource};
 use millstream_txn::Transaction;
@@ -23,9 +25,15 @@ impl Broker {
         };
         let describe = |id: TransactionalId| match find(&id) {
             Ok(transaction) => described(call, id, &transaction),
-            Err(failure) => TransactionState::default().with_transactional_id(id).with_error_code(failure.code.code()),
+            Err(failure) => TransactionState::default()
+                .with_transactional_id(id)
+                .with_error_code(failure.code.code()),
         };
-        let states = request.transactional_ids.into_iter().map(describe).collect();
+        let states = request
+            .transactional_ids
+            .into_iter()
+            .map(describe)
+            .collect();
         DescribeTransactionsResponse::default().with_transaction_states(states)
     }
 }
@@ -33,12 +41,17 @@ impl Broker {
 fn described(call: &Call<'_>, id: TransactionalId, transaction: &Transaction) -> TransactionState {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &transaction.partitions {
-        topics.entry(&partition.topic).or_default().push(partition.index);
+        topics
+            .entry(&partition.topic)
+            .or_default()
+            .push(partition.index);
     }
     topics.retain(|topic, _| call.access.can_describe(Resource::topic(topic)));
     let topics = topics.into_iter().map(|(topic, partitions)| {
         let name = TopicName(StrBytes::from_string(topic.to_owned()));
-        TopicData::default().with_topic(name).with_partitions(partitions)
+        TopicData::default()
+            .with_topic(name)
+            .with_partitions(partitions)
     });
     TransactionState::default()
         .with_transactional_id(id)

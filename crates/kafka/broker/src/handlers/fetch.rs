@@ -1,11 +1,13 @@
 //! Fetch: sessions, the byte limit, and waiting for `min_bytes`.
 //!
-//! Cost of one batch from one partition: records are not copied here. They stay a range of a file until the socket,
-//! where `sendfile` copies them within the kernel. Allocations: the decoder's two lists, the list of targets, the list
-//! of results with one chunk, the response's two lists, the frame of its header (about 100 bytes) and the list of frame
-//! parts. Nothing is done per record, nor per batch of a chunk.
+//! Cost of one batch from one partition: records are not copied here. They stay a range of a file
+//! until the socket, where `sendfile` copies them within the kernel. Allocations: the decoder's two
+//! lists, the list of targets, the list of results with one chunk, the response's two lists, the
+//! frame of its header (about 100 bytes) and the list of frame parts. Nothing is done per record,
+//! nor per batch of a chunk.
 //!
-//! A waiting fetch registers one waiter per partition, and reads all partitions again when one has changed.
+//! A waiting fetch registers one waiter per partition, and reads all partitions again when one has
+//! changed.
 
 use crate::codes::Failure;
 use crate::endpoints;
@@ -29,8 +31,8 @@ use std::time::Duration;
 
 /// First version that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
-/// First version with the current leader and its endpoint in responses. Versions 12 to 15 have the leader field, but
-/// Kafka leaves it empty.
+/// First version with the current leader and its endpoint in responses. Versions 12 to 15 have the
+/// leader field, but Kafka leaves it empty.
 const CURRENT_LEADER_SINCE: i16 = 16;
 // Isolation levels in the protocol: never renumber.
 const READ_UNCOMMITTED: i8 = 0;
@@ -42,29 +44,40 @@ pub(crate) fn isolation(level: i8) -> Result<Isolation, Failure> {
         READ_UNCOMMITTED => Ok(Isolation::ReadUncommitted),
         READ_COMMITTED => Ok(Isolation::ReadCommitted),
         other => {
-            let message =
-                format!("isolation level {other} is unknown; expected 0 read uncommitted or 1 read committed");
+            let message = format!(
+                "isolation level {other} is unknown; expected 0 read uncommitted or 1 read committed"
+            );
             Err(Failure::new(ResponseError::UnknownServerError, message))
         }
     }
 }
 
-/// Response to an invalid request. Versions without a top-level error code report the error for every partition.
+/// Response to an invalid request. Versions without a top-level error code report the error for
+/// every partition.
 fn refused(call: &Call<'_>, request: &FetchRequest, code: i16) -> FetchResponseBuilder {
-    let answer = FetchAnswer { error_code: code, ..FetchAnswer::default() };
+    let answer = FetchAnswer {
+        error_code: code,
+        ..FetchAnswer::default()
+    };
     let mut builder = FetchResponseBuilder::new(answer, Isolation::ReadUncommitted);
     if call.version < TOPIC_IDS_SINCE {
         for topic in &request.topics {
             let partitions = topic.partitions.iter();
-            let partitions = partitions.map(|one| PartitionAnswer::empty(PartitionIndex(one.partition), code));
+            let partitions =
+                partitions.map(|one| PartitionAnswer::empty(PartitionIndex(one.partition), code));
             let partitions = partitions.collect();
-            builder.add_empty(TopicAnswer { name: topic.topic.0.clone(), id: TopicId::ZERO, partitions });
+            builder.add_empty(TopicAnswer {
+                name: topic.topic.0.clone(),
+                id: TopicId::ZERO,
+                partitions,
+            });
         }
     }
     builder
 }
 
-/// Returns a topic that the client may fetch. Every fetch of a session checks again, so a revocation applies at once.
+/// Returns a topic that the client may fetch. Every fetch of a session checks again, so a
+/// revocation applies at once.
 fn readable<'a>(
     call: &Call<'_>,
     image: &'a Image,
@@ -73,7 +86,9 @@ fn readable<'a>(
 ) -> Result<&'a Arc<Topic>, Failure> {
     if is_replica {
         let code = ResponseError::TopicAuthorizationFailed;
-        call.access.cluster(Operation::ClusterAction).map_err(|failure| Failure { code, ..failure })?;
+        call.access
+            .cluster(Operation::ClusterAction)
+            .map_err(|failure| Failure { code, ..failure })?;
     }
     match key {
         TopicKey::Id(id) if is_replica => topics::of_id(image, *id),
@@ -84,7 +99,11 @@ fn readable<'a>(
 }
 
 impl Broker {
-    pub(crate) async fn fetch(&self, call: &Call<'_>, request: FetchRequest) -> FetchResponseBuilder {
+    pub(crate) async fn fetch(
+        &self,
+        call: &Call<'_>,
+        request: FetchRequest,
+    ) -> FetchResponseBuilder {
         if call.listener == CLUSTER_LISTENER && follower(&request).is_some() {
             return Box::pin(self.replica_fetch(call, request)).await;
         }
@@ -100,29 +119,46 @@ impl Broker {
         let context = match self.session(call, request) {
             Ok(context) => context,
             Err(refused) => {
-                let answer = FetchAnswer { error_code: code(refused).code(), ..FetchAnswer::default() };
+                let answer = FetchAnswer {
+                    error_code: code(refused).code(),
+                    ..FetchAnswer::default()
+                };
                 return FetchResponseBuilder::new(answer, isolation);
             }
         };
         let targets = self.targets(call, &limits, &context);
-        let found = self.read_until_min_bytes(&limits, &targets, isolation).await;
-        let mut builder =
-            FetchResponseBuilder::new(FetchAnswer { session_id: context.session, ..FetchAnswer::default() }, isolation);
+        let found = self
+            .read_until_min_bytes(&limits, &targets, isolation)
+            .await;
+        let mut builder = FetchResponseBuilder::new(
+            FetchAnswer {
+                session_id: context.session,
+                ..FetchAnswer::default()
+            },
+            isolation,
+        );
         self.add_results(&mut builder, &context, &targets, found);
         self.add_fetch_leader_hints(call, &mut builder.answer);
         builder
     }
 
-    /// Maximum size of the records in a response: at most the client's quota for a burst. A larger response would be
-    /// throttled for longer than the quota window, so that the client would exceed its quota.
+    /// Maximum size of the records in a response: at most the client's quota for a burst. A larger
+    /// response would be throttled for longer than the quota window, so that the client would
+    /// exceed its quota.
     pub(crate) fn fetch_max_bytes(&self, call: &Call<'_>) -> usize {
-        let burst = Client { user: call.user, id: call.client_id }.burst(&self.image(), QuotaType::Fetched);
+        let burst = Client {
+            user: call.user,
+            id: call.client_id,
+        }
+        .burst(&self.image(), QuotaType::Fetched);
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "a conversion from floats is saturating"
         )]
-        burst.map_or(self.settings.fetch_max_bytes, |bytes| self.settings.fetch_max_bytes.min(bytes as usize))
+        burst.map_or(self.settings.fetch_max_bytes, |bytes| {
+            self.settings.fetch_max_bytes.min(bytes as usize)
+        })
     }
 
     /// Returns whether at least one of the requested partitions exists.
@@ -133,17 +169,35 @@ impl Broker {
                 true => image.topic(TopicId(topic.topic_id)),
                 false => image.topic_named(&topic.topic),
             };
-            let found = found.filter(|topic| call.access.allows(Operation::Read, Resource::topic(&topic.name)));
-            let exists = |index| found.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
-            topic.partitions.iter().any(|partition| exists(partition.partition))
+            let found = found.filter(|topic| {
+                call.access
+                    .allows(Operation::Read, Resource::topic(&topic.name))
+            });
+            let exists =
+                |index| found.is_some_and(|topic| topic.partition(PartitionIndex(index)).is_some());
+            topic
+                .partitions
+                .iter()
+                .any(|partition| exists(partition.partition))
         })
     }
 
     fn session(&self, call: &Call<'_>, request: FetchRequest) -> Result<Context, Refused> {
         let by_id = call.version >= TOPIC_IDS_SINCE;
-        let key = |name: &str, id| if by_id { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(Arc::from(name)) };
-        let mut wanted: Vec<(Key, PartitionFetch)> =
-            Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
+        let key = |name: &str, id| {
+            if by_id {
+                TopicKey::Id(TopicId(id))
+            } else {
+                TopicKey::Name(Arc::from(name))
+            }
+        };
+        let mut wanted: Vec<(Key, PartitionFetch)> = Vec::with_capacity(
+            request
+                .topics
+                .iter()
+                .map(|topic| topic.partitions.len())
+                .sum(),
+        );
         for topic in request.topics {
             let key = key(&topic.topic, topic.topic_id);
             wanted.extend(topic.partitions.into_iter().map(|partition| {
@@ -158,16 +212,31 @@ impl Broker {
         }
         let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
             let key = key(&topic.topic, topic.topic_id);
-            topic.partitions.into_iter().map(move |partition| (key.clone(), partition))
+            topic
+                .partitions
+                .into_iter()
+                .map(move |partition| (key.clone(), partition))
         });
         let forgotten = forgotten.collect();
-        let request = Request { id: request.session_id, epoch: request.session_epoch, by_id, wanted, forgotten };
+        let request = Request {
+            id: request.session_id,
+            epoch: request.session_epoch,
+            by_id,
+            wanted,
+            forgotten,
+        };
         // A session id is any unused positive number.
-        let candidate = i32::try_from(self.runtime.random.below(i32::MAX.unsigned_abs().into())).unwrap_or(0) + 1;
+        let candidate = i32::try_from(self.runtime.random.below(i32::MAX.unsigned_abs().into()))
+            .unwrap_or(0)
+            + 1;
         let mut sessions = self.sessions.lock();
         let context = sessions.open(request, candidate, self.runtime.clock.elapsed());
-        self.metrics.gauge(&FETCH_SESSIONS, &[]).set(i64::try_from(sessions.len()).unwrap_or(i64::MAX));
-        self.metrics.counter(&FETCH_SESSION_EVICTIONS, &[]).add(sessions.take_evicted());
+        self.metrics
+            .gauge(&FETCH_SESSIONS, &[])
+            .set(i64::try_from(sessions.len()).unwrap_or(i64::MAX));
+        self.metrics
+            .counter(&FETCH_SESSION_EVICTIONS, &[])
+            .add(sessions.take_evicted());
         context
     }
 
@@ -187,7 +256,11 @@ impl Broker {
                 Ok(topic) => self.partition_of(topic, key.1),
                 Err(failure) => Err(failure.clone()),
             };
-            targets.push(Target { key: key.clone(), wanted: *wanted, handle: limits.check_not_follower(handle) });
+            targets.push(Target {
+                key: key.clone(),
+                wanted: *wanted,
+                handle: limits.check_not_follower(handle),
+            });
         }
         targets
     }
@@ -200,7 +273,10 @@ impl Broker {
         isolation: Isolation,
     ) -> Vec<PartitionRead> {
         let deadline = self.runtime.clock.elapsed() + limits.max_wait;
-        let budget = Budget { max_bytes: limits.max_bytes, isolation };
+        let budget = Budget {
+            max_bytes: limits.max_bytes,
+            isolation,
+        };
         let mut found = pass::run(targets, budget).await;
         while !targets.is_empty() && !pass::is_enough(&found, limits.min_bytes) {
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
@@ -212,14 +288,24 @@ impl Broker {
         found
     }
 
-    /// Waits at most `limit` until one of the partitions has moved past its last result. Returns whether one has.
-    async fn wait_for_records(&self, targets: &[Target], found: &[PartitionRead], limit: Duration) -> bool {
-        let waits = targets.iter().zip(found).filter_map(|(target, found)| match (&target.handle, found) {
-            (Ok(handle), PartitionRead::Read(read)) => {
-                Some(Box::pin(high_watermark_changed(handle, read.bounds.high_watermark)))
-            }
-            _ => None,
-        });
+    /// Waits at most `limit` until one of the partitions has moved past its last result. Returns
+    /// whether one has.
+    async fn wait_for_records(
+        &self,
+        targets: &[Target],
+        found: &[PartitionRead],
+        limit: Duration,
+    ) -> bool {
+        let waits =
+            targets
+                .iter()
+                .zip(found)
+                .filter_map(|(target, found)| match (&target.handle, found) {
+                    (Ok(handle), PartitionRead::Read(read)) => Some(Box::pin(
+                        high_watermark_changed(handle, read.bounds.high_watermark),
+                    )),
+                    _ => None,
+                });
         let waits: Vec<_> = waits.collect();
         if waits.is_empty() {
             return false;
@@ -251,18 +337,30 @@ impl Broker {
         }
     }
 
-    /// Adds the current leader for a consumer that fetched from the wrong broker or with an old leader epoch (KIP-951).
+    /// Adds the current leader for a consumer that fetched from the wrong broker or with an old
+    /// leader epoch (KIP-951).
     fn add_fetch_leader_hints(&self, call: &Call<'_>, answer: &mut FetchAnswer) {
-        let stale = [ResponseError::NotLeaderOrFollower.code(), ResponseError::FencedLeaderEpoch.code()];
+        let stale = [
+            ResponseError::NotLeaderOrFollower.code(),
+            ResponseError::FencedLeaderEpoch.code(),
+        ];
         if call.version < CURRENT_LEADER_SINCE {
             return;
         }
         let image = self.image();
         let mut endpoints = BTreeMap::new();
         for topic in &mut answer.topics {
-            let known = image.topic(topic.id).or_else(|| image.topic_named(&topic.name));
-            for partition in topic.partitions.iter_mut().filter(|partition| stale.contains(&partition.error_code)) {
-                let Some(state) = known.and_then(|topic| topic.partition(PartitionIndex(partition.partition.0))) else {
+            let known = image
+                .topic(topic.id)
+                .or_else(|| image.topic_named(&topic.name));
+            for partition in topic
+                .partitions
+                .iter_mut()
+                .filter(|partition| stale.contains(&partition.error_code))
+            {
+                let Some(state) =
+                    known.and_then(|topic| topic.partition(PartitionIndex(partition.partition.0)))
+                else {
                     continue;
                 };
                 partition.current_leader = Some((state.leader, state.leader_epoch));
@@ -302,11 +400,17 @@ impl FetchLimits {
     }
 
     /// Followers may read past the high watermark, so they must use the listener between brokers.
-    fn check_not_follower(&self, handle: Result<PartitionHandle, Failure>) -> Result<PartitionHandle, Failure> {
+    fn check_not_follower(
+        &self,
+        handle: Result<PartitionHandle, Failure>,
+    ) -> Result<PartitionHandle, Failure> {
         match (self.replica, handle) {
             (Some(broker), Ok(handle)) => {
-                let message =
-                    format!("broker {broker} is not a replica of {}-{}", handle.topic(), handle.id().partition);
+                let message = format!(
+                    "broker {broker} is not a replica of {}-{}",
+                    handle.topic(),
+                    handle.id().partition
+                );
                 Err(Failure::new(ResponseError::NotLeaderOrFollower, message))
             }
             (_, handle) => handle,
@@ -323,7 +427,8 @@ fn follower(request: &FetchRequest) -> Option<i32> {
 /// Returns when the high watermark differs from `known` or the partition is closed.
 async fn high_watermark_changed(handle: &PartitionHandle, known: Offset) {
     let mut high_watermark = handle.high_watermark();
-    // An error means that the partition is closed. The next read reports that with a better message.
+    // An error means that the partition is closed. The next read reports that with a better
+    // message.
     let _ = high_watermark.wait_for(|now| *now != known).await;
 }
 

@@ -36,7 +36,10 @@ impl Broker {
         request: FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
         if call.version < BATCHED_SINCE {
-            return single_result(self.coordinator_of(call, request.key_type, &request.key).await);
+            return single_result(
+                self.coordinator_of(call, request.key_type, &request.key)
+                    .await,
+            );
         }
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
@@ -46,33 +49,55 @@ impl Broker {
         FindCoordinatorResponse::default().with_coordinators(coordinators)
     }
 
-    async fn coordinator_of(&self, call: &Call<'_>, kind: i8, key: &str) -> Result<CoordinatorEndpoint, Failure> {
+    async fn coordinator_of(
+        &self,
+        call: &Call<'_>,
+        kind: i8,
+        key: &str,
+    ) -> Result<CoordinatorEndpoint, Failure> {
         match kind {
             GROUP => call.access.group(Operation::Describe, key)?,
             TRANSACTION => call.access.transactional_id(Operation::Describe, key)?,
-            SHARE if call.version >= SHARE_KEYS_SINCE => call.access.cluster(Operation::ClusterAction)?,
+            SHARE if call.version >= SHARE_KEYS_SINCE => {
+                call.access.cluster(Operation::ClusterAction)?
+            }
             // The other kinds are invalid.
             _ => {}
         }
-        let unavailable = |message: String| Failure::new(ResponseError::CoordinatorNotAvailable, message);
+        let unavailable =
+            |message: String| Failure::new(ResponseError::CoordinatorNotAvailable, message);
         let (topic, partition) = match kind {
             GROUP => (OFFSETS_TOPIC, self.coordinator.partition_of(key).await?),
-            TRANSACTION => (TRANSACTIONS_TOPIC, self.coordinator.txn_partition_of(key).await?),
-            SHARE => (SHARE_STATE_TOPIC, self.coordinator.share_partition_of(&share_key(call, key)?).await?),
+            TRANSACTION => (
+                TRANSACTIONS_TOPIC,
+                self.coordinator.txn_partition_of(key).await?,
+            ),
+            SHARE => (
+                SHARE_STATE_TOPIC,
+                self.coordinator
+                    .share_partition_of(&share_key(call, key)?)
+                    .await?,
+            ),
             other => {
-                let message =
-                    format!("the coordinator type {other} is unknown; expected 0 group, 1 transaction or 2 share");
+                let message = format!(
+                    "the coordinator type {other} is unknown; expected 0 group, 1 transaction or 2 share"
+                );
                 return Err(Failure::new(ResponseError::InvalidRequest, message));
             }
         };
         let image = self.image();
-        let leader = image.topic_named(topic).and_then(|topic| topic.partition(partition)).map(|found| found.leader);
+        let leader = image
+            .topic_named(topic)
+            .and_then(|topic| topic.partition(partition))
+            .map(|found| found.leader);
         let endpoint = leader.and_then(|leader| endpoints::of(&image, call.listener, leader));
         let endpoint = endpoint.ok_or_else(|| {
-            unavailable(format!("partition {partition} of {topic} has no leader on this listener: try again"))
+            unavailable(format!(
+                "partition {partition} of {topic} has no leader on this listener: try again"
+            ))
         })?;
-        // A client that connects before the coordinator is loaded gets NOT_COORDINATOR, which not every client retries.
-        // All clients retry COORDINATOR_NOT_AVAILABLE.
+        // A client that connects before the coordinator is loaded gets NOT_COORDINATOR, which not
+        // every client retries. All clients retry COORDINATOR_NOT_AVAILABLE.
         let is_ours = leader == Some(self.settings.node);
         let is_ready = match kind {
             GROUP => self.coordinator.coordinates(partition),
@@ -80,30 +105,44 @@ impl Broker {
             _ => self.coordinator.txn_coordinates(partition),
         };
         if is_ours && !is_ready {
-            return Err(unavailable(format!("partition {partition} of {topic} is being taken over: try again")));
+            return Err(unavailable(format!(
+                "partition {partition} of {topic} is being taken over: try again"
+            )));
         }
         let host = StrBytes::from_string(endpoint.host.to_owned());
-        Ok(CoordinatorEndpoint { broker: endpoint.broker, host, port: i32::from(endpoint.port) })
+        Ok(CoordinatorEndpoint {
+            broker: endpoint.broker,
+            host,
+            port: i32::from(endpoint.port),
+        })
     }
 }
 
 /// Parses the key of a share partition, `GROUP:TOPIC_ID:PARTITION`.
 fn share_key(call: &Call<'_>, name: &str) -> Result<ShareKey, Failure> {
-    let invalid = |why: &str| Err(Failure::new(ResponseError::InvalidRequest, format!("the key {name:?} {why}")));
+    let invalid = |why: &str| {
+        Err(Failure::new(
+            ResponseError::InvalidRequest,
+            format!("the key {name:?} {why}"),
+        ))
+    };
     if call.version < SHARE_KEYS_SINCE {
         return invalid("is a share partition's, which needs version 6 or later");
     }
     match name.parse() {
         Ok(key) => Ok(key),
-        Err(InvalidShareKey) => invalid("is not a share partition's: expected group:topicId:partition"),
+        Err(InvalidShareKey) => {
+            invalid("is not a share partition's: expected group:topicId:partition")
+        }
     }
 }
 
 fn single_result(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinatorResponse {
     match found {
-        Ok(CoordinatorEndpoint { broker, host, port }) => {
-            FindCoordinatorResponse::default().with_node_id(WireBroker(broker.0)).with_host(host).with_port(port)
-        }
+        Ok(CoordinatorEndpoint { broker, host, port }) => FindCoordinatorResponse::default()
+            .with_node_id(WireBroker(broker.0))
+            .with_host(host)
+            .with_port(port),
         Err(failure) => FindCoordinatorResponse::default()
             .with_error_code(failure.code.code())
             .with_error_message(failure.text())
@@ -115,9 +154,10 @@ fn single_result(found: Result<CoordinatorEndpoint, Failure>) -> FindCoordinator
 fn batched_result(key: StrBytes, found: Result<CoordinatorEndpoint, Failure>) -> Coordinator {
     let coordinator = Coordinator::default().with_key(key);
     match found {
-        Ok(CoordinatorEndpoint { broker, host, port }) => {
-            coordinator.with_node_id(WireBroker(broker.0)).with_host(host).with_port(port)
-        }
+        Ok(CoordinatorEndpoint { broker, host, port }) => coordinator
+            .with_node_id(WireBroker(broker.0))
+            .with_host(host)
+            .with_port(port),
         Err(failure) => coordinator
             .with_error_code(failure.code.code())
             .with_error_message(failure.text())

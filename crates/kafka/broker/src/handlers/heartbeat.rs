@@ -15,7 +15,9 @@ impl Broker {
         };
         match self.coordinator.heartbeat(&heartbeat) {
             Ok(()) => HeartbeatResponse::default(),
-            Err(error) => HeartbeatResponse::default().with_error_code(Failure::from(error).code.code()),
+            Err(error) => {
+                HeartbeatResponse::default().with_error_code(Failure::from(error).code.code())
+            }
         }
     }
 }

@@ -3,7 +3,9 @@
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use crate::transactions::downgrade_fenced;
-use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId as WireProducer};
+use kafka_protocol::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, ProducerId as WireProducer,
+};
 use millstream_metadata::access::Operation;
 use millstream_protocol::ResponseError;
 use millstream_txn::Identity;
@@ -24,7 +26,10 @@ impl Broker {
             Err(failure) => {
                 // The response has no error message field, so the message goes to the log.
                 tracing::debug!(transactional_id, reason = %failure.message, "no producer id was allocated");
-                (downgrade_fenced(failure.code, call.version >= PRODUCER_FENCED_SINCE).code(), Identity::NONE)
+                (
+                    downgrade_fenced(failure.code, call.version >= PRODUCER_FENCED_SINCE).code(),
+                    Identity::NONE,
+                )
             }
         };
         InitProducerIdResponse::default()
@@ -33,14 +38,21 @@ impl Broker {
             .with_producer_epoch(epoch.0)
     }
 
-    async fn init(&self, call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Identity, Failure> {
+    async fn init(
+        &self,
+        call: &Call<'_>,
+        request: &InitProducerIdRequest,
+    ) -> Result<Identity, Failure> {
         match &request.transactional_id {
             Some(id) => call.access.transactional_id(Operation::Write, id)?,
             None => call.access.check_idempotent_write()?,
         }
-        let expected =
-            Identity { producer: ProducerId(request.producer_id.0), epoch: ProducerEpoch(request.producer_epoch) };
-        let (has_id, has_epoch) = (expected.producer != ProducerId::NONE, expected.epoch != ProducerEpoch::NONE);
+        let expected = Identity {
+            producer: ProducerId(request.producer_id.0),
+            epoch: ProducerEpoch(request.producer_epoch),
+        };
+        let has_id = expected.producer != ProducerId::NONE;
+        let has_epoch = expected.epoch != ProducerEpoch::NONE;
         if has_id != has_epoch {
             let message = "a producer id comes with an epoch, and an epoch with a producer id";
             return Err(Failure::new(ResponseError::InvalidRequest, message));
@@ -52,7 +64,10 @@ impl Broker {
             }
             Some(id) => {
                 let expected = has_id.then_some(expected);
-                Ok(self.coordinator.init_transactional(id, request.transaction_timeout_ms, expected).await?)
+                Ok(self
+                    .coordinator
+                    .init_transactional(id, request.transaction_timeout_ms, expected)
+                    .await?)
             }
         }
     }

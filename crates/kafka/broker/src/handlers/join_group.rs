@@ -19,14 +19,22 @@ const NO_GENERATION: i32 = -1;
 
 impl Broker {
     /// Responds when the generation is complete.
-    pub(crate) async fn join_group(&self, call: &Call<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub(crate) async fn join_group(
+        &self,
+        call: &Call<'_>,
+        request: JoinGroupRequest,
+    ) -> JoinGroupResponse {
         let protocols = request.protocols.into_iter();
-        let protocols = protocols
-            .map(|protocol| Protocol { name: protocol.name.to_string(), metadata: copy_bytes(&protocol.metadata) });
+        let protocols = protocols.map(|protocol| Protocol {
+            name: protocol.name.to_string(),
+            metadata: copy_bytes(&protocol.metadata),
+        });
         let join = JoinRequest {
             group: request.group_id.to_string(),
             member: request.member_id.to_string(),
-            instance: request.group_instance_id.map(|instance| instance.to_string()),
+            instance: request
+                .group_instance_id
+                .map(|instance| instance.to_string()),
             client_id: call.client_id.to_owned(),
             client_host: format!("/{}", call.peer),
             protocol_type: request.protocol_type.to_string(),
@@ -50,13 +58,18 @@ impl Broker {
                 .with_member_id(member.into()),
         };
         // An empty protocol name is returned as null.
-        let named = response.protocol_name.take().filter(|name| !name.is_empty());
-        response.protocol_name = named.or_else(|| (call.version < NULLABLE_PROTOCOL_SINCE).then(StrBytes::default));
+        let named = response
+            .protocol_name
+            .take()
+            .filter(|name| !name.is_empty());
+        response.protocol_name =
+            named.or_else(|| (call.version < NULLABLE_PROTOCOL_SINCE).then(StrBytes::default));
         response
     }
 }
 
-/// Copies the metadata, which lives as long as its member. A slice of the frame would keep the whole read buffer alive.
+/// Copies the metadata, which lives as long as its member. A slice of the frame would keep the
+/// whole read buffer alive.
 fn copy_bytes(bytes: &[u8]) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(bytes)
 }

@@ -13,9 +13,16 @@ use millstream_protocol::ResponseError;
 const BATCHED_SINCE: i16 = 3;
 
 impl Broker {
-    pub(crate) async fn leave_group(&self, call: &Call<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
+    pub(crate) async fn leave_group(
+        &self,
+        call: &Call<'_>,
+        request: LeaveGroupRequest,
+    ) -> LeaveGroupResponse {
         let members = match call.version < BATCHED_SINCE {
-            true => vec![LeavingMember { member: request.member_id.to_string(), instance: None }],
+            true => vec![LeavingMember {
+                member: request.member_id.to_string(),
+                instance: None,
+            }],
             false => {
                 let members = request.members.iter();
                 let leaving = members.map(|member| LeavingMember {
@@ -25,16 +32,28 @@ impl Broker {
                 leaving.collect()
             }
         };
-        let leave = LeaveRequest { group: request.group_id.to_string(), members };
+        let leave = LeaveRequest {
+            group: request.group_id.to_string(),
+            members,
+        };
         let left = match self.coordinator.leave(leave).await {
             Ok(left) => left,
-            // A missing group reports an unknown member for each member, as an existing group would.
+            // A missing group reports an unknown member for each member, as an existing group
+            // would.
             Err(error) if call.version >= BATCHED_SINCE && is_unknown(&error) => {
-                return LeaveGroupResponse::default().with_members(request.members.into_iter().map(unknown).collect());
+                return LeaveGroupResponse::default()
+                    .with_members(request.members.into_iter().map(unknown).collect());
             }
-            Err(error) => return LeaveGroupResponse::default().with_error_code(Failure::from(error).code.code()),
+            Err(error) => {
+                return LeaveGroupResponse::default()
+                    .with_error_code(Failure::from(error).code.code());
+            }
         };
-        let code = |left: &LeaveResult| left.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+        let code = |left: &LeaveResult| {
+            left.result
+                .as_ref()
+                .map_or_else(|error| codes::group(error).code(), |()| 0)
+        };
         if call.version < BATCHED_SINCE {
             return LeaveGroupResponse::default().with_error_code(left.first().map_or(0, code));
         }

@@ -1,5 +1,5 @@
-//! ListConfigResources: the resources that have options (KIP-1142). Version 0 is ListClientMetricsResources and lists
-//! only client metrics subscriptions.
+//! ListConfigResources: the resources that have options (KIP-1142). Version 0 is
+//! ListClientMetricsResources and lists only client metrics subscriptions.
 
 use crate::handlers::describe_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::service::{Broker, Call};
@@ -24,22 +24,46 @@ impl Broker {
             _ => &[CLIENT_METRICS],
         };
         if kinds.iter().any(|kind| !KINDS.contains(kind)) {
-            return ListConfigResourcesResponse::default().with_error_code(ResponseError::UnsupportedVersion.code());
+            return ListConfigResourcesResponse::default()
+                .with_error_code(ResponseError::UnsupportedVersion.code());
         }
         let image = self.image();
         let mut resources = Vec::new();
         let mut list = |kind: i8, names: Vec<String>| {
             let names = names.into_iter().filter(|_| kinds.contains(&kind));
             resources.extend(names.map(|name| {
-                ConfigResource::default().with_resource_name(StrBytes::from_string(name)).with_resource_type(kind)
+                ConfigResource::default()
+                    .with_resource_name(StrBytes::from_string(name))
+                    .with_resource_type(kind)
             }));
         };
-        let brokers = || image.brokers().map(|broker| broker.id.to_string()).collect::<Vec<_>>();
-        list(GROUP, image.groups_with_options().map(ToString::to_string).collect());
-        list(CLIENT_METRICS, image.client_metrics().keys().map(ToString::to_string).collect());
+        let brokers = || {
+            image
+                .brokers()
+                .map(|broker| broker.id.to_string())
+                .collect::<Vec<_>>()
+        };
+        list(
+            GROUP,
+            image
+                .groups_with_options()
+                .map(ToString::to_string)
+                .collect(),
+        );
+        list(
+            CLIENT_METRICS,
+            image
+                .client_metrics()
+                .keys()
+                .map(ToString::to_string)
+                .collect(),
+        );
         list(BROKER_LOGGER, brokers());
         list(BROKER, brokers());
-        list(TOPIC, image.topics().map(|topic| topic.name.to_string()).collect());
+        list(
+            TOPIC,
+            image.topics().map(|topic| topic.name.to_string()).collect(),
+        );
         ListConfigResourcesResponse::default().with_config_resources(resources)
     }
 }

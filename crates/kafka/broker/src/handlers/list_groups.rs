@@ -10,13 +10,27 @@ use millstream_group::ListFilter;
 use millstream_metadata::access::Resource;
 
 impl Broker {
-    pub(crate) fn list_groups(&self, call: &Call<'_>, request: &ListGroupsRequest) -> ListGroupsResponse {
+    pub(crate) fn list_groups(
+        &self,
+        call: &Call<'_>,
+        request: &ListGroupsRequest,
+    ) -> ListGroupsResponse {
         let filter = ListFilter {
-            states: request.states_filter.iter().map(ToString::to_string).collect(),
-            types: request.types_filter.iter().map(ToString::to_string).collect(),
+            states: request
+                .states_filter
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            types: request
+                .types_filter
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
         };
         match self.coordinator.list(&filter) {
-            Err(error) => ListGroupsResponse::default().with_error_code(Failure::from(error).code.code()),
+            Err(error) => {
+                ListGroupsResponse::default().with_error_code(Failure::from(error).code.code())
+            }
             Ok(mut listed) => {
                 if !call.access.can_describe(Resource::CLUSTER) {
                     listed.retain(|group| call.access.can_describe(Resource::group(&group.group)));

@@ -6,7 +6,9 @@ use crate::service::{Broker, Call};
 use futures::future::join_all;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
 use millstream_metadata::access::{Operation, Resource};
 use millstream_partition::{Isolation, OffsetAt, TimeQuery};
 use millstream_protocol::ResponseError;
@@ -27,37 +29,50 @@ const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl Broker {
-    pub(crate) async fn list_offsets(&self, call: &Call<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    pub(crate) async fn list_offsets(
+        &self,
+        call: &Call<'_>,
+        request: ListOffsetsRequest,
+    ) -> ListOffsetsResponse {
         let isolation = isolation(request.isolation_level);
         let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
         let duplicated = duplicates(&request.message.topics);
         // Kafka validates the isolation level only if the client may describe some topic.
-        let sees_none = !request.topics.iter().any(|topic| call.access.can_describe(Resource::topic(&topic.name)));
+        let sees_none = !request
+            .topics
+            .iter()
+            .any(|topic| call.access.can_describe(Resource::topic(&topic.name)));
         let mut reported = BTreeSet::new();
         for topic in request.message.topics {
             let name = &topic.name;
             if (isolation.is_ok() || sees_none)
                 && let Err(failure) = call.access.topic(Operation::Describe, name)
             {
-                let denied =
-                    topic.partitions.iter().map(|one| answer(call.version, one.partition_index, Err(failure.clone())));
+                let denied = topic
+                    .partitions
+                    .iter()
+                    .map(|one| answer(call.version, one.partition_index, Err(failure.clone())));
                 topics.push(topic_response(topic.name, denied.collect()));
                 continue;
             }
             let is_again = |index| duplicated.contains(&(name.clone(), index));
-            let (isolation, reported) = (&isolation, &mut reported);
+            let isolation = &isolation;
+            let reported = &mut reported;
             let answers: Vec<_> = topic
                 .partitions
                 .into_iter()
                 // A repeated partition appears once in the response.
-                .filter(|partition| isolation.is_err() || reported.insert((name.clone(), partition.partition_index)))
+                .filter(|partition| {
+                    isolation.is_err() || reported.insert((name.clone(), partition.partition_index))
+                })
                 .map(|partition| async move {
                     let index = partition.partition_index;
                     let found = match isolation {
                         Err(failure) => Err(failure.clone()),
-                        Ok(_) if is_again(index) => {
-                            Err(Failure::new(ResponseError::InvalidRequest, "the partition appears twice"))
-                        }
+                        Ok(_) if is_again(index) => Err(Failure::new(
+                            ResponseError::InvalidRequest,
+                            "the partition appears twice",
+                        )),
                         Ok(isolation) => self.offset_at(call, name, partition, *isolation).await,
                     };
                     answer(call.version, index, found)
@@ -68,13 +83,19 @@ impl Broker {
             if partitions.is_empty() && isolation.is_ok() {
                 continue;
             }
-            // The partitions of a repeated topic are added to its first entry, unless the whole request is refused.
-            match topics.iter_mut().find(|known| isolation.is_ok() && known.name == topic.name) {
+            // The partitions of a repeated topic are added to its first entry, unless the whole
+            // request is refused.
+            match topics
+                .iter_mut()
+                .find(|known| isolation.is_ok() && known.name == topic.name)
+            {
                 Some(known) => known.partitions.extend(partitions),
                 None => topics.push(topic_response(topic.name, partitions)),
             }
         }
-        kafka_protocol::messages::ListOffsetsResponse::default().with_topics(topics).into()
+        kafka_protocol::messages::ListOffsetsResponse::default()
+            .with_topics(topics)
+            .into()
     }
 
     async fn offset_at(
@@ -91,11 +112,15 @@ impl Broker {
             handle.check_leads(epoch)?;
             return Ok(None);
         };
-        // A new leader's high watermark may lag, which would make the latest offset decrease (KIP-207).
+        // A new leader's high watermark may lag, which would make the latest offset decrease
+        // (KIP-207).
         let check_latest = || match handle.check_high_watermark() {
             Ok(()) => Ok(()),
             Err(error) if call.version >= OFFSET_NOT_AVAILABLE_SINCE => Err(Failure::from(error)),
-            Err(error) => Err(Failure::new(ResponseError::LeaderNotAvailable, error.to_string())),
+            Err(error) => Err(Failure::new(
+                ResponseError::LeaderNotAvailable,
+                error.to_string(),
+            )),
         };
         if matches!(query, TimeQuery::Latest(_)) {
             handle.check_leads(epoch)?;
@@ -115,14 +140,17 @@ impl Broker {
 
 fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeSet<(TopicName, i32)> {
     let mut seen = BTreeSet::new();
-    let named = topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.clone(), partition.partition_index)));
+    let named = topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|partition| (topic.name.clone(), partition.partition_index))
+    });
     named.filter(|one| !seen.insert(one.clone())).collect()
 }
 
-/// Converts a timestamp to a query. Returns `None` for an offset that never exists here. Each special timestamp has a
-/// minimum version.
+/// Converts a timestamp to a query. Returns `None` for an offset that never exists here. Each
+/// special timestamp has a minimum version.
 fn query(timestamp: i64, version: i16, isolation: Isolation) -> Result<Option<TimeQuery>, Failure> {
     let (query, since) = match timestamp {
         LATEST => (Some(TimeQuery::Latest(isolation)), 0),
@@ -141,23 +169,41 @@ fn query(timestamp: i64, version: i16, isolation: Isolation) -> Result<Option<Ti
         time => (Some(TimeQuery::At(TimestampMs(time))), 0),
     };
     if version < since {
-        let message =
-            format!("the special timestamp {timestamp} needs version {since} or later; this request has {version}");
+        let message = format!(
+            "the special timestamp {timestamp} needs version {since} or later; this request has {version}"
+        );
         return Err(Failure::new(ResponseError::UnsupportedVersion, message));
     }
     Ok(query)
 }
 
-fn topic_response(name: TopicName, partitions: Vec<ListOffsetsPartitionResponse>) -> ListOffsetsTopicResponse {
-    ListOffsetsTopicResponse::default().with_name(name).with_partitions(partitions)
+fn topic_response(
+    name: TopicName,
+    partitions: Vec<ListOffsetsPartitionResponse>,
+) -> ListOffsetsTopicResponse {
+    ListOffsetsTopicResponse::default()
+        .with_name(name)
+        .with_partitions(partitions)
 }
 
-fn answer(version: i16, index: i32, found: Result<Option<OffsetAt>, Failure>) -> ListOffsetsPartitionResponse {
+fn answer(
+    version: i16,
+    index: i32,
+    found: Result<Option<OffsetAt>, Failure>,
+) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
     match found {
-        Ok(Some(OffsetAt { offset, timestamp, leader_epoch })) => {
+        Ok(Some(OffsetAt {
+            offset,
+            timestamp,
+            leader_epoch,
+        })) => {
             let response = response.with_offset(offset.0).with_timestamp(timestamp.0);
-            if version >= LEADER_EPOCH_SINCE { response.with_leader_epoch(leader_epoch.0) } else { response }
+            if version >= LEADER_EPOCH_SINCE {
+                response.with_leader_epoch(leader_epoch.0)
+            } else {
+                response
+            }
         }
         Ok(None) => response,
         Err(failure) => response.with_error_code(failure.code.code()),

@@ -2,8 +2,12 @@
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
-use kafka_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
-use kafka_protocol::messages::{ListTransactionsRequest, ProducerId as WireProducer, TransactionalId};
+use kafka_protocol::messages::list_transactions_response::{
+    ListTransactionsResponse, TransactionState,
+};
+use kafka_protocol::messages::{
+    ListTransactionsRequest, ProducerId as WireProducer, TransactionalId,
+};
 use kafka_protocol::protocol::StrBytes;
 use millstream_metadata::access::Resource;
 use millstream_protocol::ResponseError;
@@ -17,17 +21,28 @@ impl Broker {
         request: ListTransactionsRequest,
     ) -> ListTransactionsResponse {
         let response = ListTransactionsResponse::default();
-        let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
+        let pattern = request
+            .transactional_id_pattern
+            .filter(|pattern| !pattern.is_empty());
         let compiled = pattern.as_deref().and_then(millstream_re2::compile);
         if pattern.is_some() && compiled.is_none() {
             return response.with_error_code(ResponseError::InvalidRegularExpression.code());
         }
-        let (known, unknown): (Vec<StrBytes>, Vec<StrBytes>) =
-            request.state_filters.into_iter().partition(|name| State::of_name(name).is_some());
+        let (known, unknown): (Vec<StrBytes>, Vec<StrBytes>) = request
+            .state_filters
+            .into_iter()
+            .partition(|name| State::of_name(name).is_some());
         let response = response.with_unknown_state_filters(unknown.clone());
         let filter = ListFilter {
-            states: known.iter().filter_map(|name| State::of_name(name)).collect(),
-            producers: request.producer_id_filters.iter().map(|producer| ProducerId(producer.0)).collect(),
+            states: known
+                .iter()
+                .filter_map(|name| State::of_name(name))
+                .collect(),
+            producers: request
+                .producer_id_filters
+                .iter()
+                .map(|producer| ProducerId(producer.0))
+                .collect(),
             longer_than_ms: request.duration_filter,
         };
         // A filter with only unknown states matches nothing.
@@ -38,13 +53,22 @@ impl Broker {
             Err(error) => response.with_error_code(Failure::from(error).code.code()),
             Ok(mut found) => {
                 found.retain(|(id, _)| call.access.can_describe(Resource::transactional_id(id)));
-                let passes = |id: &str| compiled.as_ref().is_none_or(|pattern| pattern.is_match(id));
-                let states = found.into_iter().filter(|(id, _)| passes(id)).map(|(id, transaction)| {
-                    TransactionState::default()
-                        .with_transactional_id(TransactionalId(StrBytes::from_string(id.to_string())))
-                        .with_producer_id(WireProducer(transaction.producer.0))
-                        .with_transaction_state(StrBytes::from_static_str(transaction.state.name()))
-                });
+                let passes =
+                    |id: &str| compiled.as_ref().is_none_or(|pattern| pattern.is_match(id));
+                let states =
+                    found
+                        .into_iter()
+                        .filter(|(id, _)| passes(id))
+                        .map(|(id, transaction)| {
+                            TransactionState::default()
+                                .with_transactional_id(TransactionalId(StrBytes::from_string(
+                                    id.to_string(),
+                                )))
+                                .with_producer_id(WireProducer(transaction.producer.0))
+                                .with_transaction_state(StrBytes::from_static_str(
+                                    transaction.state.name(),
+                                ))
+                        });
                 response.with_transaction_states(states.collect())
             }
         }

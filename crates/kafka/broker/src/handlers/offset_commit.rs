@@ -3,7 +3,9 @@
 use crate::codes::{self, Failure};
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::TopicName;
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -28,20 +30,33 @@ const MEMBER_EPOCH_SINCE: i16 = 9;
 
 impl Broker {
     /// Responds after the offsets are written.
-    pub(crate) async fn offset_commit(&self, call: &Call<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
-        let OffsetCommitRequest { message: request, topic_ids } = request;
+    pub(crate) async fn offset_commit(
+        &self,
+        call: &Call<'_>,
+        request: OffsetCommitRequest,
+    ) -> OffsetCommitResponse {
+        let OffsetCommitRequest {
+            message: request,
+            topic_ids,
+        } = request;
         let image = self.image();
         let mut results = TopicResults::default();
         let allowed = call.access.group(Operation::Read, &request.group_id);
-        let ids = topic_ids.into_iter().map(TopicId).chain(std::iter::repeat(TopicId::ZERO));
+        let ids = topic_ids
+            .into_iter()
+            .map(TopicId)
+            .chain(std::iter::repeat(TopicId::ZERO));
         let mut topics = Vec::with_capacity(request.topics.len());
         for (topic, id) in request.topics.iter().zip(ids) {
-            let known = allowed.clone().and_then(|()| match call.version >= TOPIC_IDS_SINCE {
-                true => call.access.of_id(Operation::Read, &image, id),
-                false => call.access.named(Operation::Read, &image, &topic.name),
-            });
+            let known = allowed
+                .clone()
+                .and_then(|()| match call.version >= TOPIC_IDS_SINCE {
+                    true => call.access.of_id(Operation::Read, &image, id),
+                    false => call.access.named(Operation::Read, &image, &topic.name),
+                });
             match known {
-                // A missing topic appears in the response even if the request lists no partitions for it.
+                // A missing topic appears in the response even if the request lists no partitions
+                // for it.
                 Err(failure) => {
                     let topic_index = results.topic(topic, id);
                     results.fail_all(topic_index, topic, failure.code);
@@ -49,13 +64,22 @@ impl Broker {
                 Ok(_) if topic.partitions.is_empty() => {}
                 Ok(known) => {
                     let topic_index = results.index_or_add(topic, known.id);
-                    let index = |sent: &OffsetCommitRequestPartition| PartitionIndex(sent.partition_index);
-                    let (here, elsewhere): (Vec<_>, Vec<_>) =
-                        topic.partitions.iter().cloned().partition(|sent| known.partition(index(sent)).is_some());
+                    let index =
+                        |sent: &OffsetCommitRequestPartition| PartitionIndex(sent.partition_index);
+                    let (here, elsewhere): (Vec<_>, Vec<_>) = topic
+                        .partitions
+                        .iter()
+                        .cloned()
+                        .partition(|sent| known.partition(index(sent)).is_some());
                     let unknown = ResponseError::UnknownTopicOrPartition.code();
-                    elsewhere.iter().for_each(|sent| results.add_result(topic_index, sent.partition_index, unknown));
+                    elsewhere.iter().for_each(|sent| {
+                        results.add_result(topic_index, sent.partition_index, unknown)
+                    });
                     let name = TopicName(StrBytes::from_string(known.name.to_string()));
-                    topics.extend((!here.is_empty()).then(|| topic_offsets((&name, Some(known.id)), &here, fields)));
+                    topics.extend(
+                        (!here.is_empty())
+                            .then(|| topic_offsets((&name, Some(known.id)), &here, fields)),
+                    );
                 }
             }
         }
@@ -63,7 +87,9 @@ impl Broker {
         let commit = CommitRequest {
             group: request.group_id.to_string(),
             member: request.member_id.to_string(),
-            instance: request.group_instance_id.map(|instance| instance.to_string()),
+            instance: request
+                .group_instance_id
+                .map(|instance| instance.to_string()),
             generation: request.generation_id_or_member_epoch,
             has_member_epoch: call.version >= MEMBER_EPOCH_SINCE,
             retention_ms: has_retention.then_some(request.retention_time_ms),
@@ -75,7 +101,13 @@ impl Broker {
         OffsetCommitResponse::default().with_topics(results.topics)
     }
 
-    async fn commit(&self, call: &Call<'_>, image: &Image, commit: CommitRequest, results: &mut TopicResults) {
+    async fn commit(
+        &self,
+        call: &Call<'_>,
+        image: &Image,
+        commit: CommitRequest,
+        results: &mut TopicResults,
+    ) {
         let requested: Vec<(String, Vec<i32>)> = commit.topics.iter().map(partitions_of).collect();
         let result = self.coordinator.commit(commit).await;
         let id_of = |name: &str| image.topic_id(name).unwrap_or(TopicId::ZERO);
@@ -89,16 +121,19 @@ impl Broker {
                 };
                 for (name, partitions) in requested {
                     let topic_index = results.index_of(&name, id_of(&name));
-                    partitions
-                        .into_iter()
-                        .for_each(|partition| results.add_result(topic_index, partition, code.code()));
+                    partitions.into_iter().for_each(|partition| {
+                        results.add_result(topic_index, partition, code.code())
+                    });
                 }
             }
             Ok(committed) => {
                 for topic in committed {
                     let topic_index = results.index_of(&topic.topic, id_of(&topic.topic));
                     for partition in topic.partitions {
-                        let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+                        let code = partition
+                            .result
+                            .as_ref()
+                            .map_or_else(|error| codes::group(error).code(), |()| 0);
                         results.add_result(topic_index, partition.partition, code);
                     }
                 }
@@ -107,8 +142,8 @@ impl Broker {
     }
 }
 
-/// Converts a topic's offsets. `fields` returns index, offset, leader epoch and metadata of a partition, from either
-/// kind of commit request.
+/// Converts a topic's offsets. `fields` returns index, offset, leader epoch and metadata of a
+/// partition, from either kind of commit request.
 pub(super) fn topic_offsets<'a, P>(
     (name, id): (&TopicName, Option<TopicId>),
     partitions: &'a [P],
@@ -124,11 +159,19 @@ pub(super) fn topic_offsets<'a, P>(
             topic_id: id.unwrap_or(TopicId::ZERO),
         }
     };
-    ByTopic { topic: name.to_string(), partitions: partitions.iter().map(offset).collect() }
+    ByTopic {
+        topic: name.to_string(),
+        partitions: partitions.iter().map(offset).collect(),
+    }
 }
 
 fn fields(sent: &OffsetCommitRequestPartition) -> (i32, i64, i32, Option<&StrBytes>) {
-    (sent.partition_index, sent.committed_offset, sent.committed_leader_epoch, sent.committed_metadata.as_ref())
+    (
+        sent.partition_index,
+        sent.committed_offset,
+        sent.committed_leader_epoch,
+        sent.committed_metadata.as_ref(),
+    )
 }
 
 /// Results by partition, with topics in the order of the request.
@@ -141,7 +184,11 @@ struct TopicResults {
 
 impl TopicResults {
     fn topic(&mut self, topic: &OffsetCommitRequestTopic, id: TopicId) -> usize {
-        self.topics.push(OffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_topic_id(id.0));
+        self.topics.push(
+            OffsetCommitResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_topic_id(id.0),
+        );
         let topic_index = self.topics.len() - 1;
         self.indexes.entry(id).or_insert(topic_index);
         topic_index
@@ -159,18 +206,31 @@ impl TopicResults {
     }
 
     fn add_result(&mut self, topic_index: usize, partition: i32, code: i16) {
-        let answer = OffsetCommitResponsePartition::default().with_partition_index(partition).with_error_code(code);
+        let answer = OffsetCommitResponsePartition::default()
+            .with_partition_index(partition)
+            .with_error_code(code);
         self.topics[topic_index].partitions.push(answer);
     }
 
-    fn fail_all(&mut self, topic_index: usize, topic: &OffsetCommitRequestTopic, code: ResponseError) {
-        topic
-            .partitions
-            .iter()
-            .for_each(|partition| self.add_result(topic_index, partition.partition_index, code.code()));
+    fn fail_all(
+        &mut self,
+        topic_index: usize,
+        topic: &OffsetCommitRequestTopic,
+        code: ResponseError,
+    ) {
+        topic.partitions.iter().for_each(|partition| {
+            self.add_result(topic_index, partition.partition_index, code.code())
+        });
     }
 }
 
 fn partitions_of(topic: &ByTopic<OffsetCommit>) -> (String, Vec<i32>) {
-    (topic.topic.clone(), topic.partitions.iter().map(|partition| partition.partition).collect())
+    (
+        topic.topic.clone(),
+        topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition)
+            .collect(),
+    )
 }

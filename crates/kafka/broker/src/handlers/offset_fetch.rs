@@ -4,8 +4,8 @@ use crate::codes::Failure;
 use crate::service::{Broker, Call};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use kafka_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, TopicName};
 use millstream_coordinator::{OFFSETS_TOPIC, partition_of};
@@ -21,16 +21,26 @@ use std::time::Duration;
 const BATCHED_SINCE: i16 = 8;
 /// First version that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 10;
-/// First version with a group-level error code. Earlier versions report the error for every partition.
+/// First version with a group-level error code. Earlier versions report the error for every
+/// partition.
 const GROUP_ERROR_SINCE: i16 = 2;
 /// An open transaction may still change the offset.
 const UNSTABLE: i16 = ResponseError::UnstableOffsetCommit.code();
-/// Time that a node waits for metadata that may make it the coordinator, before it answers NOT_COORDINATOR.
+/// Time that a node waits for metadata that may make it the coordinator, before it answers
+/// NOT_COORDINATOR.
 const METADATA_LAG_MAX: Duration = Duration::from_millis(500);
 
 impl Broker {
-    pub(crate) async fn offset_fetch(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        let first = request.message.groups.first().map_or(&request.message.group_id, |group| &group.group_id);
+    pub(crate) async fn offset_fetch(
+        &self,
+        call: &Call<'_>,
+        request: OffsetFetchRequest,
+    ) -> OffsetFetchResponse {
+        let first = request
+            .message
+            .groups
+            .first()
+            .map_or(&request.message.group_id, |group| &group.group_id);
         let shutdown = self.runtime.tasks.shutdown();
         tokio::select! {
             biased;
@@ -40,13 +50,17 @@ impl Broker {
         self.committed_offsets(call, request)
     }
 
-    /// Waits while this node is about to coordinate `group`. Another node can name it as the coordinator before it has
-    /// applied that metadata and loaded the group, and librdkafka passes the error of an OffsetFetch to its application.
+    /// Waits while this node is about to coordinate `group`. Another node can name it as the
+    /// coordinator before it has applied that metadata and loaded the group, and librdkafka passes
+    /// the error of an OffsetFetch to its application.
     async fn wait_for_takeover(&self, group: &str) {
         let is_named = |image: &Image| {
             let topic = image.topic_named(OFFSETS_TOPIC);
             let partition = topic.and_then(|topic| {
-                topic.partition(partition_of(group, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)))
+                topic.partition(partition_of(
+                    group,
+                    i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+                ))
             });
             partition.is_some_and(|partition| partition.leader == self.settings.node)
         };
@@ -64,7 +78,11 @@ impl Broker {
         }
     }
 
-    fn committed_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    fn committed_offsets(
+        &self,
+        call: &Call<'_>,
+        request: OffsetFetchRequest,
+    ) -> OffsetFetchResponse {
         if call.version >= BATCHED_SINCE {
             return self.batched_offsets(call, request);
         }
@@ -72,7 +90,10 @@ impl Broker {
         let topics = request.topics.map(|topics| {
             let topics = topics.into_iter();
             topics
-                .map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes })
+                .map(|topic| ByTopic {
+                    topic: topic.name.to_string(),
+                    partitions: topic.partition_indexes,
+                })
                 .collect::<Vec<_>>()
         });
         let fetch = FetchRequest {
@@ -82,16 +103,22 @@ impl Broker {
             require_stable: request.require_stable,
         };
         match self.visible_offsets(call, fetch) {
-            Ok(found) => OffsetFetchResponse::default()
-                .with_topics(found.into_iter().map(|(topic, code)| single_result(topic, code)).collect()),
+            Ok(found) => OffsetFetchResponse::default().with_topics(
+                found
+                    .into_iter()
+                    .map(|(topic, code)| single_result(topic, code))
+                    .collect(),
+            ),
             Err(failure) => {
                 let code = failure.code.code();
                 let response = OffsetFetchResponse::default().with_error_code(code);
                 if call.version >= GROUP_ERROR_SINCE {
                     return response;
                 }
-                let failed =
-                    topics.unwrap_or_default().into_iter().map(|topic| single_result(without_offsets(topic), code));
+                let failed = topics
+                    .unwrap_or_default()
+                    .into_iter()
+                    .map(|topic| single_result(without_offsets(topic), code));
                 OffsetFetchResponse::default().with_topics(failed.collect())
             }
         }
@@ -99,13 +126,18 @@ impl Broker {
 
     /// Handles the versions with several groups per request.
     fn batched_offsets(&self, call: &Call<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
-        let OffsetFetchRequest { message: request, topic_ids } = request;
+        let OffsetFetchRequest {
+            message: request,
+            topic_ids,
+        } = request;
         let image = self.image();
         let ids = topic_ids.into_iter().chain(std::iter::repeat(Vec::new()));
         let groups = request.groups.into_iter().zip(ids).map(|(group, ids)| {
             let mut fetch = FetchRequest {
                 group: group.group_id.to_string(),
-                member: group.member_id.map(|member| (member.to_string(), group.member_epoch)),
+                member: group
+                    .member_id
+                    .map(|member| (member.to_string(), group.member_epoch)),
                 topics: None,
                 require_stable: request.require_stable,
             };
@@ -117,8 +149,10 @@ impl Broker {
                 false => (topics, Vec::new()),
             };
             let requested = known.into_iter();
-            let requested =
-                requested.map(|topic| ByTopic { topic: topic.name.to_string(), partitions: topic.partition_indexes });
+            let requested = requested.map(|topic| ByTopic {
+                topic: topic.name.to_string(),
+                partitions: topic.partition_indexes,
+            });
             fetch.topics = Some(requested.collect());
             let mut found = with_topic_ids(&image, self.group_offsets(call, group.group_id, fetch));
             if found.error_code == 0 {
@@ -129,27 +163,49 @@ impl Broker {
         OffsetFetchResponse::default().with_groups(groups.collect())
     }
 
-    fn group_offsets(&self, call: &Call<'_>, id: GroupId, fetch: FetchRequest) -> OffsetFetchResponseGroup {
+    fn group_offsets(
+        &self,
+        call: &Call<'_>,
+        id: GroupId,
+        fetch: FetchRequest,
+    ) -> OffsetFetchResponseGroup {
         let response = OffsetFetchResponseGroup::default().with_group_id(id);
         match self.visible_offsets(call, fetch) {
-            Ok(found) => {
-                response.with_topics(found.into_iter().map(|(topic, code)| batched_result(topic, code)).collect())
-            }
+            Ok(found) => response.with_topics(
+                found
+                    .into_iter()
+                    .map(|(topic, code)| batched_result(topic, code))
+                    .collect(),
+            ),
             Err(failure) => response.with_error_code(failure.code.code()),
         }
     }
 
-    /// Returns offsets with an error code per topic. Hidden topics are left out, unless the request names them.
+    /// Returns offsets with an error code per topic. Hidden topics are left out, unless the request
+    /// names them.
     fn visible_offsets(
         &self,
         call: &Call<'_>,
         mut fetch: FetchRequest,
     ) -> Result<Vec<(ByTopic<FetchedOffset>, i16)>, Failure> {
         call.access.group(Operation::Describe, &fetch.group)?;
-        let is_denied = |topic: &mut ByTopic<i32>| call.access.topic(Operation::Describe, &topic.topic).is_err();
-        let denied = fetch.topics.iter_mut().flat_map(|topics| topics.extract_if(.., is_denied));
-        let denied: Vec<_> =
-            denied.map(|topic| (without_offsets(topic), ResponseError::TopicAuthorizationFailed.code())).collect();
+        let is_denied = |topic: &mut ByTopic<i32>| {
+            call.access
+                .topic(Operation::Describe, &topic.topic)
+                .is_err()
+        };
+        let denied = fetch
+            .topics
+            .iter_mut()
+            .flat_map(|topics| topics.extract_if(.., is_denied));
+        let denied: Vec<_> = denied
+            .map(|topic| {
+                (
+                    without_offsets(topic),
+                    ResponseError::TopicAuthorizationFailed.code(),
+                )
+            })
+            .collect();
         let found = self.coordinator.fetch(&fetch)?.into_iter();
         let visible = found.filter(|topic| call.access.can_describe(Resource::topic(&topic.topic)));
         Ok(visible.map(|topic| (topic, 0)).chain(denied).collect())
@@ -161,14 +217,23 @@ fn resolve_topic_ids(
     image: &Image,
     topics: Vec<OffsetFetchRequestTopics>,
     ids: &[uuid::Uuid],
-) -> (Vec<OffsetFetchRequestTopics>, Vec<OffsetFetchResponseTopics>) {
-    let (mut known, mut unknown) = (Vec::new(), Vec::new());
+) -> (
+    Vec<OffsetFetchRequestTopics>,
+    Vec<OffsetFetchResponseTopics>,
+) {
+    let mut known = Vec::new();
+    let mut unknown = Vec::new();
     for (topic, id) in topics.into_iter().zip(ids) {
         match image.topic(TopicId(*id)) {
             Some(found) => known.push(topic.with_name(TopicName(found.name.to_string().into()))),
             None => {
-                let none = without_offsets(ByTopic { topic: String::new(), partitions: topic.partition_indexes });
-                unknown.push(batched_result(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id));
+                let none = without_offsets(ByTopic {
+                    topic: String::new(),
+                    partitions: topic.partition_indexes,
+                });
+                unknown.push(
+                    batched_result(none, ResponseError::UnknownTopicId.code()).with_topic_id(*id),
+                );
             }
         }
     }
@@ -192,7 +257,10 @@ fn without_offsets(topic: ByTopic<i32>) -> ByTopic<FetchedOffset> {
         metadata: String::new(),
         is_unstable: false,
     };
-    ByTopic { topic: topic.topic, partitions: topic.partitions.into_iter().map(none).collect() }
+    ByTopic {
+        topic: topic.topic,
+        partitions: topic.partitions.into_iter().map(none).collect(),
+    }
 }
 
 fn single_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopic {
@@ -205,7 +273,9 @@ fn single_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchRespons
             .with_metadata(Some(found.metadata.into()))
     });
     let partitions = partitions.collect();
-    OffsetFetchResponseTopic::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
+    OffsetFetchResponseTopic::default()
+        .with_name(TopicName(topic.topic.into()))
+        .with_partitions(partitions)
 }
 
 fn batched_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchResponseTopics {
@@ -218,5 +288,7 @@ fn batched_result(topic: ByTopic<FetchedOffset>, code: i16) -> OffsetFetchRespon
             .with_metadata(Some(found.metadata.into()))
     });
     let partitions = partitions.collect();
-    OffsetFetchResponseTopics::default().with_name(TopicName(topic.topic.into())).with_partitions(partitions)
+    OffsetFetchResponseTopics::default()
+        .with_name(TopicName(topic.topic.into()))
+        .with_partitions(partitions)
 }

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch: the end offset of a leader epoch, by which a consumer detects that the log was truncated.
+//! OffsetForLeaderEpoch: the end offset of a leader epoch, by which a consumer detects that the log
+//! was truncated.
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
@@ -24,7 +25,9 @@ impl Broker {
                 .iter()
                 .map(|partition| answer(partition, self.epoch_end(call, &topic.topic, partition)));
             let partitions = partitions.collect();
-            OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
+            OffsetForLeaderTopicResult::default()
+                .with_topic(topic.topic)
+                .with_partitions(partitions)
         });
         OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
     }
@@ -35,19 +38,36 @@ impl Broker {
         topic: &str,
         partition: &OffsetForLeaderPartition,
     ) -> Result<EpochEnd, Failure> {
-        call.access.cluster_or(Operation::ClusterAction, Operation::Describe, Resource::topic(topic))?;
+        call.access.cluster_or(
+            Operation::ClusterAction,
+            Operation::Describe,
+            Resource::topic(topic),
+        )?;
         let handle = self.partition(topic, partition.partition)?;
-        let (current, requested) = (LeaderEpoch(partition.current_leader_epoch), LeaderEpoch(partition.leader_epoch));
+        let current = LeaderEpoch(partition.current_leader_epoch);
+        let requested = LeaderEpoch(partition.leader_epoch);
         let found = handle.epoch_end(current, requested)?;
         // The request names no epoch.
-        Ok(if requested == LeaderEpoch::NONE { EpochEnd { end_offset: Offset::NONE, ..found } } else { found })
+        Ok(if requested == LeaderEpoch::NONE {
+            EpochEnd {
+                end_offset: Offset::NONE,
+                ..found
+            }
+        } else {
+            found
+        })
     }
 }
 
-fn answer(partition: &OffsetForLeaderPartition, found: Result<EpochEnd, Failure>) -> EpochEndOffset {
+fn answer(
+    partition: &OffsetForLeaderPartition,
+    found: Result<EpochEnd, Failure>,
+) -> EpochEndOffset {
     let response = EpochEndOffset::default().with_partition(partition.partition);
     match found {
-        Ok(EpochEnd { epoch, end_offset }) => response.with_leader_epoch(epoch.0).with_end_offset(end_offset.0),
+        Ok(EpochEnd { epoch, end_offset }) => response
+            .with_leader_epoch(epoch.0)
+            .with_end_offset(end_offset.0),
         Err(failure) => response.with_error_code(failure.code.code()),
     }
 }

@@ -1,4 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments: changes of the replica set of a partition.
+//! AlterPartitionReassignments and ListPartitionReassignments: changes of the replica set of a
+//! partition.
 //!
 //! A single node validates a reassignment like a cluster, but never has to move a replica.
 
@@ -10,8 +11,8 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId as WireBroker,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    BrokerId as WireBroker, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 use millstream_metadata::{Image, Partition};
 use millstream_protocol::ResponseError;
@@ -29,16 +30,22 @@ impl Broker {
         let image = self.image();
         let responses = request.topics.into_iter().map(|topic| {
             let results = topic.partitions.into_iter().map(|requested| {
-                let response = ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);
+                let response = ReassignablePartitionResponse::default()
+                    .with_partition_index(requested.partition_index);
                 match reassign(&image, &topic.name, &requested) {
                     Ok(()) => response,
-                    Err(failure) => response.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                    Err(failure) => response
+                        .with_error_code(failure.code.code())
+                        .with_error_message(failure.text()),
                 }
             });
             let results = results.collect();
-            ReassignableTopicResponse::default().with_name(topic.name).with_partitions(results)
+            ReassignableTopicResponse::default()
+                .with_name(topic.name)
+                .with_partitions(results)
         });
-        let response = AlterPartitionReassignmentsResponse::default().with_responses(responses.collect());
+        let response =
+            AlterPartitionReassignmentsResponse::default().with_responses(responses.collect());
         response.with_allow_replication_factor_change(request.allow_replication_factor_change)
     }
 
@@ -53,21 +60,31 @@ impl Broker {
 
 fn reassign(image: &Image, topic: &str, requested: &ReassignablePartition) -> Result<(), Failure> {
     let index = requested.partition_index;
-    let partition = topics::named(image, topic)?.partition(PartitionIndex(index)).ok_or_else(|| {
-        let message = format!("unable to find partition {topic}:{index}");
-        Failure::new(ResponseError::UnknownTopicOrPartition, message)
-    })?;
+    let partition = topics::named(image, topic)?
+        .partition(PartitionIndex(index))
+        .ok_or_else(|| {
+            let message = format!("unable to find partition {topic}:{index}");
+            Failure::new(ResponseError::UnknownTopicOrPartition, message)
+        })?;
     match &requested.replicas {
         None => {
             let message = format!("{topic}-{index} has no reassignment in progress");
-            Err(Failure::new(ResponseError::NoReassignmentInProgress, message))
+            Err(Failure::new(
+                ResponseError::NoReassignmentInProgress,
+                message,
+            ))
         }
         Some(replicas) => check(image, partition, replicas),
     }
 }
 
 fn check(image: &Image, partition: &Partition, replicas: &[WireBroker]) -> Result<(), Failure> {
-    let refuse = |message: String| Err(Failure::new(ResponseError::InvalidReplicaAssignment, message));
+    let refuse = |message: String| {
+        Err(Failure::new(
+            ResponseError::InvalidReplicaAssignment,
+            message,
+        ))
+    };
     let wanted: Vec<BrokerId> = replicas.iter().map(|id| BrokerId(id.0)).collect();
     if wanted.is_empty() {
         return refuse("the manual partition assignment includes an empty replica list".to_owned());
@@ -77,11 +94,20 @@ fn check(image: &Image, partition: &Partition, replicas: &[WireBroker]) -> Resul
             "the manual partition assignment includes broker {unknown}, but no such broker is registered"
         ));
     }
-    if let Some(duplicated) = wanted.iter().enumerate().find(|(index, id)| wanted[..*index].contains(id)) {
-        return refuse(format!("the manual partition assignment includes the broker {} more than once", duplicated.1));
+    if let Some(duplicated) = wanted
+        .iter()
+        .enumerate()
+        .find(|(index, id)| wanted[..*index].contains(id))
+    {
+        return refuse(format!(
+            "the manual partition assignment includes the broker {} more than once",
+            duplicated.1
+        ));
     }
     if wanted != partition.replicas {
-        return refuse("replicas can't be moved: this version keeps a partition where it was made".to_owned());
+        return refuse(
+            "replicas can't be moved: this version keeps a partition where it was made".to_owned(),
+        );
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Produce: validates each batch and appends it to its partition.
 //!
-//! Cost of one batch for one partition, besides the socket: the records are a slice of the frame from the decoder to
-//! the page cache, copied once by the `pwritev` of the partition's writer. A request with one batch makes 18
-//! allocations, including those of a simulated disk: the future of the request, which is the largest, the lists of the
-//! decoder and the response, the entry in the writer's queue with its result and its drain, and the batch's new header
-//! (12 bytes; 61 with LogAppendTime). `tests/handlers/allocations.rs` checks both limits. Nothing is done per record except
-//! the validation of uncompressed records.
+//! Cost of one batch for one partition, besides the socket: the records are a slice of the frame
+//! from the decoder to the page cache, copied once by the `pwritev` of the partition's writer. A
+//! request with one batch makes 18 allocations, including those of a simulated disk: the future of
+//! the request, which is the largest, the lists of the decoder and the response, the entry in the
+//! writer's queue with its result and its drain, and the batch's new header (12 bytes; 61 with
+//! LogAppendTime). `tests/handlers/allocations.rs` checks both limits. Nothing is done per record
+//! except the validation of uncompressed records.
 
 use crate::codes::Failure;
 use crate::endpoints;
@@ -15,10 +16,12 @@ use crate::transactions::{VerifiedPartitions, is_transactional};
 use bytes::Bytes;
 use kafka_protocol::messages::BrokerId as WireBroker;
 use kafka_protocol::messages::TopicName;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use kafka_protocol::messages::produce_request::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
 use kafka_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
-    TopicProduceResponse,
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    ProduceResponse, TopicProduceResponse,
 };
 use millstream_metadata::access::Operation;
 use millstream_metadata::{Image, Topic};
@@ -79,36 +82,63 @@ struct Refused {
 
 impl<F: Into<Failure>> From<F> for Refused {
     fn from(failure: F) -> Self {
-        Self { failure: failure.into(), records: Vec::new(), log_start: None }
+        Self {
+            failure: failure.into(),
+            records: Vec::new(),
+            log_start: None,
+        }
     }
 }
 
 impl Broker {
-    /// Handles a produce request. All its appends are started before the first is awaited, so that they run in
-    /// parallel.
+    /// Handles a produce request. All its appends are started before the first is awaited, so that
+    /// they run in parallel.
     pub(crate) async fn produce(&self, call: &Call<'_>, request: ProduceRequest) -> Produced {
         let image = self.image();
         let mut request = request;
-        request.topic_data.retain(|topic| !topic.partition_data.is_empty());
+        request
+            .topic_data
+            .retain(|topic| !topic.partition_data.is_empty());
         let options = options(request.acks, request.timeout_ms);
         if let Some(failure) = refusal(call, &request) {
             return refused(&request, &failure);
         }
         let joined = match &request.transactional_id {
-            Some(id) => Box::pin(self.join_transaction(call, &image, id, &request.topic_data)).await,
+            Some(id) => {
+                Box::pin(self.join_transaction(call, &image, id, &request.topic_data)).await
+            }
             None => VerifiedPartitions::default(),
         };
-        // With several partitions, the writers sync their logs in parallel. With a single partition, the waiting request syncs the log itself.
-        let is_one = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum::<usize>() == 1;
-        let write = if is_one { Appending::write_and_sync } else { Appending::write };
-        let parameters = AppendParameters { options: options.as_ref(), joined: &joined, write };
+        // With several partitions, the writers sync their logs in parallel. With a single
+        // partition, the waiting request syncs the log itself.
+        let is_one = request
+            .topic_data
+            .iter()
+            .map(|topic| topic.partition_data.len())
+            .sum::<usize>()
+            == 1;
+        let write = if is_one {
+            Appending::write_and_sync
+        } else {
+            Appending::write
+        };
+        let parameters = AppendParameters {
+            options: options.as_ref(),
+            joined: &joined,
+            write,
+        };
         let appends = self.append_gate.close();
-        let mut pending: Vec<PendingTopic> =
-            request.topic_data.into_iter().map(|topic| self.begin_topic(call, &image, topic, parameters)).collect();
+        let mut pending: Vec<PendingTopic> = request
+            .topic_data
+            .into_iter()
+            .map(|topic| self.begin_topic(call, &image, topic, parameters))
+            .collect();
         if call.more {
             yield_once().await;
             let partitions = pending.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.filter_map(|(_, found)| found.as_mut().ok()).for_each(write);
+            partitions
+                .filter_map(|(_, found)| found.as_mut().ok())
+                .for_each(write);
         }
         drop(appends);
         let mut responses = Vec::with_capacity(pending.len());
@@ -133,14 +163,18 @@ impl Broker {
         parameters: AppendParameters<'_>,
     ) -> PendingTopic {
         let topic = match call.version >= TOPIC_IDS_SINCE {
-            true => call.access.of_id(Operation::Write, image, TopicId(data.topic_id)),
+            true => call
+                .access
+                .of_id(Operation::Write, image, TopicId(data.topic_id)),
             false => call.access.named(Operation::Write, image, &data.name),
         };
         let partitions = data.partition_data.into_iter().map(|partition| {
             let index = partition.index;
             let mut found = match (&topic, parameters.joined.of(&topic, index)) {
                 (Err(failure), _) | (_, Err(failure)) => Err(Refused::from(failure.clone())),
-                (Ok(topic), Ok(guard)) => self.begin_partition(call, topic, partition, (parameters.options, guard)),
+                (Ok(topic), Ok(guard)) => {
+                    self.begin_partition(call, topic, partition, (parameters.options, guard))
+                }
             };
             if let (Ok(appending), false) = (&mut found, call.more) {
                 // The append starts right after validation, while the batch is in the CPU cache.
@@ -148,7 +182,11 @@ impl Broker {
             }
             (index, found)
         });
-        PendingTopic { partitions: partitions.collect(), name: data.name, id: data.topic_id }
+        PendingTopic {
+            partitions: partitions.collect(),
+            name: data.name,
+            id: data.topic_id,
+        }
     }
 
     fn begin_partition(
@@ -162,32 +200,48 @@ impl Broker {
         handle.meter().produce_requests.inc();
         let records = data.records.unwrap_or_default();
         if call.version < ZSTD_SINCE && is_zstd(&records) {
-            let message = format!("the batch is compressed with zstd, which needs version {ZSTD_SINCE} of Produce");
+            let message = format!(
+                "the batch is compressed with zstd, which needs version {ZSTD_SINCE} of Produce"
+            );
             return Err(Failure::new(ResponseError::UnsupportedCompressionType, message).into());
         }
         let checked = millstream_record::check(records, &handle.validation_rules());
         let refuse_batch = |error: millstream_record::Error| {
             self.metrics.counter(&INVALID_BATCHES, &[&topic.name]).inc();
-            Refused { records: record_errors(&error), ..refuse(&handle, error.into()) }
+            Refused {
+                records: record_errors(&error),
+                ..refuse(&handle, error.into())
+            }
         };
         // As in Kafka, anything other than a single batch is refused before all other checks.
         if let Err(error) = &checked
             && !is_one_batch(error, call.version)
         {
-            return Err(Refused { log_start: None, ..refuse_batch(error.clone()) });
+            return Err(Refused {
+                log_start: None,
+                ..refuse_batch(error.clone())
+            });
         }
-        let options = AppendOptions { guard, ..*options.map_err(Clone::clone)? };
+        let options = AppendOptions {
+            guard,
+            ..*options.map_err(Clone::clone)?
+        };
         topics::check_writable(&self.image(), &topic.name)?;
         if topics::is_internal(&topic.name) {
             let message = format!("only brokers write to {:?}", topic.name);
             return Err(Failure::new(ResponseError::InvalidTopicException, message).into());
         }
         let batches = checked.map_err(refuse_batch)?;
-        if batches.iter().any(|batch| batch.is_transactional() && batch.producer_id() == ProducerId::NONE) {
+        if batches
+            .iter()
+            .any(|batch| batch.is_transactional() && batch.producer_id() == ProducerId::NONE)
+        {
             let message = "the batch is transactional, but has no producer id";
             return Err(Failure::new(ResponseError::InvalidTxnState, message).into());
         }
-        handle.begin_append(batches, options).map_err(|error| refuse(&handle, error.into()))
+        handle
+            .begin_append(batches, options)
+            .map_err(|error| refuse(&handle, error.into()))
     }
 
     /// Adds the current leader for a producer that sent to the wrong broker (KIP-951).
@@ -204,7 +258,9 @@ impl Broker {
                     continue;
                 }
                 let index = millstream_types::PartitionIndex(partition.index);
-                let Some(state) = known.and_then(|topic| topic.partition(index)) else { continue };
+                let Some(state) = known.and_then(|topic| topic.partition(index)) else {
+                    continue;
+                };
                 partition.current_leader = LeaderIdAndEpoch::default()
                     .with_leader_id(WireBroker(state.leader.0))
                     .with_leader_epoch(state.leader_epoch.0);
@@ -224,7 +280,8 @@ impl Broker {
     }
 }
 
-/// Yields once to the executor, so that requests that arrived together start their appends and share a write.
+/// Yields once to the executor, so that requests that arrived together start their appends and
+/// share a write.
 async fn yield_once() {
     let mut has_waited = false;
     std::future::poll_fn(|context| {
@@ -244,25 +301,36 @@ async fn finish(topic: PendingTopic) -> TopicProduceResponse {
         let found = match found {
             Ok(appending) => {
                 let handle = appending.partition();
-                appending.done().await.map_err(|error| refuse(&handle, error.into()))
+                appending
+                    .done()
+                    .await
+                    .map_err(|error| refuse(&handle, error.into()))
             }
             Err(refused) => Err(refused),
         };
         responses.push(answer(index, found));
     }
-    TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.id).with_partition_responses(responses)
+    TopicProduceResponse::default()
+        .with_name(topic.name)
+        .with_topic_id(topic.id)
+        .with_partition_responses(responses)
 }
 
 /// Counts a failed request, and adds the log start offset where Kafka returns it.
 fn refuse(handle: &PartitionHandle, failure: Failure) -> Refused {
     handle.meter().failed_produce_requests.inc();
     let log_start = includes_log_start(failure.code).then(|| handle.bounds().log_start);
-    Refused { log_start, ..failure.into() }
+    Refused {
+        log_start,
+        ..failure.into()
+    }
 }
 
 /// Returns the records of a batch that the topic refuses, each with the reason.
 fn record_errors(error: &millstream_record::Error) -> Vec<BatchIndexAndErrorMessage> {
-    let millstream_record::Error::Records(broken) = error else { return Vec::new() };
+    let millstream_record::Error::Records(broken) = error else {
+        return Vec::new();
+    };
     let entries = broken.iter().map(|record| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(i32::try_from(record.index()).unwrap_or(i32::MAX))
@@ -273,14 +341,20 @@ fn record_errors(error: &millstream_record::Error) -> Vec<BatchIndexAndErrorMess
 
 /// Returns whether any records of a topic belong to a transaction.
 fn has_transactional(topic: &TopicProduceData) -> bool {
-    topic.partition_data.iter().any(|partition| partition.records.as_ref().is_some_and(is_transactional))
+    topic
+        .partition_data
+        .iter()
+        .any(|partition| partition.records.as_ref().is_some_and(is_transactional))
 }
 
-/// Returns the error that fails the whole request: malformed batches, or transactional records without a transactional
-/// id.
+/// Returns the error that fails the whole request: malformed batches, or transactional records
+/// without a transactional id.
 fn refusal(call: &Call<'_>, request: &ProduceRequest) -> Option<Failure> {
-    let mut records =
-        request.topic_data.iter().flat_map(|topic| &topic.partition_data).filter_map(|one| one.records.as_ref());
+    let mut records = request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data)
+        .filter_map(|one| one.records.as_ref());
     if let Some(problem) = records.find_map(|records| header_error(records)) {
         return Some(Failure::new(ResponseError::CorruptMessage, problem));
     }
@@ -289,7 +363,10 @@ fn refusal(call: &Call<'_>, request: &ProduceRequest) -> Option<Failure> {
     }
     let Some(id) = &request.transactional_id else {
         let message = "the request has transactional records, but no transactional id; set it";
-        return Some(Failure::new(ResponseError::TransactionalIdAuthorizationFailed, message));
+        return Some(Failure::new(
+            ResponseError::TransactionalIdAuthorizationFailed,
+            message,
+        ));
     };
     call.access.transactional_id(Operation::Write, id).err()
 }
@@ -299,15 +376,19 @@ fn header_error(records: &[u8]) -> Option<String> {
     /// Minimum batch length in the oldest format, excluding the fields up to the length.
     const SIZE_MIN: i32 = 14;
     const MAGIC_MAX: u8 = 2;
-    let size = records.get(8..12).and_then(|bytes| bytes.try_into().ok()).map(i32::from_be_bytes)?;
+    let size = records
+        .get(8..12)
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(i32::from_be_bytes)?;
     if size < SIZE_MIN {
         return Some(format!(
             "a batch says that {size} bytes follow its length; there are at least {SIZE_MIN} in any format"
         ));
     }
     let magic = *records.get(16)?;
-    (magic > MAGIC_MAX)
-        .then(|| format!("a batch has magic {magic}; expected {MAGIC_MAX}, as clients since Kafka 0.11 send"))
+    (magic > MAGIC_MAX).then(|| {
+        format!("a batch has magic {magic}; expected {MAGIC_MAX}, as clients since Kafka 0.11 send")
+    })
 }
 
 /// Returns whether the first batch is compressed with zstd, which old clients cannot read.
@@ -315,7 +396,8 @@ fn is_zstd(records: &Bytes) -> bool {
     Batch::header(records).is_ok_and(|first| first.codec() == Codec::Zstd)
 }
 
-/// Returns whether the error concerns the content of a single batch in the record format of this version.
+/// Returns whether the error concerns the content of a single batch in the record format of this
+/// version.
 const fn is_one_batch(error: &millstream_record::Error, version: i16) -> bool {
     use millstream_record::Error as E;
     match error {
@@ -325,8 +407,8 @@ const fn is_one_batch(error: &millstream_record::Error, version: i16) -> bool {
     }
 }
 
-/// Returns whether Kafka includes the log start offset with this error. Kafka omits the offset if the log is missing or
-/// has failed, or if the batch is too large or corrupt.
+/// Returns whether Kafka includes the log start offset with this error. Kafka omits the offset if
+/// the log is missing or has failed, or if the batch is too large or corrupt.
 const fn includes_log_start(code: ResponseError) -> bool {
     !matches!(
         code,
@@ -342,8 +424,10 @@ const fn includes_log_start(code: ResponseError) -> bool {
 /// Response with the same error for every partition.
 fn refused(request: &ProduceRequest, failure: &Failure) -> Produced {
     let responses = request.topic_data.iter().map(|topic| {
-        let partitions =
-            topic.partition_data.iter().map(|partition| answer(partition.index, Err(failure.clone().into())));
+        let partitions = topic
+            .partition_data
+            .iter()
+            .map(|partition| answer(partition.index, Err(failure.clone().into())));
         TopicProduceResponse::default()
             .with_name(topic.name.clone())
             .with_topic_id(topic.topic_id)
@@ -367,7 +451,11 @@ fn options(acks: i16, timeout_ms: i32) -> Result<AppendOptions, Failure> {
         }
     };
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    Ok(AppendOptions { acks, timeout, ..AppendOptions::new(Origin::Client) })
+    Ok(AppendOptions {
+        acks,
+        timeout,
+        ..AppendOptions::new(Origin::Client)
+    })
 }
 
 fn answer(index: i32, found: Result<Appended, Refused>) -> PartitionProduceResponse {
@@ -377,7 +465,11 @@ fn answer(index: i32, found: Result<Appended, Refused>) -> PartitionProduceRespo
             .with_base_offset(appended.base_offset.0)
             .with_log_append_time_ms(appended.append_time.unwrap_or(TimestampMs::NONE).0)
             .with_log_start_offset(appended.log_start.0),
-        Err(Refused { failure, records, log_start }) => response
+        Err(Refused {
+            failure,
+            records,
+            log_start,
+        }) => response
             .with_error_code(failure.code.code())
             .with_base_offset(NONE)
             .with_log_append_time_ms(NONE)
@@ -388,12 +480,23 @@ fn answer(index: i32, found: Result<Appended, Refused>) -> PartitionProduceRespo
 }
 
 fn without_response(responses: &[TopicProduceResponse]) -> Produced {
-    let partitions = responses.iter().flat_map(|topic| &topic.partition_responses);
-    match partitions.into_iter().find(|partition| partition.error_code != 0) {
+    let partitions = responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses);
+    match partitions
+        .into_iter()
+        .find(|partition| partition.error_code != 0)
+    {
         None => Produced::Nothing,
         Some(failed) => {
-            let message = failed.error_message.as_ref().map(ToString::to_string).unwrap_or_default();
-            Produced::Close(format!("a produce request with acks=0 failed, so the connection is closed: {message}"))
+            let message = failed
+                .error_message
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            Produced::Close(format!(
+                "a produce request with acks=0 failed, so the connection is closed: {message}"
+            ))
         }
     }
 }

@@ -1,6 +1,6 @@
-//! SaslHandshake and SaslAuthenticate from clients that do not need them, because their listener requires no
-//! authentication or they are already authenticated. All other SASL requests are handled before dispatch, in
-//! `authentication.rs`.
+//! SaslHandshake and SaslAuthenticate from clients that do not need them, because their listener
+//! requires no authentication or they are already authenticated. All other SASL requests are
+//! handled before dispatch, in `authentication.rs`.
 
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use millstream_protocol::ResponseError;

@@ -1,5 +1,5 @@
-//! ShareAcknowledge (KIP-932): a member acknowledges acquired records. The response is sent after the new state is
-//! stored.
+//! ShareAcknowledge (KIP-932): a member acknowledges acquired records. The response is sent after
+//! the new state is stored.
 
 use crate::codes::Failure;
 use crate::endpoints;
@@ -12,7 +12,9 @@ use kafka_protocol::messages::share_acknowledge_response::{
 };
 use millstream_group::share::{Acknowledgement, ShareKey};
 use millstream_metadata::access::Operation;
-use millstream_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest};
+use millstream_protocol::messages::{
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+};
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::TopicId;
 use std::collections::BTreeMap;
@@ -29,17 +31,31 @@ type AcknowledgementBatch = (i64, i64, Vec<i8>);
 pub(crate) struct PartitionAcknowledgements(BTreeMap<Partition, Vec<AcknowledgementBatch>>);
 
 impl PartitionAcknowledgements {
-    /// Returns the acknowledgements within a fetch request. A partition without acknowledgements is only fetched.
+    /// Returns the acknowledgements within a fetch request. A partition without acknowledgements is
+    /// only fetched.
     pub(crate) fn of_fetch(request: &ShareFetchRequest) -> Self {
         let mut acks = Self::default();
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let batches = partition.acknowledgement_batches.iter();
-                let batches = batches.map(|one| (one.first_offset, one.last_offset, one.acknowledge_types.clone()));
-                acks.add((TopicId(topic.topic_id), partition.partition_index), batches);
+                let batches = batches.map(|one| {
+                    (
+                        one.first_offset,
+                        one.last_offset,
+                        one.acknowledge_types.clone(),
+                    )
+                });
+                acks.add(
+                    (TopicId(topic.topic_id), partition.partition_index),
+                    batches,
+                );
             }
         }
-        if acks.is_empty() { Self::default() } else { acks }
+        if acks.is_empty() {
+            Self::default()
+        } else {
+            acks
+        }
     }
 
     fn of_acknowledge(request: &ShareAcknowledgeRequest) -> Self {
@@ -47,8 +63,17 @@ impl PartitionAcknowledgements {
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let batches = partition.acknowledgement_batches.iter();
-                let batches = batches.map(|one| (one.first_offset, one.last_offset, one.acknowledge_types.clone()));
-                acks.add((TopicId(topic.topic_id), partition.partition_index), batches);
+                let batches = batches.map(|one| {
+                    (
+                        one.first_offset,
+                        one.last_offset,
+                        one.acknowledge_types.clone(),
+                    )
+                });
+                acks.add(
+                    (TopicId(topic.topic_id), partition.partition_index),
+                    batches,
+                );
             }
         }
         acks
@@ -74,18 +99,31 @@ impl Member {
     ///
     /// # Errors
     /// The group or member id is missing or invalid.
-    pub(crate) fn of(call: &Call<'_>, group: Option<&str>, member: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn of(
+        call: &Call<'_>,
+        group: Option<&str>,
+        member: Option<&str>,
+    ) -> Result<Self, Failure> {
         let invalid = |what: &str| Failure::new(ResponseError::InvalidRequest, what.to_owned());
         let group = group.ok_or_else(|| invalid("a share group needs a name: set group.id"))?;
         call.access.group(Operation::Read, group)?;
         let member = member.filter(|member| !member.is_empty() && member.len() <= MEMBER_ID_MAX);
-        let member = member.ok_or_else(|| invalid("the id of a share group's member must have 1 to 36 characters"))?;
-        Ok(Self { group: Arc::from(group), id: Arc::from(member) })
+        let member = member.ok_or_else(|| {
+            invalid("the id of a share group's member must have 1 to 36 characters")
+        })?;
+        Ok(Self {
+            group: Arc::from(group),
+            id: Arc::from(member),
+        })
     }
 
     /// Returns the key of the group's state for a partition.
     pub(crate) fn key_of(&self, (topic, partition): Partition) -> ShareKey {
-        ShareKey { group: self.group.clone(), topic, partition }
+        ShareKey {
+            group: self.group.clone(),
+            topic,
+            partition,
+        }
     }
 }
 
@@ -121,14 +159,18 @@ impl Broker {
     ) -> ShareAcknowledgeResponse {
         let refused = |failure: Failure| {
             let code = failure.code.code();
-            let message = kafka_protocol::messages::ShareAcknowledgeResponse::default().with_error_code(code);
+            let message =
+                kafka_protocol::messages::ShareAcknowledgeResponse::default().with_error_code(code);
             ShareAcknowledgeResponse::from(message.with_error_message(failure.text()))
         };
-        let member =
-            match Member::of(call, request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
-                Ok(member) => member,
-                Err(failure) => return refused(failure),
-            };
+        let member = match Member::of(
+            call,
+            request.group_id.as_ref().map(|group| &*group.0),
+            request.member_id.as_deref(),
+        ) {
+            Ok(member) => member,
+            Err(failure) => return refused(failure),
+        };
         let epoch = request.share_session_epoch;
         if let Err(error) = self.share_sessions.lock().acknowledge(&member, epoch) {
             return refused(session_refused(error, &member, epoch));
@@ -142,7 +184,10 @@ impl Broker {
         }
         let acquisition_lock_timeout_ms = i32::try_from(options.limits.lock_ms).unwrap_or(i32::MAX);
         let message = self.acknowledge_response(call, acknowledged);
-        ShareAcknowledgeResponse { message, acquisition_lock_timeout_ms }
+        ShareAcknowledgeResponse {
+            message,
+            acquisition_lock_timeout_ms,
+        }
     }
 
     /// Applies all acknowledgements, and returns after they are stored.
@@ -158,11 +203,14 @@ impl Broker {
             (partition, parsed)
         };
         let parsed: Vec<_> = acks.0.into_iter().map(parse).collect();
-        let has_any = parsed.iter().any(|(_, acks)| acks.as_ref().is_ok_and(|acks| !acks.is_empty()));
-        // Partitions listed without acknowledgements are in the response only if some existing partition has
-        // acknowledgements.
-        let is_reported =
-            |acks: &Result<Vec<Acknowledgement>, Failure>| has_any || !acks.as_ref().is_ok_and(Vec::is_empty);
+        let has_any = parsed
+            .iter()
+            .any(|(_, acks)| acks.as_ref().is_ok_and(|acks| !acks.is_empty()));
+        // Partitions listed without acknowledgements are in the response only if some existing
+        // partition has acknowledgements.
+        let is_reported = |acks: &Result<Vec<Acknowledgement>, Failure>| {
+            has_any || !acks.as_ref().is_ok_and(Vec::is_empty)
+        };
         // All writes are started before the first is awaited, so that they are batched.
         let pending: Vec<_> = parsed
             .into_iter()
@@ -175,7 +223,9 @@ impl Broker {
                 async move {
                     let outcome = match pending {
                         Ok(None) => Ok(()),
-                        Ok(Some(outcome)) => outcome.await.unwrap_or_else(|_| Err(shutdown_failure())),
+                        Ok(Some(outcome)) => {
+                            outcome.await.unwrap_or_else(|_| Err(shutdown_failure()))
+                        }
                         Err(failure) => Err(failure),
                     };
                     (partition, outcome)
@@ -206,11 +256,16 @@ impl Broker {
         acks: &[Acknowledgement],
     ) -> Result<Option<tokio::sync::oneshot::Receiver<Result<(), Failure>>>, Failure> {
         let unknown = || {
-            let ((topic, index), group) = (partition, &member.group);
-            let message = format!("partition {index} of topic {topic} is not shared by group {group:?} here");
+            let (topic, index) = partition;
+            let group = &member.group;
+            let message =
+                format!("partition {index} of topic {topic} is not shared by group {group:?} here");
             Failure::new(ResponseError::UnknownTopicOrPartition, message)
         };
-        let opened = self.shares.get(&member.key_of(partition)).ok_or_else(unknown)?;
+        let opened = self
+            .shares
+            .get(&member.key_of(partition))
+            .ok_or_else(unknown)?;
         self.shares.acknowledge(&opened, &member.id, acks)
     }
 
@@ -226,7 +281,9 @@ impl Broker {
     pub(crate) fn share_disconnected(&self, connection: u64) {
         let ended = self.share_sessions.lock().disconnected(connection);
         // Nothing waits for these writes.
-        ended.iter().for_each(|member| drop(self.shares.release(member)));
+        ended
+            .iter()
+            .for_each(|member| drop(self.shares.release(member)));
     }
 
     fn acknowledge_response(
@@ -235,14 +292,16 @@ impl Broker {
         acknowledged: BTreeMap<Partition, Result<(), Failure>>,
     ) -> kafka_protocol::messages::ShareAcknowledgeResponse {
         let image = self.image();
-        let (mut topics, mut endpoints) = (Vec::<ShareAcknowledgeTopicResponse>::new(), BTreeMap::new());
+        let mut topics = Vec::<ShareAcknowledgeTopicResponse>::new();
+        let mut endpoints = BTreeMap::new();
         for ((topic, index), outcome) in acknowledged {
             let mut data = PartitionData::default().with_partition_index(index);
             if let Err(failure) = outcome {
                 let found = endpoints::new_leader(&image, topic, index, &[failure.code.code()]);
                 if let Some((broker, epoch)) = found {
-                    data.current_leader =
-                        LeaderIdAndEpoch::default().with_leader_id(broker.0).with_leader_epoch(epoch.0);
+                    data.current_leader = LeaderIdAndEpoch::default()
+                        .with_leader_id(broker.0)
+                        .with_leader_epoch(epoch.0);
                     if let Some(found) = endpoints::of(&image, call.listener, broker) {
                         endpoints.insert(broker, node(&found));
                     }
@@ -269,7 +328,11 @@ fn node(found: &endpoints::Endpoint<'_>) -> NodeEndpoint {
         .with_node_id(kafka_protocol::messages::BrokerId(found.broker.0))
         .with_host(StrBytes::from_string(found.host.to_owned()))
         .with_port(i32::from(found.port))
-        .with_rack(found.rack.map(|rack| StrBytes::from_string(rack.to_owned())))
+        .with_rack(
+            found
+                .rack
+                .map(|rack| StrBytes::from_string(rack.to_owned())),
+        )
 }
 
 /// Error for a write that the node's shutdown interrupted.

@@ -1,14 +1,16 @@
-//! ShareFetch (KIP-932): applies the member's acknowledgements, then acquires records, waiting if there are none.
+//! ShareFetch (KIP-932): applies the member's acknowledgements, then acquires records, waiting if
+//! there are none.
 //!
-//! Each batch costs as much as in a fetch, plus a copy of its header, which is needed to acquire its records.
+//! Each batch costs as much as in a fetch, plus a copy of its header, which is needed to acquire
+//! its records.
 
 use crate::codes::Failure;
 use crate::endpoints;
 use crate::handlers::share_acknowledge::{PartitionAcknowledgements, session_refused};
 use crate::service::{Broker, Call};
 use crate::shares::{
-    AcquireLimits, AcquireResult, FINAL_EPOCH, Member, OpenPartition, Partition, SessionContext, SessionRequest,
-    ShareFetchResponseBuilder, ShareOptions, endpoint, leader,
+    AcquireLimits, AcquireResult, FINAL_EPOCH, Member, OpenPartition, Partition, SessionContext,
+    SessionRequest, ShareFetchResponseBuilder, ShareOptions, endpoint, leader,
 };
 use futures::future::select_all;
 use millstream_group::share::ShareKey;
@@ -71,12 +73,19 @@ impl ShareFetchLimits {
 }
 
 impl Broker {
-    pub(crate) async fn share_fetch(&self, call: &Call<'_>, request: ShareFetchRequest) -> ShareFetchResponseBuilder {
-        let member =
-            match Member::of(call, request.group_id.as_ref().map(|group| &*group.0), request.member_id.as_deref()) {
-                Ok(member) => member,
-                Err(failure) => return ShareFetchResponseBuilder::refused(failure),
-            };
+    pub(crate) async fn share_fetch(
+        &self,
+        call: &Call<'_>,
+        request: ShareFetchRequest,
+    ) -> ShareFetchResponseBuilder {
+        let member = match Member::of(
+            call,
+            request.group_id.as_ref().map(|group| &*group.0),
+            request.member_id.as_deref(),
+        ) {
+            Ok(member) => member,
+            Err(failure) => return ShareFetchResponseBuilder::refused(failure),
+        };
         let limits = ShareFetchLimits::new(&request, self.fetch_max_bytes(call));
         let options = self.shares.options(&member.group);
         let acks = PartitionAcknowledgements::of_fetch(&request);
@@ -84,7 +93,11 @@ impl Broker {
             return ShareFetchResponseBuilder::refused(failure);
         }
         let renews = request.is_renew_ack && options.renews;
-        let context = self.share_sessions.lock().fetch(&member, session_request(&request, &acks), call.connection);
+        let context = self.share_sessions.lock().fetch(
+            &member,
+            session_request(&request, &acks),
+            call.connection,
+        );
         let context = match context {
             Ok(context) => context,
             Err(refused) => {
@@ -114,7 +127,8 @@ impl Broker {
         let mut sessions = self.share_sessions.lock();
         for (partition, got) in found {
             let acks = acknowledged.remove(&partition);
-            let (has_records, failed) = (got.bytes() > 0, matches!(got, AcquireResult::Failed(_)));
+            let has_records = got.bytes() > 0;
+            let failed = matches!(got, AcquireResult::Failed(_));
             let is_new = sessions.record_response(&member, partition, has_records, failed);
             if is_new || acks.is_some() || !context.incremental {
                 builder.add(partition, got, acks.and_then(Result::err));
@@ -132,7 +146,9 @@ impl Broker {
         image: &Image,
         partition: Partition,
     ) -> Result<PartitionHandle, Failure> {
-        call.access.of_id(Operation::Read, image, partition.0).and_then(|topic| self.partition_of(topic, partition.1))
+        call.access
+            .of_id(Operation::Read, image, partition.0)
+            .and_then(|topic| self.partition_of(topic, partition.1))
     }
 
     /// Returns the partitions that are open or failed, and those that must be opened first.
@@ -143,31 +159,68 @@ impl Broker {
         member: &Member,
     ) -> (Vec<Target>, Vec<UnopenedPartition>) {
         let image = self.image();
-        let (mut targets, mut unopened) = (Vec::with_capacity(context.partitions.len()), Vec::new());
+        let mut targets = Vec::with_capacity(context.partitions.len());
+        let mut unopened = Vec::new();
         for (at, partition) in context.partitions.iter().copied().enumerate() {
             let key = member.key_of(partition);
             let log = self.share_log(call, &image, partition);
-            match log.map(|log| (self.shares.get(&key).filter(|opened| opened.is_of(&log)), log)) {
-                Ok((Some(opened), _)) => targets.push(Target { at, partition, opened: Ok(opened) }),
-                Ok((None, log)) => unopened.push(UnopenedPartition { at, partition, key, log }),
-                Err(failure) => targets.push(Target { at, partition, opened: Err(failure) }),
+            match log.map(|log| {
+                (
+                    self.shares.get(&key).filter(|opened| opened.is_of(&log)),
+                    log,
+                )
+            }) {
+                Ok((Some(opened), _)) => targets.push(Target {
+                    at,
+                    partition,
+                    opened: Ok(opened),
+                }),
+                Ok((None, log)) => unopened.push(UnopenedPartition {
+                    at,
+                    partition,
+                    key,
+                    log,
+                }),
+                Err(failure) => targets.push(Target {
+                    at,
+                    partition,
+                    opened: Err(failure),
+                }),
             }
         }
         (targets, unopened)
     }
 
-    /// Opens share partitions in a task that continues if the request ends, so that the next request finds them open.
-    fn share_open(&self, unopened: Vec<UnopenedPartition>, options: &ShareOptions) -> oneshot::Receiver<Vec<Target>> {
+    /// Opens share partitions in a task that continues if the request ends, so that the next
+    /// request finds them open.
+    fn share_open(
+        &self,
+        unopened: Vec<UnopenedPartition>,
+        options: &ShareOptions,
+    ) -> oneshot::Receiver<Vec<Target>> {
         let (done, opened) = oneshot::channel();
-        let (shares, options) = (self.shares.clone(), options.clone());
-        self.runtime.tasks.spawn_until_stopped("opening share partitions", async move {
-            let mut targets = Vec::with_capacity(unopened.len());
-            for UnopenedPartition { at, partition, key, log } in unopened {
-                targets.push(Target { at, partition, opened: shares.open(&key, &log, &options).await });
-            }
-            // The receiver is gone if the open partitions had enough records.
-            let _ = done.send(targets);
-        });
+        let shares = self.shares.clone();
+        let options = options.clone();
+        self.runtime
+            .tasks
+            .spawn_until_stopped("opening share partitions", async move {
+                let mut targets = Vec::with_capacity(unopened.len());
+                for UnopenedPartition {
+                    at,
+                    partition,
+                    key,
+                    log,
+                } in unopened
+                {
+                    targets.push(Target {
+                        at,
+                        partition,
+                        opened: shares.open(&key, &log, &options).await,
+                    });
+                }
+                // The receiver is gone if the open partitions had enough records.
+                let _ = done.send(targets);
+            });
         opened
     }
 
@@ -203,13 +256,17 @@ impl Broker {
             // Subscribes before it reads, so that no change in between is missed.
             let wakeups = wakeups(&targets);
             let left = deadline.saturating_sub(self.runtime.clock.elapsed());
-            let is_last = is_stopping || left.is_zero() || wakeups.is_empty() || limits.min_bytes == 0;
+            let is_last =
+                is_stopping || left.is_zero() || wakeups.is_empty() || limits.min_bytes == 0;
             let found = match is_last || self.has_enough(limits, &targets, options, member).await {
                 true => Some(self.acquire_all(limits, &targets, options, member).await),
                 false => None,
             };
             if let Some(found) = found
-                && (is_last || found.iter().any(|got| !matches!(got, AcquireResult::Nothing)))
+                && (is_last
+                    || found
+                        .iter()
+                        .any(|got| !matches!(got, AcquireResult::Nothing)))
             {
                 return partitions(&targets).zip(found).collect();
             }
@@ -217,8 +274,8 @@ impl Broker {
         }
     }
 
-    /// Acquires records from the open partitions if these have enough data for the request. The response then does not
-    /// wait for the other partitions and does not contain them.
+    /// Acquires records from the open partitions if these have enough data for the request. The
+    /// response then does not wait for the other partitions and does not contain them.
     async fn acquire_open(
         &self,
         limits: &ShareFetchLimits,
@@ -234,7 +291,8 @@ impl Broker {
         (limits.min_bytes == 0 || found.iter().any(|got| got.bytes() > 0)).then_some(found)
     }
 
-    /// Returns whether `min_bytes` are available. If `min_bytes` is 1, trying to acquire records is cheaper than counting bytes.
+    /// Returns whether `min_bytes` are available. If `min_bytes` is 1, trying to acquire records is
+    /// cheaper than counting bytes.
     async fn has_enough(
         &self,
         limits: &ShareFetchLimits,
@@ -249,7 +307,8 @@ impl Broker {
         for target in targets {
             match &target.opened {
                 Ok(opened) => {
-                    let acquire_limits = acquire_limits(limits, member, limits.max_bytes, limits.records_max);
+                    let acquire_limits =
+                        acquire_limits(limits, member, limits.max_bytes, limits.records_max);
                     bytes += self.shares.readable(opened, options, &acquire_limits).await;
                 }
                 Err(_) => return true,
@@ -261,7 +320,8 @@ impl Broker {
         false
     }
 
-    /// Makes one pass over the partitions, and divides the remaining bytes evenly among the remaining partitions.
+    /// Makes one pass over the partitions, and divides the remaining bytes evenly among the
+    /// remaining partitions.
     async fn acquire_all(
         &self,
         limits: &ShareFetchLimits,
@@ -269,15 +329,21 @@ impl Broker {
         options: &ShareOptions,
         member: &Member,
     ) -> Vec<AcquireResult> {
-        let (mut bytes_left, mut records_left) = (limits.max_bytes, limits.records_max);
+        let mut bytes_left = limits.max_bytes;
+        let mut records_left = limits.records_max;
         let mut all = Vec::with_capacity(targets.len());
         for (at, target) in targets.iter().enumerate() {
             let got = match &target.opened {
                 Ok(_) if records_left <= 0 || (bytes_left == 0 && at > 0) => AcquireResult::Nothing,
                 Ok(opened) => {
-                    let mut acquire_limits =
-                        acquire_limits(limits, member, bytes_left / (targets.len() - at), records_left);
-                    acquire_limits.at_least_one = all.iter().all(|got: &AcquireResult| got.bytes() == 0);
+                    let mut acquire_limits = acquire_limits(
+                        limits,
+                        member,
+                        bytes_left / (targets.len() - at),
+                        records_left,
+                    );
+                    acquire_limits.at_least_one =
+                        all.iter().all(|got: &AcquireResult| got.bytes() == 0);
                     self.shares.take(opened, options, &acquire_limits).await
                 }
                 Err(failure) => AcquireResult::Failed(failure.clone()),
@@ -292,7 +358,8 @@ impl Broker {
         all
     }
 
-    /// Waits at most `limit` until new records may be available. Returns false if the node is stopping.
+    /// Waits at most `limit` until new records may be available. Returns false if the node is
+    /// stopping.
     async fn wait_for_share_records(&self, wakeups: Vec<Wakeups>, limit: Duration) -> bool {
         let waits = wakeups.into_iter().map(|wakeups| Box::pin(wakeups.any()));
         let shutdown = self.runtime.tasks.shutdown();
@@ -304,17 +371,24 @@ impl Broker {
         }
     }
 
-    /// Adds the current leader for a member that asked the wrong broker or used an old leader epoch.
+    /// Adds the current leader for a member that asked the wrong broker or used an old leader
+    /// epoch.
     fn add_share_leader_hints(&self, call: &Call<'_>, builder: &mut ShareFetchResponseBuilder) {
         let image = self.image();
         let mut leaders = BTreeMap::new();
         for (topic, partition) in builder.partitions() {
             let codes = [partition.error_code, partition.acknowledge_error_code];
-            let found = endpoints::new_leader(&image, TopicId(topic), partition.partition_index, &codes);
-            let Some((broker, epoch)) = found else { continue };
+            let found =
+                endpoints::new_leader(&image, TopicId(topic), partition.partition_index, &codes);
+            let Some((broker, epoch)) = found else {
+                continue;
+            };
             partition.current_leader = leader(broker, epoch);
             if let Some(found) = endpoints::of(&image, call.listener, broker) {
-                leaders.insert(broker, endpoint(found.broker, found.host, found.port, found.rack));
+                leaders.insert(
+                    broker,
+                    endpoint(found.broker, found.host, found.port, found.rack),
+                );
             }
         }
         builder.set_endpoints(leaders.into_values().collect());
@@ -323,34 +397,59 @@ impl Broker {
 
 /// A request that renews locks must not fetch records.
 fn check_renewal(request: &ShareFetchRequest) -> Result<(), Failure> {
-    let fetch_fields = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    let fetch_fields = [
+        request.max_wait_ms,
+        request.min_bytes,
+        request.max_bytes,
+        request.max_records,
+    ];
     if request.is_renew_ack && fetch_fields.iter().any(|limit| *limit != 0) {
-        let message = "a share fetch that renews locks fetches nothing: set its wait, bytes and records to 0";
+        let message =
+            "a share fetch that renews locks fetches nothing: set its wait, bytes and records to 0";
         return Err(Failure::new(ResponseError::InvalidRequest, message));
     }
     Ok(())
 }
 
-fn session_request(request: &ShareFetchRequest, acks: &PartitionAcknowledgements) -> SessionRequest {
+fn session_request(
+    request: &ShareFetchRequest,
+    acks: &PartitionAcknowledgements,
+) -> SessionRequest {
     let wanted = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), partition.partition_index))
+        topic
+            .partitions
+            .iter()
+            .map(|partition| (TopicId(topic.topic_id), partition.partition_index))
     });
-    let forgotten = request
-        .forgotten_topics_data
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), *partition)));
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|partition| (TopicId(topic.topic_id), *partition))
+    });
     let ends = request.share_session_epoch == FINAL_EPOCH;
     SessionRequest {
         epoch: request.share_session_epoch,
         acknowledges: !acks.is_empty(),
         // The final request of a session lists the partitions that it acknowledges.
-        wanted: wanted.filter(|partition| !ends || !acks.contains(*partition)).collect(),
+        wanted: wanted
+            .filter(|partition| !ends || !acks.contains(*partition))
+            .collect(),
         forgotten: forgotten.collect(),
     }
 }
 
-fn acquire_limits(limits: &ShareFetchLimits, member: &Member, bytes_max: usize, records_max: i64) -> AcquireLimits {
-    let ShareFetchLimits { is_limit_strict, batch_records, .. } = *limits;
+fn acquire_limits(
+    limits: &ShareFetchLimits,
+    member: &Member,
+    bytes_max: usize,
+    records_max: i64,
+) -> AcquireLimits {
+    let ShareFetchLimits {
+        is_limit_strict,
+        batch_records,
+        ..
+    } = *limits;
     AcquireLimits {
         member: member.id.clone(),
         bytes_max,
@@ -369,7 +468,8 @@ struct Wakeups {
 
 impl Wakeups {
     async fn any(mut self) {
-        // An error means that the partition is closed. The next read reports that with a better message.
+        // An error means that the partition is closed. The next read reports that with a better
+        // message.
         tokio::select! {
             _ = self.log.changed() => {}
             _ = self.share.changed() => {}
@@ -382,8 +482,15 @@ fn partitions(targets: &[Target]) -> impl Iterator<Item = Partition> {
 }
 
 fn wakeups(targets: &[Target]) -> Vec<Wakeups> {
-    let opened = targets.iter().filter_map(|target| target.opened.as_ref().ok());
-    opened.map(|opened| Wakeups { log: opened.log.high_watermark(), share: opened.wakeups() }).collect()
+    let opened = targets
+        .iter()
+        .filter_map(|target| target.opened.as_ref().ok());
+    opened
+        .map(|opened| Wakeups {
+            log: opened.log.high_watermark(),
+            share: opened.wakeups(),
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -393,11 +500,23 @@ mod tests {
     #[test]
     fn a_lock_renewal_must_fetch_no_records() {
         for (records, is_refused) in [(0, false), (1, true), (-1, true)] {
-            let mut request = ShareFetchRequest { is_renew_ack: true, ..ShareFetchRequest::default() };
+            let mut request = ShareFetchRequest {
+                is_renew_ack: true,
+                ..ShareFetchRequest::default()
+            };
             let limits = &mut request.message;
-            (limits.max_wait_ms, limits.min_bytes, limits.max_bytes, limits.max_records) = (0, 0, 0, records);
+            (
+                limits.max_wait_ms,
+                limits.min_bytes,
+                limits.max_bytes,
+                limits.max_records,
+            ) = (0, 0, 0, records);
             let refused = check_renewal(&request).err().map(|failure| failure.code);
-            assert_eq!(refused, is_refused.then_some(ResponseError::InvalidRequest), "{records}");
+            assert_eq!(
+                refused,
+                is_refused.then_some(ResponseError::InvalidRequest),
+                "{records}"
+            );
         }
     }
 }

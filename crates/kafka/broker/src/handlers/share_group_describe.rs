@@ -20,16 +20,19 @@ impl Broker {
     ) -> ShareGroupDescribeResponse {
         let image = self.image();
         let groups = request.group_ids.into_iter().map(|id| {
-            let mut group = match visible(call, &image, &id, || Ok(self.coordinator.describe_share(&id)?)) {
+            let mut group = match visible(call, &image, &id, || {
+                Ok(self.coordinator.describe_share(&id)?)
+            }) {
                 Ok(description) => described(description, &image),
-                Err(failure) => {
-                    DescribedGroup::default().with_error_code(failure.code.code()).with_error_message(failure.text())
-                }
+                Err(failure) => DescribedGroup::default()
+                    .with_error_code(failure.code.code())
+                    .with_error_message(failure.text()),
             };
             group.group_id = id;
             // A missing group has no authorized operations.
             if request.include_authorized_operations && group.error_code == 0 {
-                group.authorized_operations = call.access.operations(Resource::group(&group.group_id));
+                group.authorized_operations =
+                    call.access.operations(Resource::group(&group.group_id));
             }
             group
         });
@@ -43,7 +46,13 @@ fn described(description: ConsumerDescription, image: &Image) -> DescribedGroup 
         .with_group_epoch(description.epoch)
         .with_assignment_epoch(description.target_epoch)
         .with_assignor_name(StrBytes::from_static_str(description.assignor))
-        .with_members(description.members.into_iter().map(|one| member(one, image)).collect())
+        .with_members(
+            description
+                .members
+                .into_iter()
+                .map(|one| member(one, image))
+                .collect(),
+        )
 }
 
 fn member(member: DescribedConsumer, image: &Image) -> Member {
@@ -54,7 +63,13 @@ fn member(member: DescribedConsumer, image: &Image) -> Member {
         .with_member_epoch(member.epoch)
         .with_client_id(metadata.client_id.into())
         .with_client_host(metadata.client_host.into())
-        .with_subscribed_topic_names(metadata.topics.into_iter().map(|name| TopicName(name.into())).collect())
+        .with_subscribed_topic_names(
+            metadata
+                .topics
+                .into_iter()
+                .map(|name| TopicName(name.into()))
+                .collect(),
+        )
         .with_assignment(assignment(member.assignment, image))
 }
 

@@ -20,7 +20,9 @@ impl Broker {
             member: request.member_id.to_string(),
             epoch: request.member_epoch,
             rack: request.rack_id.as_ref().map(ToString::to_string),
-            topics: request.subscribed_topic_names.map(|names| names.iter().map(|name| name.to_string()).collect()),
+            topics: request
+                .subscribed_topic_names
+                .map(|names| names.iter().map(|name| name.to_string()).collect()),
             client_id: call.client_id.to_owned(),
             client_host: format!("/{}", call.peer),
         };
@@ -39,7 +41,9 @@ impl Broker {
 fn success_response(response: HeartbeatResponse) -> ShareGroupHeartbeatResponse {
     let assignment = response.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
-            TopicPartitions::default().with_topic_id(topic.0).with_partitions(partitions.into_iter().collect())
+            TopicPartitions::default()
+                .with_topic_id(topic.0)
+                .with_partitions(partitions.into_iter().collect())
         });
         Assignment::default().with_topic_partitions(topics.collect())
     });

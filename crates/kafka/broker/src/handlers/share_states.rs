@@ -1,7 +1,8 @@
-//! The five APIs of the share coordinator (KIP-932), which stores the state of share partitions for partition leaders
-//! and group coordinators. A single node calls the coordinator directly; these handlers behave the same over the
-//! network. As in Kafka, a request that lists a topic without partitions does nothing, except for
-//! InitializeShareGroupState, and a missing state is reported before a missing partition.
+//! The five APIs of the share coordinator (KIP-932), which stores the state of share partitions for
+//! partition leaders and group coordinators. A single node calls the coordinator directly; these
+//! handlers behave the same over the network. As in Kafka, a request that lists a topic without
+//! partitions does nothing, except for InitializeShareGroupState, and a missing state is reported
+//! before a missing partition.
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
@@ -10,15 +11,16 @@ use futures::future::join_all;
 use kafka_protocol::messages::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, InitializeShareGroupStateRequest,
     InitializeShareGroupStateResponse, ReadShareGroupStateRequest, ReadShareGroupStateResponse,
-    delete_share_group_state_response as deleted, initialize_share_group_state_response as initialized,
-    read_share_group_state_response as read, read_share_group_state_summary_response as summary,
+    delete_share_group_state_response as deleted,
+    initialize_share_group_state_response as initialized, read_share_group_state_response as read,
+    read_share_group_state_summary_response as summary,
     write_share_group_state_request as write_request, write_share_group_state_response as written,
 };
 use millstream_group::share::{Delivery, ShareKey, StateBatch, WriteState};
 use millstream_metadata::access::{Operation, Resource};
 use millstream_protocol::messages::{
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, WriteShareGroupStateRequest,
-    WriteShareGroupStateResponse,
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use millstream_protocol::{ResponseError, StrBytes};
 use millstream_types::TopicId;
@@ -35,8 +37,13 @@ impl Broker {
         request: InitializeShareGroupStateRequest,
     ) -> InitializeShareGroupStateResponse {
         // Topics without partitions are left out, unless the request is refused.
-        let is_refused = !call.access.allows(Operation::ClusterAction, Resource::CLUSTER);
-        let named = request.topics.into_iter().filter(|topic| is_refused || !topic.partitions.is_empty());
+        let is_refused = !call
+            .access
+            .allows(Operation::ClusterAction, Resource::CLUSTER);
+        let named = request
+            .topics
+            .into_iter()
+            .filter(|topic| is_refused || !topic.partitions.is_empty());
         let topics = named.map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
@@ -45,7 +52,10 @@ impl Broker {
             |partition| partition.partition,
             |key, requested| async move {
                 self.check_share_partition(&key)?;
-                Ok(self.coordinator.initialize_share(&key, requested.state_epoch, requested.start_offset).await?)
+                Ok(self
+                    .coordinator
+                    .initialize_share(&key, requested.state_epoch, requested.start_offset)
+                    .await?)
             },
         );
         let results = results.await.into_iter().map(|(topic, partitions)| {
@@ -54,7 +64,9 @@ impl Broker {
                 let result = initialized::PartitionResult::default().with_partition(partition);
                 result.with_error_code(code).with_error_message(message)
             });
-            initialized::InitializeStateResult::default().with_topic_id(topic).with_partitions(partitions.collect())
+            initialized::InitializeStateResult::default()
+                .with_topic_id(topic)
+                .with_partitions(partitions.collect())
         });
         InitializeShareGroupStateResponse::default().with_results(results.collect())
     }
@@ -77,7 +89,9 @@ impl Broker {
             |(partition, _)| partition.partition,
             |key, (requested, complete)| async move {
                 check_partition_index(&key)?;
-                self.coordinator.write_share(&key, &write_state(&requested, complete)?).await?;
+                self.coordinator
+                    .write_share(&key, &write_state(&requested, complete)?)
+                    .await?;
                 self.check_share_partition(&key)
             },
         );
@@ -87,10 +101,14 @@ impl Broker {
                 let result = written::PartitionResult::default().with_partition(partition);
                 result.with_error_code(code).with_error_message(message)
             });
-            written::WriteStateResult::default().with_topic_id(topic).with_partitions(partitions.collect())
+            written::WriteStateResult::default()
+                .with_topic_id(topic)
+                .with_partitions(partitions.collect())
         });
         let results = results.collect();
-        kafka_protocol::messages::WriteShareGroupStateResponse::default().with_results(results).into()
+        kafka_protocol::messages::WriteShareGroupStateResponse::default()
+            .with_results(results)
+            .into()
     }
 
     /// Deletes states on request. States of deleted topics are deleted automatically.
@@ -99,7 +117,10 @@ impl Broker {
         call: &Call<'_>,
         request: DeleteShareGroupStateRequest,
     ) -> DeleteShareGroupStateResponse {
-        let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
             &request.group_id,
@@ -116,7 +137,9 @@ impl Broker {
                 let result = deleted::PartitionResult::default().with_partition(partition);
                 result.with_error_code(code).with_error_message(message)
             });
-            deleted::DeleteStateResult::default().with_topic_id(topic).with_partitions(partitions.collect())
+            deleted::DeleteStateResult::default()
+                .with_topic_id(topic)
+                .with_partitions(partitions.collect())
         });
         DeleteShareGroupStateResponse::default().with_results(results.collect())
     }
@@ -126,7 +149,10 @@ impl Broker {
         call: &Call<'_>,
         request: ReadShareGroupStateRequest,
     ) -> ReadShareGroupStateResponse {
-        let topics = request.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
             &request.group_id,
@@ -134,7 +160,10 @@ impl Broker {
             |partition| partition.partition,
             |key, requested| async move {
                 check_partition_index(&key)?;
-                let state = self.coordinator.read_share(&key, requested.leader_epoch).await?;
+                let state = self
+                    .coordinator
+                    .read_share(&key, requested.leader_epoch)
+                    .await?;
                 self.check_share_partition(&key).map(|()| state)
             },
         );
@@ -146,10 +175,14 @@ impl Broker {
                         .with_state_epoch(state.state_epoch)
                         .with_start_offset(state.start)
                         .with_state_batches(state.batches.iter().map(wire_batch).collect()),
-                    Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                    Err(failure) => result
+                        .with_error_code(failure.code.code())
+                        .with_error_message(failure.text()),
                 }
             });
-            read::ReadStateResult::default().with_topic_id(topic).with_partitions(partitions.collect())
+            read::ReadStateResult::default()
+                .with_topic_id(topic)
+                .with_partitions(partitions.collect())
         });
         ReadShareGroupStateResponse::default().with_results(results.collect())
     }
@@ -160,7 +193,10 @@ impl Broker {
         request: ReadShareGroupStateSummaryRequest,
     ) -> ReadShareGroupStateSummaryResponse {
         let message = request.message;
-        let topics = message.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions));
+        let topics = message
+            .topics
+            .into_iter()
+            .map(|topic| (topic.topic_id, topic.partitions));
         let results = for_each_partition(
             call,
             &message.group_id,
@@ -181,31 +217,46 @@ impl Broker {
                         .with_state_epoch(summary.state_epoch)
                         .with_leader_epoch(summary.leader_epoch)
                         .with_start_offset(summary.start),
-                    Err(failure) => result.with_error_code(failure.code.code()).with_error_message(failure.text()),
+                    Err(failure) => result
+                        .with_error_code(failure.code.code())
+                        .with_error_message(failure.text()),
                 }
             });
-            summary::ReadStateSummaryResult::default().with_topic_id(topic).with_partitions(partitions.collect())
+            summary::ReadStateSummaryResult::default()
+                .with_topic_id(topic)
+                .with_partitions(partitions.collect())
         });
         let results = results.collect();
-        let message = kafka_protocol::messages::ReadShareGroupStateSummaryResponse::default().with_results(results);
+        let message = kafka_protocol::messages::ReadShareGroupStateSummaryResponse::default()
+            .with_results(results);
         ReadShareGroupStateSummaryResponse { message, complete }
     }
 
-    /// Checks that this broker stores the state of the share partition, and that the partition exists.
+    /// Checks that this broker stores the state of the share partition, and that the partition
+    /// exists.
     fn check_share_partition(&self, key: &ShareKey) -> Result<(), Failure> {
         check_partition_index(key)?;
         self.coordinator.share_summary(key)?;
         let image = self.image();
-        if image.topic(key.topic).is_some_and(|topic| topics::has_partition(&image, &topic.name, key.partition)) {
+        if image
+            .topic(key.topic)
+            .is_some_and(|topic| topics::has_partition(&image, &topic.name, key.partition))
+        {
             return Ok(());
         }
-        let message = format!("topic {} has no partition {}, or there is no such topic", key.topic, key.partition);
-        Err(Failure::new(ResponseError::UnknownTopicOrPartition, message))
+        let message = format!(
+            "topic {} has no partition {}, or there is no such topic",
+            key.topic, key.partition
+        );
+        Err(Failure::new(
+            ResponseError::UnknownTopicOrPartition,
+            message,
+        ))
     }
 }
 
-/// Calls `handle` for all partitions concurrently, and returns the results in the order of the request. The result is
-/// empty if the group id is empty or if any topic lists no partitions.
+/// Calls `handle` for all partitions concurrently, and returns the results in the order of the
+/// request. The result is empty if the group id is empty or if any topic lists no partitions.
 async fn for_each_partition<P, T, F: Future<Output = Result<T, Failure>>>(
     call: &Call<'_>,
     group: &str,
@@ -215,18 +266,25 @@ async fn for_each_partition<P, T, F: Future<Output = Result<T, Failure>>>(
 ) -> PartitionResults<T> {
     if let Err(failure) = call.access.cluster(Operation::ClusterAction) {
         let refused = |requested: &P| (index(requested), Err(failure.clone()));
-        return topics.map(|(topic, partitions)| (topic, partitions.iter().map(refused).collect())).collect();
+        return topics
+            .map(|(topic, partitions)| (topic, partitions.iter().map(refused).collect()))
+            .collect();
     }
     let topics: Vec<(uuid::Uuid, Vec<P>)> = topics.collect();
     if group.is_empty() || topics.iter().any(|(_, partitions)| partitions.is_empty()) {
         return Vec::new();
     }
     let group: Arc<str> = Arc::from(group);
-    let (index, handle) = (&index, &handle);
+    let index = &index;
+    let handle = &handle;
     let pending = topics.into_iter().map(|(topic, partitions)| {
         let pending = partitions.into_iter().map(|requested| {
             let partition = index(&requested);
-            let key = ShareKey { group: group.clone(), topic: TopicId(topic), partition };
+            let key = ShareKey {
+                group: group.clone(),
+                topic: TopicId(topic),
+                partition,
+            };
             let answer = handle(key, requested);
             async move { (partition, answer.await) }
         });
@@ -241,27 +299,51 @@ fn check_partition_index(key: &ShareKey) -> Result<(), Failure> {
     if key.partition >= 0 {
         return Ok(());
     }
-    Err(Failure::new(ResponseError::InvalidRequest, "a partition is a number from 0"))
+    Err(Failure::new(
+        ResponseError::InvalidRequest,
+        "a partition is a number from 0",
+    ))
 }
 
 fn refusal(failure: Option<Failure>) -> (i16, Option<StrBytes>) {
     failure.map_or((0, None), |failure| (failure.code.code(), failure.text()))
 }
 
-fn write_state(requested: &write_request::PartitionData, complete: i32) -> Result<WriteState, Failure> {
+fn write_state(
+    requested: &write_request::PartitionData,
+    complete: i32,
+) -> Result<WriteState, Failure> {
     let batch = |batch: &write_request::StateBatch| {
-        let (first, last, count) = (batch.first_offset, batch.last_offset, batch.delivery_count);
-        let delivery = Delivery::of_id(batch.delivery_state).filter(|_| first >= 0 && first <= last && last < i64::MAX);
-        let why = || format!("records {first} to {last} have the invalid state {}", batch.delivery_state);
-        let delivery = delivery.ok_or_else(|| Failure::new(ResponseError::InvalidRequest, why()))?;
-        Ok(StateBatch { first, last, delivery, count })
+        let first = batch.first_offset;
+        let last = batch.last_offset;
+        let count = batch.delivery_count;
+        let delivery = Delivery::of_id(batch.delivery_state)
+            .filter(|_| first >= 0 && first <= last && last < i64::MAX);
+        let why = || {
+            format!(
+                "records {first} to {last} have the invalid state {}",
+                batch.delivery_state
+            )
+        };
+        let delivery =
+            delivery.ok_or_else(|| Failure::new(ResponseError::InvalidRequest, why()))?;
+        Ok(StateBatch {
+            first,
+            last,
+            delivery,
+            count,
+        })
     };
     Ok(WriteState {
         state_epoch: requested.state_epoch,
         leader_epoch: requested.leader_epoch,
         start: requested.start_offset,
         complete,
-        batches: requested.state_batches.iter().map(batch).collect::<Result<_, Failure>>()?,
+        batches: requested
+            .state_batches
+            .iter()
+            .map(batch)
+            .collect::<Result<_, Failure>>()?,
     })
 }
 

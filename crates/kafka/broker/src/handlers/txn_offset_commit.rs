@@ -39,28 +39,52 @@ impl Broker {
         }
         // This check precedes those of the producer, as in Kafka.
         if request.group_id.is_empty() {
-            known.iter().for_each(|topic| add(&mut topics, topic_result(topic, ResponseError::InvalidGroupId.code())));
+            known.iter().for_each(|topic| {
+                add(
+                    &mut topics,
+                    topic_result(topic, ResponseError::InvalidGroupId.code()),
+                )
+            });
             return TxnOffsetCommitResponse::default().with_topics(topics);
         }
         let commit = CommitRequest {
             group: request.group_id.to_string(),
             member: request.member_id.to_string(),
-            instance: request.group_instance_id.map(|instance| instance.to_string()),
+            instance: request
+                .group_instance_id
+                .map(|instance| instance.to_string()),
             generation: request.generation_id,
             has_member_epoch: true,
             retention_ms: None,
             topics: known
                 .iter()
-                .map(|topic| topic_offsets((&topic.name, image.topic_id(&topic.name)), &topic.partitions, fields))
+                .map(|topic| {
+                    topic_offsets(
+                        (&topic.name, image.topic_id(&topic.name)),
+                        &topic.partitions,
+                        fields,
+                    )
+                })
                 .collect(),
         };
-        let version = if call.version >= TRANSACTION_V2_SINCE { Version::EpochBump } else { Version::Classic };
+        let version = if call.version >= TRANSACTION_V2_SINCE {
+            Version::EpochBump
+        } else {
+            Version::Classic
+        };
         let identity = (request.producer_id, request.producer_epoch);
-        let transactional_producer = transactional_producer(&request.transactional_id, identity, version);
-        match self.coordinator.commit_in_transaction(&transactional_producer, commit).await {
+        let transactional_producer =
+            transactional_producer(&request.transactional_id, identity, version);
+        match self
+            .coordinator
+            .commit_in_transaction(&transactional_producer, commit)
+            .await
+        {
             Err(error) => {
                 let code = refusal(error, call.version);
-                known.iter().for_each(|topic| add(&mut topics, topic_result(topic, code)));
+                known
+                    .iter()
+                    .for_each(|topic| add(&mut topics, topic_result(topic, code)));
             }
             Ok(answers) => answers.into_iter().for_each(|topic| {
                 add(&mut topics, topic_response(topic));
@@ -72,12 +96,17 @@ impl Broker {
 
 fn topic_response(topic: ByTopic<PartitionResult>) -> TxnOffsetCommitResponseTopic {
     let partitions = topic.partitions.iter().map(|partition| {
-        let code = partition.result.as_ref().map_or_else(|error| codes::group(error).code(), |()| 0);
+        let code = partition
+            .result
+            .as_ref()
+            .map_or_else(|error| codes::group(error).code(), |()| 0);
         partition_result(partition.partition, code)
     });
     let partitions = partitions.collect();
     let name = TopicName(topic.topic.into());
-    TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions)
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(name)
+        .with_partitions(partitions)
 }
 
 /// Splits the offsets into those of existing partitions and the error responses for all others.
@@ -85,7 +114,10 @@ fn split_existing(
     call: &Call<'_>,
     image: &Image,
     topics: Vec<TxnOffsetCommitRequestTopic>,
-) -> (Vec<TxnOffsetCommitRequestTopic>, Vec<TxnOffsetCommitResponseTopic>) {
+) -> (
+    Vec<TxnOffsetCommitRequestTopic>,
+    Vec<TxnOffsetCommitResponseTopic>,
+) {
     let mut known = Vec::with_capacity(topics.len());
     let mut unknown = Vec::new();
     for topic in topics {
@@ -93,16 +125,21 @@ fn split_existing(
             unknown.push(topic_result(&topic, failure.code.code()));
             continue;
         }
-        let (here, elsewhere): (Vec<_>, Vec<_>) = topic
-            .partitions
-            .into_iter()
-            .partition(|partition| topics::has_partition(image, &topic.name, partition.partition_index));
+        let (here, elsewhere): (Vec<_>, Vec<_>) =
+            topic.partitions.into_iter().partition(|partition| {
+                topics::has_partition(image, &topic.name, partition.partition_index)
+            });
         let part = |partitions| {
-            TxnOffsetCommitRequestTopic::default().with_name(topic.name.clone()).with_partitions(partitions)
+            TxnOffsetCommitRequestTopic::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions)
         };
         // A missing topic appears in the response even if the request lists no partitions for it.
         if !elsewhere.is_empty() || image.topic_named(&topic.name).is_none() {
-            unknown.push(topic_result(&part(elsewhere), ResponseError::UnknownTopicOrPartition.code()));
+            unknown.push(topic_result(
+                &part(elsewhere),
+                ResponseError::UnknownTopicOrPartition.code(),
+            ));
         }
         if !here.is_empty() {
             known.push(part(here));
@@ -119,29 +156,45 @@ fn add(topics: &mut Vec<TxnOffsetCommitResponseTopic>, topic: TxnOffsetCommitRes
     }
 }
 
-/// Returns the code of an error. Producers do not know GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH, and get
-/// ILLEGAL_GENERATION instead.
+/// Returns the code of an error. Producers do not know GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH,
+/// and get ILLEGAL_GENERATION instead.
 fn refusal(error: Error, version: i16) -> i16 {
     match error {
         Error::Transaction(millstream_txn::Error::NotAdded { .. }) if version < ABORTABLE_SINCE => {
             ResponseError::InvalidTxnState.code()
         }
         Error::Group(
-            millstream_group::Error::GroupIdNotFound { .. } | millstream_group::Error::StaleMemberEpoch { .. },
+            millstream_group::Error::GroupIdNotFound { .. }
+            | millstream_group::Error::StaleMemberEpoch { .. },
         ) => ResponseError::IllegalGeneration.code(),
         error => code(error, false),
     }
 }
 
 fn fields(sent: &TxnOffsetCommitRequestPartition) -> (i32, i64, i32, Option<&StrBytes>) {
-    (sent.partition_index, sent.committed_offset, sent.committed_leader_epoch, sent.committed_metadata.as_ref())
+    (
+        sent.partition_index,
+        sent.committed_offset,
+        sent.committed_leader_epoch,
+        sent.committed_metadata.as_ref(),
+    )
 }
 
 fn partition_result(index: i32, code: i16) -> TxnOffsetCommitResponsePartition {
-    TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
+    TxnOffsetCommitResponsePartition::default()
+        .with_partition_index(index)
+        .with_error_code(code)
 }
 
-pub(crate) fn topic_result(topic: &TxnOffsetCommitRequestTopic, code: i16) -> TxnOffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| partition_result(partition.partition_index, code));
-    TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+pub(crate) fn topic_result(
+    topic: &TxnOffsetCommitRequestTopic,
+    code: i16,
+) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|partition| partition_result(partition.partition_index, code));
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_partitions(partitions.collect())
 }

@@ -21,7 +21,9 @@ impl Broker {
             Err(error) => {
                 let failure = Failure::from(error);
                 let code = failure.code.code();
-                UnregisterBrokerResponse::default().with_error_code(code).with_error_message(failure.text())
+                UnregisterBrokerResponse::default()
+                    .with_error_code(code)
+                    .with_error_message(failure.text())
             }
         }
     }

@@ -1,6 +1,7 @@
 //! UpdateFeatures: changes the finalized level of a feature.
 //!
-//! This version supports exactly one level of each feature, so only requests for the current level succeed.
+//! This version supports exactly one level of each feature, so only requests for the current level
+//! succeed.
 
 use crate::codes::Failure;
 use crate::service::{Broker, Call};
@@ -20,11 +21,20 @@ const SINGLE_RESULT_SINCE: i16 = 2;
 
 impl Broker {
     /// Applies all of the changes or none.
-    pub(crate) fn update_features(&self, call: &Call<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-        let refused = request.feature_updates.iter().find_map(|update| check(call.version, update).err());
+    pub(crate) fn update_features(
+        &self,
+        call: &Call<'_>,
+        request: UpdateFeaturesRequest,
+    ) -> UpdateFeaturesResponse {
+        let refused = request
+            .feature_updates
+            .iter()
+            .find_map(|update| check(call.version, update).err());
         if let Some(failure) = refused {
             let code = failure.code.code();
-            return UpdateFeaturesResponse::default().with_error_code(code).with_error_message(failure.text());
+            return UpdateFeaturesResponse::default()
+                .with_error_code(code)
+                .with_error_message(failure.text());
         }
         let response = UpdateFeaturesResponse::default().with_error_message(None);
         if call.version >= SINGLE_RESULT_SINCE {
@@ -32,20 +42,27 @@ impl Broker {
         }
         let done = request.feature_updates.into_iter().map(|update| {
             let message = Some(StrBytes::from_static_str("NONE"));
-            UpdatableFeatureResult::default().with_feature(update.feature).with_error_message(message)
+            UpdatableFeatureResult::default()
+                .with_feature(update.feature)
+                .with_error_message(message)
         });
         response.with_results(done.collect())
     }
 }
 
 fn check(version: i16, update: &FeatureUpdateKey) -> Result<(), Failure> {
-    let (name, level) = (update.feature.as_str(), update.max_version_level);
+    let name = update.feature.as_str();
+    let level = update.max_version_level;
     let refuse = |reason: String| {
-        let message = format!("no feature was changed, because {name} can't be set to level {level}: {reason}");
+        let message = format!(
+            "no feature was changed, because {name} can't be set to level {level}: {reason}"
+        );
         Err(Failure::new(ResponseError::InvalidUpdateVersion, message))
     };
     let Some(feature) = Feature::named(name) else {
-        return refuse("this node does not know the feature; ApiVersions lists the known ones".to_owned());
+        return refuse(
+            "this node does not know the feature; ApiVersions lists the known ones".to_owned(),
+        );
     };
     let kind = match version {
         UPGRADE_TYPE_SINCE.. => update.upgrade_type,
@@ -53,14 +70,24 @@ fn check(version: i16, update: &FeatureUpdateKey) -> Result<(), Failure> {
         _ => UPGRADE,
     };
     if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&kind) {
-        return refuse(format!("the upgrade type {kind} is unknown; expected 1, 2 or 3"));
+        return refuse(format!(
+            "the upgrade type {kind} is unknown; expected 1, 2 or 3"
+        ));
     }
     if !(feature.min..=feature.max).contains(&level) {
-        return refuse(format!("this node supports levels {} to {}", feature.min, feature.max));
+        return refuse(format!(
+            "this node supports levels {} to {}",
+            feature.min, feature.max
+        ));
     }
     match level - feature.level {
         0 => Ok(()),
-        ..0 if kind == UPGRADE => refuse("that is a downgrade, and the upgrade type does not allow one".to_owned()),
-        _ => refuse(format!("this version supports only level {}", feature.level)),
+        ..0 if kind == UPGRADE => {
+            refuse("that is a downgrade, and the upgrade type does not allow one".to_owned())
+        }
+        _ => refuse(format!(
+            "this version supports only level {}",
+            feature.level
+        )),
     }
 }

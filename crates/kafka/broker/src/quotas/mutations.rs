@@ -1,9 +1,9 @@
 //! Quota for the creation and deletion of partitions (`controller_mutation_rate`, KIP-599).
 //!
-//! As in Kafka, each client has a token bucket that refills at the quota's rate and holds the tokens of eleven seconds.
-//! A request is admitted while the balance is not negative, however many tokens it takes. While the balance is
-//! negative, the next request is refused (THROTTLING_QUOTA_EXCEEDED), or admitted and throttled if its version does not
-//! know that error.
+//! As in Kafka, each client has a token bucket that refills at the quota's rate and holds the
+//! tokens of eleven seconds. A request is admitted while the balance is not negative, however many
+//! tokens it takes. While the balance is negative, the next request is refused
+//! (THROTTLING_QUOTA_EXCEEDED), or admitted and throttled if its version does not know that error.
 
 use super::{Charge, Client, QuotaType, Quotas, SENSORS_MAX, quota_entity};
 use millstream_metadata::quotas::CONTROLLER_MUTATION_RATE;
@@ -27,7 +27,10 @@ pub(super) struct Bucket {
 
 impl Bucket {
     const fn full(rate: f64, now: Duration) -> Self {
-        Self { tokens: rate * BURST_SECONDS, refilled_at: now }
+        Self {
+            tokens: rate * BURST_SECONDS,
+            refilled_at: now,
+        }
     }
 
     fn refill(&mut self, rate: f64, now: Duration) {
@@ -48,15 +51,24 @@ impl Bucket {
     pub(super) fn is_full(&self, now: Duration) -> bool {
         // The rate does not matter: the longest throttle time also bounds the time to repay a debt.
         now.saturating_sub(self.refilled_at).as_secs_f64() > WAIT_MAX_SECONDS + BURST_SECONDS
-            || (self.tokens >= 0.0 && now.saturating_sub(self.refilled_at).as_secs_f64() >= BURST_SECONDS)
+            || (self.tokens >= 0.0
+                && now.saturating_sub(self.refilled_at).as_secs_f64() >= BURST_SECONDS)
     }
 }
 
 impl Quotas {
-    /// Takes one token for each of `partitions` from the client's bucket. If `is_strict`, it takes none while the
-    /// balance is negative.
-    fn mutate(&self, image: &Image, client: Client<'_>, (partitions, is_strict): (f64, bool), now: Duration) -> Charge {
-        let Some(limit) = client.limit(image, QuotaType::Mutations) else { return Charge::None };
+    /// Takes one token for each of `partitions` from the client's bucket. If `is_strict`, it takes
+    /// none while the balance is negative.
+    fn mutate(
+        &self,
+        image: &Image,
+        client: Client<'_>,
+        (partitions, is_strict): (f64, bool),
+        now: Duration,
+    ) -> Charge {
+        let Some(limit) = client.limit(image, QuotaType::Mutations) else {
+            return Charge::None;
+        };
         let entity = quota_entity(QuotaType::Mutations, client, limit);
         let mut buckets = self.buckets.lock();
         if !buckets.contains_key(&entity) && buckets.len() >= SENSORS_MAX {
@@ -65,7 +77,9 @@ impl Quotas {
                 return Charge::Unmeasured;
             }
         }
-        let bucket = buckets.entry(entity).or_insert_with(|| Bucket::full(limit.value, now));
+        let bucket = buckets
+            .entry(entity)
+            .or_insert_with(|| Bucket::full(limit.value, now));
         bucket.refill(limit.value, now);
         let wait = bucket.wait(limit.value);
         if is_strict && !wait.is_zero() {
@@ -90,13 +104,19 @@ pub(crate) struct Mutations<'a> {
 
 impl<'a> Mutations<'a> {
     pub(crate) const fn new(quotas: &'a Quotas, client: Client<'a>, clock: &'a dyn Clock) -> Self {
-        Self { quotas, client, clock, until: AtomicU64::new(0) }
+        Self {
+            quotas,
+            client,
+            clock,
+            until: AtomicU64::new(0),
+        }
     }
 
-    /// Charges the partition changes of a command to the quota, before the controller is asked. `count` returns their
-    /// number, or `None` if the command will be refused.
+    /// Charges the partition changes of a command to the quota, before the controller is asked.
+    /// `count` returns their number, or `None` if the command will be refused.
     ///
-    /// This check uses the local metadata image, because each broker has its own quota and the controller may be another node.
+    /// This check uses the local metadata image, because each broker has its own quota and the
+    /// controller may be another node.
     ///
     /// # Errors
     /// [`Error::QuotaExceeded`] if the quota is exceeded and `is_strict`.
@@ -113,10 +133,16 @@ impl<'a> Mutations<'a> {
     }
 
     fn take(&self, image: &Image, partitions: usize, is_strict: bool) -> Result<(), Error> {
-        #[expect(clippy::cast_precision_loss, reason = "no request names 2^52 partitions")]
+        #[expect(
+            clippy::cast_precision_loss,
+            reason = "no request names 2^52 partitions"
+        )]
         let partitions = partitions as f64;
         let now = self.clock.elapsed();
-        let Charge::Throttle(wait) = self.quotas.mutate(image, self.client, (partitions, is_strict), now) else {
+        let Charge::Throttle(wait) =
+            self.quotas
+                .mutate(image, self.client, (partitions, is_strict), now)
+        else {
             return Ok(());
         };
         if wait.is_zero() {
@@ -126,7 +152,10 @@ impl<'a> Mutations<'a> {
         self.until.fetch_max(until, Ordering::AcqRel);
         if is_strict {
             let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-            return Err(Error::QuotaExceeded { quota: CONTROLLER_MUTATION_RATE.into(), wait_ms });
+            return Err(Error::QuotaExceeded {
+                quota: CONTROLLER_MUTATION_RATE.into(),
+                wait_ms,
+            });
         }
         Ok(())
     }
@@ -148,8 +177,11 @@ mod tests {
 
     #[test]
     fn an_overdrawn_bucket_rejects_until_it_refills() {
-        let (image, quotas) = (image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 2.0)]), Quotas::default());
-        let take = |partitions, now| seconds(quotas.mutate(&image, client("u", "c"), (partitions, true), now));
+        let image = image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 2.0)]);
+        let quotas = Quotas::default();
+        let take = |partitions, now| {
+            seconds(quotas.mutate(&image, client("u", "c"), (partitions, true), now))
+        };
         // The bucket has 22 tokens. Taking 30 leaves a debt of 8.
         assert_eq!(take(30.0, at(100)), 0.0);
         assert_eq!(take(1.0, at(100)), 4.0);
@@ -163,20 +195,29 @@ mod tests {
 
     #[test]
     fn old_client_is_throttled_instead_of_refused() {
-        let (image, quotas) = (image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 1.0)]), Quotas::default());
-        let take = |partitions| seconds(quotas.mutate(&image, client("u", "c"), (partitions, false), at(100)));
+        let image = image(&[(&[("user", None)], CONTROLLER_MUTATION_RATE, 1.0)]);
+        let quotas = Quotas::default();
+        let take = |partitions| {
+            seconds(quotas.mutate(&image, client("u", "c"), (partitions, false), at(100)))
+        };
         assert_eq!([take(11.0), take(1.0), take(5.0)], [0.0, 1.0, 6.0]);
     }
 
     #[test]
     fn buckets_exist_only_with_a_quota_and_are_evicted() {
         let quotas = Quotas::default();
-        assert_eq!(quotas.mutate(&Image::default(), client("u", "c"), (1e9, true), at(1)), Charge::None);
+        assert_eq!(
+            quotas.mutate(&Image::default(), client("u", "c"), (1e9, true), at(1)),
+            Charge::None
+        );
         assert!(quotas.buckets.lock().is_empty());
         let image = image(&[(&[("client-id", None)], CONTROLLER_MUTATION_RATE, 1.0)]);
         let take = |id: &str, now| quotas.mutate(&image, client("u", id), (1.0, true), now);
         for number in 0..SENSORS_MAX {
-            assert_eq!(take(&number.to_string(), at(1)), Charge::Throttle(Duration::ZERO));
+            assert_eq!(
+                take(&number.to_string(), at(1)),
+                Charge::Throttle(Duration::ZERO)
+            );
         }
         assert_eq!(take("new", at(2)), Charge::Unmeasured);
         assert_eq!(take("new", at(60)), Charge::Throttle(Duration::ZERO));

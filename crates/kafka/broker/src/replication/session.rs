@@ -1,22 +1,28 @@
-//! Fetch session of a follower (KIP-227): requests name only the partitions whose position has changed.
+//! Fetch session of a follower (KIP-227): requests name only the partitions whose position has
+//! changed.
 //!
-//! Cost of a fetch: the response is read into one buffer, which is used again as soon as its records are in the logs. The
-//! records are slices of it.
+//! Cost of a fetch: the response is read into one buffer, which is used again as soon as its
+//! records are in the logs. The records are slices of it.
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
+use kafka_protocol::messages::fetch_request::{
+    FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
+};
 use kafka_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use millstream_partition::{
     FetchPosition, LeaderSession, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 use millstream_protocol::{ResponseError, decode_response, encode_request};
-use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+};
 use std::cmp::Ordering;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Version of Fetch between brokers: topics by id, diverging epochs, and the follower's broker epoch.
+/// Version of Fetch between brokers: topics by id, diverging epochs, and the follower's broker
+/// epoch.
 const VERSION: i16 = 17;
 /// Limit of the records of one partition: Kafka's `replica.fetch.max.bytes`.
 const PARTITION_BYTES: i32 = 1 << 20;
@@ -41,15 +47,26 @@ pub(super) struct Session<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
     pub(super) fn new(stream: S, broker: BrokerId, broker_epoch: BrokerEpoch) -> Self {
-        let (known, buffer) = (Vec::new(), BytesMut::new());
-        Self { stream, broker, broker_epoch, correlation: 0, id: 0, epoch: FULL_FETCH, known, buffer }
+        let known = Vec::new();
+        let buffer = BytesMut::new();
+        Self {
+            stream,
+            broker,
+            broker_epoch,
+            correlation: 0,
+            id: 0,
+            epoch: FULL_FETCH,
+            known,
+            buffer,
+        }
     }
 
     fn request(&mut self, fetch: ReplicaFetch) -> FetchRequest {
         let Difference { changed, forgotten } = difference(&self.known, &fetch.partitions);
         self.known = fetch.partitions;
-        let state =
-            ReplicaState::default().with_replica_id(self.broker.0.into()).with_replica_epoch(self.broker_epoch.0);
+        let state = ReplicaState::default()
+            .with_replica_id(self.broker.0.into())
+            .with_replica_epoch(self.broker_epoch.0);
         FetchRequest::default()
             .with_replica_state(state)
             .with_max_wait_ms(i32::try_from(fetch.max_wait.as_millis()).unwrap_or(i32::MAX))
@@ -63,13 +80,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
 
     async fn exchange(&mut self, request: &FetchRequest) -> io::Result<FetchResponse> {
         self.correlation = self.correlation.wrapping_add(1);
-        let frame = encode_request(request, VERSION, self.correlation, None).map_err(io::Error::other)?;
+        let frame =
+            encode_request(request, VERSION, self.correlation, None).map_err(io::Error::other)?;
         self.stream.write_all(&frame).await?;
         self.stream.flush().await?;
         let frame = self.frame().await?;
-        let (correlation, response) = decode_response::<FetchRequest>(frame, VERSION).map_err(io::Error::other)?;
+        let (correlation, response) =
+            decode_response::<FetchRequest>(frame, VERSION).map_err(io::Error::other)?;
         if correlation != self.correlation {
-            return Err(io::Error::other(format!("response {correlation} to request {}", self.correlation)));
+            return Err(io::Error::other(format!(
+                "response {correlation} to request {}",
+                self.correlation
+            )));
         }
         Ok(response)
     }
@@ -77,8 +99,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
     /// Reads a frame without its length.
     async fn frame(&mut self) -> io::Result<Bytes> {
         self.fill(LENGTH_BYTES).await?;
-        let len = usize::try_from(self.buffer.get_i32()).ok().filter(|len| *len <= FRAME_BYTES_MAX);
-        let len = len.ok_or_else(|| io::Error::other("the leader sent a frame with an invalid length"))?;
+        let len = usize::try_from(self.buffer.get_i32())
+            .ok()
+            .filter(|len| *len <= FRAME_BYTES_MAX);
+        let len =
+            len.ok_or_else(|| io::Error::other("the leader sent a frame with an invalid length"))?;
         self.fill(len).await?;
         Ok(self.buffer.split_to(len).freeze())
     }
@@ -88,7 +113,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
         self.buffer.reserve(len.saturating_sub(self.buffer.len()));
         while self.buffer.len() < len {
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the leader closed the connection"));
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the leader closed the connection",
+                ));
             }
         }
         Ok(())
@@ -119,13 +147,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
             self.reset();
         } else {
             // Epoch 0 stands for a full fetch, also after an overflow.
-            self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
+            self.epoch = if self.epoch == i32::MAX {
+                1
+            } else {
+                self.epoch + 1
+            };
         }
         let topics = response.responses.into_iter();
         Ok(topics
             .flat_map(|topic| {
                 let id = TopicId(topic.topic_id);
-                topic.partitions.into_iter().map(move |partition| fetched(id, partition))
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(move |partition| fetched(id, partition))
             })
             .collect())
     }
@@ -135,7 +170,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Session<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> LeaderSession for Session<S> {
     async fn fetch(&mut self, request: ReplicaFetch) -> Result<Vec<ReplicaFetched>, String> {
         let request = self.request(request);
-        let response = self.exchange(&request).await.map_err(|error| error.to_string())?;
+        let response = self
+            .exchange(&request)
+            .await
+            .map_err(|error| error.to_string())?;
         self.take(response)
     }
 }
@@ -148,13 +186,15 @@ struct Difference {
 
 /// Compares two lists that are in the order of their partitions.
 fn difference(known: &[FetchPosition], wanted: &[FetchPosition]) -> Difference {
-    let (mut changed, mut forgotten) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
+    let mut forgotten = Vec::new();
     let mut known = known.iter().peekable();
     for position in wanted {
         while let Some(gone) = known.next_if(|known| known.partition < position.partition) {
             forgotten.push(gone.partition);
         }
-        let last = known.next_if(|known| known.partition.cmp(&position.partition) == Ordering::Equal);
+        let last =
+            known.next_if(|known| known.partition.cmp(&position.partition) == Ordering::Equal);
         if last != Some(position) {
             changed.push(*position);
         }
@@ -166,8 +206,12 @@ fn difference(known: &[FetchPosition], wanted: &[FetchPosition]) -> Difference {
 fn topics(positions: &[FetchPosition]) -> Vec<FetchTopic> {
     let of_topic = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic);
     let topic = |positions: &[FetchPosition]| {
-        let id = positions.first().map_or(TopicId::ZERO, |position| position.partition.topic);
-        FetchTopic::default().with_topic_id(id.0).with_partitions(positions.iter().map(partition).collect())
+        let id = positions
+            .first()
+            .map_or(TopicId::ZERO, |position| position.partition.topic);
+        FetchTopic::default()
+            .with_topic_id(id.0)
+            .with_partitions(positions.iter().map(partition).collect())
     };
     of_topic.map(topic).collect()
 }
@@ -185,9 +229,16 @@ fn partition(position: &FetchPosition) -> FetchPartition {
 fn forgotten_topics(partitions: &[TopicPartition]) -> Vec<ForgottenTopic> {
     let of_topic = partitions.chunk_by(|a, b| a.topic == b.topic);
     let topic = |partitions: &[TopicPartition]| {
-        let id = partitions.first().map_or(TopicId::ZERO, |partition| partition.topic);
-        let indexes = partitions.iter().map(|partition| partition.partition.0).collect();
-        ForgottenTopic::default().with_topic_id(id.0).with_partitions(indexes)
+        let id = partitions
+            .first()
+            .map_or(TopicId::ZERO, |partition| partition.topic);
+        let indexes = partitions
+            .iter()
+            .map(|partition| partition.partition.0)
+            .collect();
+        ForgottenTopic::default()
+            .with_topic_id(id.0)
+            .with_partitions(indexes)
     };
     of_topic.map(topic).collect()
 }
@@ -205,7 +256,8 @@ fn fetched(topic: TopicId, data: PartitionData) -> ReplicaFetched {
             records: data.records.unwrap_or_default(),
             high_watermark: Offset(data.high_watermark),
             log_start,
-            // Followers need no last stable offset, so the leader sends its local start offset in that field.
+            // Followers need no last stable offset, so the leader sends its local start offset in
+            // that field.
             local_start: Offset(data.last_stable_offset),
         }),
         Some(ResponseError::OffsetOutOfRange) if log_start >= Offset::ZERO => {
@@ -213,7 +265,9 @@ fn fetched(topic: TopicId, data: PartitionData) -> ReplicaFetched {
         }
         // The leader may not have the newest metadata yet.
         Some(
-            ResponseError::NotLeaderOrFollower | ResponseError::UnknownTopicId | ResponseError::UnknownTopicOrPartition,
+            ResponseError::NotLeaderOrFollower
+            | ResponseError::UnknownTopicId
+            | ResponseError::UnknownTopicOrPartition,
         ) => Err(ReplicaRefused::NotLeader),
         Some(ResponseError::FencedLeaderEpoch) => Err(ReplicaRefused::Fenced),
         Some(ResponseError::UnknownLeaderEpoch) => Err(ReplicaRefused::UnknownEpoch),

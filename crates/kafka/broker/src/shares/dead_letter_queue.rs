@@ -1,9 +1,9 @@
-//! Dead-letter queues (KIP-1191): records that a share group archives are written to the group's dead-letter topic
-//! before their new state is stored.
+//! Dead-letter queues (KIP-1191): records that a share group archives are written to the group's
+//! dead-letter topic before their new state is stored.
 //!
-//! If a write fails, it is retried later and the records keep their state. If the topic is missing or does not allow
-//! dead letters, the operator has to fix that: the broker logs an error and archives the records without a dead letter,
-//! as for a group without a dead-letter topic.
+//! If a write fails, it is retried later and the records keep their state. If the topic is missing
+//! or does not allow dead letters, the operator has to fix that: the broker logs an error and
+//! archives the records without a dead letter, as for a group without a dead-letter topic.
 
 use crate::codes::Failure;
 use crate::shares::dead_letters::DeadLetterWriter;
@@ -38,17 +38,21 @@ pub(super) async fn write_dead_letters(
         return Ok(());
     }
     let group = &opened.key.group;
-    let Some(letters) = registry.options(group).dead_letters else { return Ok(()) };
+    let Some(letters) = registry.options(group).dead_letters else {
+        return Ok(());
+    };
     let target = match target(registry, opened, &letters).await? {
         Ok(target) => target,
         Err(mistake) => {
-            let (origin, partition) = (opened.log.topic(), opened.key.partition);
+            let origin = opened.log.topic();
+            let partition = opened.key.partition;
             tracing::error!(%group, topic = origin, partition, mistake, "records were archived without a dead letter");
             return Ok(());
         }
     };
     for one in dead_letters {
-        let mut on_their_way = DeadLetterWriter::new(opened, &target, registry.runtime.clock.now().0);
+        let mut on_their_way =
+            DeadLetterWriter::new(opened, &target, registry.runtime.clock.now().0);
         write(&mut on_their_way, &opened.log, one, letters.copies).await?;
     }
     Ok(())
@@ -71,14 +75,29 @@ async fn target(
     let topic = match known {
         Some(topic) => topic,
         None if registry.auto_creates_dead_letter_topics() => create_topic(registry, name).await?,
-        None => return Ok(Err(format!("topic {name:?} does not exist: create it with {ALLOWED}=true"))),
+        None => {
+            return Ok(Err(format!(
+                "topic {name:?} does not exist: create it with {ALLOWED}=true"
+            )));
+        }
     };
-    if topic.overrides.get(ALLOWED).is_none_or(|value| !value.trim().eq_ignore_ascii_case("true")) {
-        return Ok(Err(format!("the topic {name:?} does not accept dead letters: set its {ALLOWED} to true")));
+    if topic
+        .overrides
+        .get(ALLOWED)
+        .is_none_or(|value| !value.trim().eq_ignore_ascii_case("true"))
+    {
+        return Ok(Err(format!(
+            "the topic {name:?} does not accept dead letters: set its {ALLOWED} to true"
+        )));
     }
-    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
+    let partitions = i32::try_from(topic.partitions.len())
+        .unwrap_or(i32::MAX)
+        .max(1);
     let index = PartitionIndex(opened.key.partition.rem_euclid(partitions));
-    Ok(Ok(registry.partitions.ready(TopicPartition::new(topic.id, index), OPEN_TIMEOUT).await?))
+    Ok(Ok(registry
+        .partitions
+        .ready(TopicPartition::new(topic.id, index), OPEN_TIMEOUT)
+        .await?))
 }
 
 async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {
@@ -86,17 +105,31 @@ async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Fai
     let create_it = Create {
         name: name.to_owned(),
         id: TopicId(uuid::Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid()),
-        layout: Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: random.next_u64() },
+        layout: Layout::Counts {
+            partitions: 1,
+            replication_factor: AUTOMATIC,
+            draw: random.next_u64(),
+        },
         configs: [(ALLOWED.to_owned(), Some("true".to_owned()))].into(),
         validate_only: false,
     };
     registry.quorum.ask(Ensure(create_it)).await?;
-    let gone = || Failure::new(ResponseError::UnknownTopicOrPartition, format!("the topic {name:?} was deleted"));
-    registry.quorum.image().topic_named(name).cloned().ok_or_else(gone)
+    let gone = || {
+        Failure::new(
+            ResponseError::UnknownTopicOrPartition,
+            format!("the topic {name:?} was deleted"),
+        )
+    };
+    registry
+        .quorum
+        .image()
+        .topic_named(name)
+        .cloned()
+        .ok_or_else(gone)
 }
 
-/// Writes a dead letter for each record of `archived` that still exists. The dead letter of an unreadable record contains
-/// only its position.
+/// Writes a dead letter for each record of `archived` that still exists. The dead letter of an
+/// unreadable record contains only its position.
 async fn write(
     letters: &mut DeadLetterWriter<'_>,
     log: &PartitionHandle,
@@ -127,7 +160,9 @@ async fn write(
             };
             for (at, offset) in records.offsets.iter().enumerate() {
                 if (archived.first..=archived.last).contains(offset) {
-                    letters.add(*offset, copies.then_some((&records, at)), archived).await?;
+                    letters
+                        .add(*offset, copies.then_some((&records, at)), archived)
+                        .await?;
                 }
             }
         }
@@ -148,8 +183,15 @@ async fn without_records(
 }
 
 async fn read(log: &PartitionHandle, from: Offset) -> Result<Vec<Batch>, Failure> {
-    let (leader_epoch, isolation) = (LeaderEpoch::NONE, Isolation::ReadUncommitted);
-    let request = ReadRequest { from, max_bytes: READ_BYTES, at_least_one: true, leader_epoch, isolation };
+    let leader_epoch = LeaderEpoch::NONE;
+    let isolation = Isolation::ReadUncommitted;
+    let request = ReadRequest {
+        from,
+        max_bytes: READ_BYTES,
+        at_least_one: true,
+        leader_epoch,
+        isolation,
+    };
     let (batches, _) = log.read_batches(request).await?;
     Ok(batches)
 }

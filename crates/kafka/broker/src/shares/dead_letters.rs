@@ -1,9 +1,9 @@
 //! Batches dead letters and writes them to their topic.
 //!
-//! If the topic refuses a dead letter, it is written again without the copied record, so that it still contains the
-//! record's position. If the topic refuses that too, the operator has to fix the topic: the broker logs topic,
-//! partition and offset, and the record is archived without a dead letter. Endless retries would block all progress of
-//! the group.
+//! If the topic refuses a dead letter, it is written again without the copied record, so that it
+//! still contains the record's position. If the topic refuses that too, the operator has to fix the
+//! topic: the broker logs topic, partition and offset, and the record is archived without a dead
+//! letter. Endless retries would block all progress of the group.
 
 use crate::codes::Failure;
 use crate::shares::open_partition::{OpenPartition, Outcome};
@@ -12,7 +12,8 @@ use millstream_partition::{AppendOptions, Origin, PartitionHandle};
 use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, check, encode};
 use millstream_types::ErrorKind;
 
-/// Maximum size of a batch in bytes, unless a single dead letter is larger or the topic's limit is lower.
+/// Maximum size of a batch in bytes, unless a single dead letter is larger or the topic's limit is
+/// lower.
 const BATCH_BYTES: usize = 256 << 10;
 /// Maximum overhead of a record or header in bytes.
 const RECORD_BYTES_MAX: usize = 40;
@@ -34,11 +35,18 @@ pub(super) struct DeadLetterWriter<'a> {
 impl<'a> DeadLetterWriter<'a> {
     pub(super) fn new(opened: &'a OpenPartition, target: &'a PartitionHandle, now_ms: i64) -> Self {
         let bytes_max = target.validation_rules().batch_bytes_max.min(BATCH_BYTES);
-        Self { opened, target, now_ms, waiting: Columns::default(), bytes: BATCH_HEADER_BYTES, bytes_max }
+        Self {
+            opened,
+            target,
+            now_ms,
+            waiting: Columns::default(),
+            bytes: BATCH_HEADER_BYTES,
+            bytes_max,
+        }
     }
 
-    /// Adds the dead letter of the record at `offset`, with a copy of the record if given. Writes the pending ones
-    /// first if they fill a batch.
+    /// Adds the dead letter of the record at `offset`, with a copy of the record if given. Writes
+    /// the pending ones first if they fill a batch.
     pub(super) async fn add(
         &mut self,
         offset: i64,
@@ -46,7 +54,8 @@ impl<'a> DeadLetterWriter<'a> {
         archived: &DeadLetterRange,
     ) -> Outcome {
         let partition = self.opened.key.partition.to_string();
-        let (offset_text, count) = (offset.to_string(), archived.count.to_string());
+        let offset_text = offset.to_string();
+        let count = archived.count.to_string();
         // Header names and values of Kafka 4.4.
         let origin: [(&str, &str); ORIGIN] = [
             ("__dlq.errors.topic", self.opened.log.topic()),
@@ -56,21 +65,35 @@ impl<'a> DeadLetterWriter<'a> {
             ("__dlq.errors.delivery.count", &count),
             ("__dlq.errors.message", reason(archived.cause)),
         ];
-        let origin = origin.into_iter().map(|(name, value)| (name, Some(value.as_bytes())));
+        let origin = origin
+            .into_iter()
+            .map(|(name, value)| (name, Some(value.as_bytes())));
         let mut letter = Columns::default();
         match copy {
             Some((records, at)) => {
                 let headers = records.headers.get(at).chain(origin);
-                letter.push(self.now_ms, records.keys.get(at), records.values.get(at), headers);
+                letter.push(
+                    self.now_ms,
+                    records.keys.get(at),
+                    records.values.get(at),
+                    headers,
+                );
             }
             None => letter.push(self.now_ms, None, None, origin),
         }
-        let bytes = letter.payload_bytes() + RECORD_BYTES_MAX + letter.headers.get(0).count() * HEADER_BYTES_MAX;
+        let bytes = letter.payload_bytes()
+            + RECORD_BYTES_MAX
+            + letter.headers.get(0).count() * HEADER_BYTES_MAX;
         if self.bytes + bytes > self.bytes_max {
             self.flush().await?;
         }
         self.bytes += bytes;
-        self.waiting.push(self.now_ms, letter.keys.get(0), letter.values.get(0), letter.headers.get(0));
+        self.waiting.push(
+            self.now_ms,
+            letter.keys.get(0),
+            letter.values.get(0),
+            letter.headers.get(0),
+        );
         Ok(())
     }
 
@@ -91,13 +114,22 @@ impl<'a> DeadLetterWriter<'a> {
     async fn write_single(&self, letters: &Columns, at: usize) -> Outcome {
         let headers: Vec<_> = letters.headers.get(at).collect();
         let mut letter = Columns::default();
-        letter.push(self.now_ms, letters.keys.get(at), letters.values.get(at), headers.iter().copied());
-        let Err(refused) = self.write(&letter).await? else { return Ok(()) };
+        letter.push(
+            self.now_ms,
+            letters.keys.get(at),
+            letters.values.get(at),
+            headers.iter().copied(),
+        );
+        let Err(refused) = self.write(&letter).await? else {
+            return Ok(());
+        };
         let origin = &headers[headers.len() - ORIGIN..];
         let mut bare = Columns::default();
         bare.push(self.now_ms, None, None, origin.iter().copied());
         let outcome = self.write(&bare).await?;
-        let (group, topic, partition) = (&self.opened.key.group, self.opened.log.topic(), self.opened.key.partition);
+        let group = &self.opened.key.group;
+        let topic = self.opened.log.topic();
+        let partition = self.opened.key.partition;
         let offset = String::from_utf8_lossy(origin[2].1.unwrap_or_default());
         let letters = self.target.topic();
         match outcome {
@@ -113,13 +145,17 @@ impl<'a> DeadLetterWriter<'a> {
 
     /// Writes dead letters. The inner error explains why the topic refuses them permanently.
     async fn write(&self, letters: &Columns) -> Result<Result<(), String>, Failure> {
-        let checked =
-            encode(letters, Codec::None).and_then(|one| check(one.into_bytes(), &self.target.validation_rules()));
+        let checked = encode(letters, Codec::None)
+            .and_then(|one| check(one.into_bytes(), &self.target.validation_rules()));
         let batches = match checked {
             Ok(batches) => batches,
             Err(refused) => return Ok(Err(refused.to_string())),
         };
-        match self.target.append(batches, AppendOptions::new(Origin::Internal)).await {
+        match self
+            .target
+            .append(batches, AppendOptions::new(Origin::Internal))
+            .await
+        {
             Ok(_) => Ok(Ok(())),
             Err(error) if error.kind() == ErrorKind::Invalid => Ok(Err(error.to_string())),
             Err(error) => Err(error.into()),

@@ -11,8 +11,8 @@ use millstream_protocol::ResponseError;
 use millstream_types::Offset;
 use std::sync::Arc;
 
-/// Maximum number of consecutive reads without acquirable records, for example because all of them were aborted or
-/// acquired by other members.
+/// Maximum number of consecutive reads without acquirable records, for example because all of them
+/// were aborted or acquired by other members.
 const READS_MAX: usize = 16;
 
 /// Limits for acquiring records.
@@ -37,7 +37,11 @@ pub(crate) enum AcquireResult {
     /// No records are available now.
     Nothing,
     /// Records: their chunks, their size in bytes and the acquired ranges.
-    Records { chunks: Vec<Chunk>, len: usize, acquired: Vec<Acquired> },
+    Records {
+        chunks: Vec<Chunk>,
+        len: usize,
+        acquired: Vec<Acquired>,
+    },
     /// The partition cannot be read.
     Failed(Failure),
 }
@@ -54,7 +58,9 @@ impl AcquireResult {
     /// Number of acquired records.
     pub(crate) fn records(&self) -> i64 {
         match self {
-            Self::Records { acquired, .. } => acquired.iter().map(|one| one.last - one.first + 1).sum(),
+            Self::Records { acquired, .. } => {
+                acquired.iter().map(|one| one.last - one.first + 1).sum()
+            }
             Self::Nothing | Self::Failed(_) => 0,
         }
     }
@@ -85,12 +91,15 @@ impl Registry {
         acquire_limits: &AcquireLimits,
     ) -> Result<AcquireResult, Failure> {
         for _ in 0..READS_MAX {
-            let Some(from) = next_offset(opened, options) else { return Ok(AcquireResult::Nothing) };
+            let Some(from) = next_offset(opened, options) else {
+                return Ok(AcquireResult::Nothing);
+            };
             let read = match read(opened, options, from, acquire_limits).await {
                 Ok(read) => read,
                 // Retention has deleted these records in the meantime.
                 Err(failure)
-                    if failure.code == ResponseError::OffsetOutOfRange && from < opened.log.bounds().log_start =>
+                    if failure.code == ResponseError::OffsetOutOfRange
+                        && from < opened.log.bounds().log_start =>
                 {
                     continue;
                 }
@@ -106,12 +115,21 @@ impl Registry {
                 )
             };
             let scanned = Scanned::new(read.records).await.map_err(failed)?;
-            let (ranges, aborted) = (scanned.ranges(), scanned.aborted(&read.aborted));
-            let shared = ShareRead { from: from.0, batches: &ranges, aborted: &aborted };
+            let ranges = scanned.ranges();
+            let aborted = scanned.aborted(&read.aborted);
+            let shared = ShareRead {
+                from: from.0,
+                batches: &ranges,
+                aborted: &aborted,
+            };
             let (acquired, can_continue) = self.acquire(opened, acquire_limits, &shared);
             if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
                 let (chunks, len) = scanned.slice(first.first, last.last);
-                return Ok(AcquireResult::Records { chunks, len, acquired });
+                return Ok(AcquireResult::Records {
+                    chunks,
+                    len,
+                    acquired,
+                });
             }
             if !can_continue {
                 return Ok(AcquireResult::Nothing);
@@ -135,7 +153,8 @@ impl Registry {
         };
         let mut state = opened.state.lock();
         let acquired = state.partition.acquire(&request, read, self.now_ms());
-        let can_continue = state.partition.has_room() && state.partition.next_fetch_offset() > read.from;
+        let can_continue =
+            state.partition.has_room() && state.partition.next_fetch_offset() > read.from;
         let deadline = state.partition.next_deadline();
         drop(state);
         self.note_lock_expiry(deadline);
@@ -149,8 +168,12 @@ impl Registry {
         options: &ShareOptions,
         acquire_limits: &AcquireLimits,
     ) -> usize {
-        let Some(from) = next_offset(opened, options) else { return 0 };
-        read(opened, options, from, acquire_limits).await.map_or(0, |read| read.len)
+        let Some(from) = next_offset(opened, options) else {
+            return 0;
+        };
+        read(opened, options, from, acquire_limits)
+            .await
+            .map_or(0, |read| read.len)
     }
 }
 
@@ -179,5 +202,9 @@ async fn read(
         leader_epoch: opened.leader_epoch,
         isolation: options.isolation,
     };
-    opened.log.read(request).await.map_err(|error: PartitionError| error.into())
+    opened
+        .log
+        .read(request)
+        .await
+        .map_err(|error: PartitionError| error.into())
 }

@@ -1,5 +1,5 @@
-//! Background task that releases records whose acquisition locks have expired, and closes share partitions that are
-//! idle or no longer led by this broker.
+//! Background task that releases records whose acquisition locks have expired, and closes share
+//! partitions that are idle or no longer led by this broker.
 
 use crate::shares::registry::Registry;
 use crate::shares::session::Sessions;
@@ -42,7 +42,9 @@ pub(crate) async fn watch_locks(registry: Arc<Registry>, sessions: Arc<Mutex<Ses
             registry.expiry_changed.notified().await;
             continue;
         }
-        let pause = next.saturating_sub(now_ms).clamp(GRANULARITY_MS, SLEEP_MAX_MS);
+        let pause = next
+            .saturating_sub(now_ms)
+            .clamp(GRANULARITY_MS, SLEEP_MAX_MS);
         tokio::select! {
             biased;
             () = registry.expiry_changed.notified() => {}

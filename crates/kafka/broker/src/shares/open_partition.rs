@@ -18,13 +18,15 @@ pub(crate) struct OpenPartition {
     /// State epoch of the loaded state.
     pub(super) state_epoch: i32,
     pub(super) state: Mutex<State>,
-    /// Serializes reads. Two concurrent reads would return the same records, and only one could acquire them.
+    /// Serializes reads. Two concurrent reads would return the same records, and only one could
+    /// acquire them.
     pub(super) read_lock: tokio::sync::Mutex<()>,
     /// Incremented whenever new records may be available.
     pub(super) records_available: watch::Sender<u64>,
     /// Time of the last use, in elapsed milliseconds.
     used_at: AtomicU64,
-    /// Set when this instance must not be used any more, for example after a newer leader took over.
+    /// Set when this instance must not be used any more, for example after a newer leader took
+    /// over.
     fenced: AtomicBool,
 }
 
@@ -32,7 +34,8 @@ pub(crate) struct OpenPartition {
 pub(super) struct State {
     pub(super) partition: SharePartition,
     pub(super) queue: Queue,
-    /// Set if the start offset is stored. Otherwise reopening the share partition may choose a different start offset.
+    /// Set if the start offset is stored. Otherwise reopening the share partition may choose a
+    /// different start offset.
     pub(super) has_start: bool,
 }
 
@@ -52,7 +55,11 @@ impl OpenPartition {
             log,
             leader_epoch,
             state_epoch,
-            state: Mutex::new(State { partition, queue: Queue::default(), has_start }),
+            state: Mutex::new(State {
+                partition,
+                queue: Queue::default(),
+                has_start,
+            }),
             read_lock: tokio::sync::Mutex::default(),
             records_available: watch::Sender::new(0),
             used_at: AtomicU64::new(0),
@@ -62,7 +69,9 @@ impl OpenPartition {
 
     /// Returns whether this instance still belongs to the current leadership of `log`.
     pub(crate) fn is_of(&self, log: &PartitionHandle) -> bool {
-        !self.fenced.load(Ordering::Acquire) && self.log.is_same(log) && log.bounds().leader_epoch == self.leader_epoch
+        !self.fenced.load(Ordering::Acquire)
+            && self.log.is_same(log)
+            && log.bounds().leader_epoch == self.leader_epoch
     }
 
     /// Returns whether this instance is obsolete.
@@ -105,8 +114,8 @@ impl OpenPartition {
         self.records_available.send_modify(|count| *count += 1);
     }
 
-    /// Applies acknowledgements of `member`. The receiver returns the result of the write; it is `None` if there is
-    /// nothing to write.
+    /// Applies acknowledgements of `member`. The receiver returns the result of the write; it is
+    /// `None` if there is nothing to write.
     ///
     /// # Errors
     /// See [`SharePartition::acknowledge`].
@@ -128,7 +137,8 @@ impl OpenPartition {
         Some(state.queue.push(write))
     }
 
-    /// Releases records with expired locks. Returns the next expiry and whether there is something to write.
+    /// Releases records with expired locks. Returns the next expiry and whether there is something
+    /// to write.
     pub(super) fn expire(&self, now_ms: u64) -> (u64, bool) {
         let mut state = self.state.lock();
         let write = state.partition.expire(now_ms);

@@ -27,7 +27,8 @@ pub(crate) struct ShareOptions {
 pub(crate) struct DeadLetterOptions {
     /// `errors.deadletterqueue.topic.name`.
     pub(crate) topic: Arc<str>,
-    /// `errors.deadletterqueue.copy.record.enable`: dead letters contain key, value and headers of the record.
+    /// `errors.deadletterqueue.copy.record.enable`: dead letters contain key, value and headers of
+    /// the record.
     pub(crate) copies: bool,
 }
 
@@ -57,22 +58,42 @@ impl Registry {
     /// Returns the options of `group`.
     pub(crate) fn options(&self, group: &str) -> ShareOptions {
         let image = self.quorum.image();
-        let options = Options { registry: self, image: &image, group };
+        let options = Options {
+            registry: self,
+            image: &image,
+            group,
+        };
         let topic = options.text("errors.deadletterqueue.topic.name", None);
-        let copies = || options.number("errors.deadletterqueue.copy.record.enable", None).unwrap_or(false);
+        let copies = || {
+            options
+                .number("errors.deadletterqueue.copy.record.enable", None)
+                .unwrap_or(false)
+        };
         let dead_letters = topic
             .filter(|topic| !topic.is_empty())
-            .map(|topic| DeadLetterOptions { topic: topic.into(), copies: copies() });
+            .map(|topic| DeadLetterOptions {
+                topic: topic.into(),
+                copies: copies(),
+            });
         let defaults = Limits::default();
         let limits = Limits {
             in_flight_max: options
-                .number("share.partition.max.record.locks", Some("group.share.partition.max.record.locks"))
+                .number(
+                    "share.partition.max.record.locks",
+                    Some("group.share.partition.max.record.locks"),
+                )
                 .unwrap_or(defaults.in_flight_max),
             deliveries_max: options
-                .number("share.delivery.count.limit", Some("group.share.delivery.count.limit"))
+                .number(
+                    "share.delivery.count.limit",
+                    Some("group.share.delivery.count.limit"),
+                )
                 .unwrap_or(defaults.deliveries_max),
             lock_ms: options
-                .number("share.record.lock.duration.ms", Some("group.share.record.lock.duration.ms"))
+                .number(
+                    "share.record.lock.duration.ms",
+                    Some("group.share.record.lock.duration.ms"),
+                )
                 .unwrap_or(defaults.lock_ms),
             has_dead_letter_queue: dead_letters.is_some(),
         };
@@ -80,24 +101,46 @@ impl Registry {
             Some("read_committed") => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
-        let initial_position =
-            options.text("share.auto.offset.reset", None).map_or(InitialPosition::Latest, parse_initial_position);
-        let renews = options.number("share.renew.acknowledge.enable", None).unwrap_or(true);
-        ShareOptions { limits, renews, isolation, initial_position, dead_letters }
+        let initial_position = options
+            .text("share.auto.offset.reset", None)
+            .map_or(InitialPosition::Latest, parse_initial_position);
+        let renews = options
+            .number("share.renew.acknowledge.enable", None)
+            .unwrap_or(true);
+        ShareOptions {
+            limits,
+            renews,
+            isolation,
+            initial_position,
+            dead_letters,
+        }
     }
 
     /// `errors.deadletterqueue.auto.create.topics.enable`.
     pub(super) fn auto_creates_dead_letter_topics(&self) -> bool {
         let image = self.quorum.image();
-        let options = Options { registry: self, image: &image, group: "" };
-        options.number("", Some("errors.deadletterqueue.auto.create.topics.enable")).unwrap_or(false)
+        let options = Options {
+            registry: self,
+            image: &image,
+            group: "",
+        };
+        options
+            .number("", Some("errors.deadletterqueue.auto.create.topics.enable"))
+            .unwrap_or(false)
     }
 
     /// Required prefix of dead-letter topic names (`errors.deadletterqueue.topic.name.prefix`).
     pub(super) fn dead_letter_topic_prefix(&self) -> String {
         let image = self.quorum.image();
-        let options = Options { registry: self, image: &image, group: "" };
-        options.text("", Some("errors.deadletterqueue.topic.name.prefix")).unwrap_or_default().to_owned()
+        let options = Options {
+            registry: self,
+            image: &image,
+            group: "",
+        };
+        options
+            .text("", Some("errors.deadletterqueue.topic.name.prefix"))
+            .unwrap_or_default()
+            .to_owned()
     }
 }
 
@@ -111,14 +154,32 @@ impl<'a> Options<'a> {
     /// Returns the group's value, or that of the broker option `of_broker`, or the default.
     fn text(&self, name: &str, of_broker: Option<&str>) -> Option<&'a str> {
         let Registry { node, given, .. } = self.registry;
-        let own = || self.image.group_config(self.group)?.get(name).map(String::as_str);
+        let own = || {
+            self.image
+                .group_config(self.group)?
+                .get(name)
+                .map(String::as_str)
+        };
         let broker = || {
             let of_broker = of_broker?;
             let given = || given.get(of_broker).map(String::as_str);
-            let default = || BROKER_CONFIGS.iter().find(|known| known.name == of_broker).map(|known| known.default);
-            self.image.broker_option(*node, of_broker).or_else(given).or_else(default)
+            let default = || {
+                BROKER_CONFIGS
+                    .iter()
+                    .find(|known| known.name == of_broker)
+                    .map(|known| known.default)
+            };
+            self.image
+                .broker_option(*node, of_broker)
+                .or_else(given)
+                .or_else(default)
         };
-        let default = || GROUP_CONFIGS.iter().find(|known| known.name == name).map(|known| known.default);
+        let default = || {
+            GROUP_CONFIGS
+                .iter()
+                .find(|known| known.name == name)
+                .map(|known| known.default)
+        };
         own().or_else(broker).or_else(default).map(str::trim)
     }
 
@@ -143,8 +204,14 @@ mod tests {
 
     #[test]
     fn initial_position_is_parsed() {
-        assert_eq!(parse_initial_position("earliest"), InitialPosition::Earliest);
+        assert_eq!(
+            parse_initial_position("earliest"),
+            InitialPosition::Earliest
+        );
         assert_eq!(parse_initial_position("latest"), InitialPosition::Latest);
-        assert_eq!(parse_initial_position("by_duration:PT1M"), InitialPosition::Ago(60_000));
+        assert_eq!(
+            parse_initial_position("by_duration:PT1M"),
+            InitialPosition::Ago(60_000)
+        );
     }
 }

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, OnceCell, oneshot};
 
-/// Idle time in milliseconds after which a share partition is closed, if no member of its group has a session on this
-/// broker.
+/// Idle time in milliseconds after which a share partition is closed, if no member of its group has
+/// a session on this broker.
 const IDLE_MS: u64 = 60_000;
 
 /// Concurrent requests wait for the same initialization.
@@ -57,7 +57,14 @@ pub(crate) struct RegistryPorts {
 impl Registry {
     /// Creates an empty registry.
     pub(crate) fn new(ports: RegistryPorts) -> Arc<Self> {
-        let RegistryPorts { runtime, metrics, coordinator, partitions, quorum, settings } = ports;
+        let RegistryPorts {
+            runtime,
+            metrics,
+            coordinator,
+            partitions,
+            quorum,
+            settings,
+        } = ports;
         Arc::new(Self {
             runtime,
             metrics,
@@ -107,26 +114,36 @@ impl Registry {
         Some(opened)
     }
 
-    /// Closes idle share partitions whose state is fully stored, unless `is_read` reports that their group has
-    /// sessions. Returns the number of share partitions that stay open.
+    /// Closes idle share partitions whose state is fully stored, unless `is_read` reports that
+    /// their group has sessions. Returns the number of share partitions that stay open.
     pub(super) fn close_idle(&self, now_ms: u64, is_read: impl Fn(&Arc<str>) -> bool) -> usize {
         let mut known = self.opened.lock();
         known.retain(|key, cell| {
-            // Every user holds a reference to the share partition or its cell, and new references require this lock.
-            let is_free = |opened: &Arc<OpenPartition>| Arc::strong_count(cell) == 1 && Arc::strong_count(opened) == 1;
-            let is_idle = |opened: &Arc<OpenPartition>| is_free(opened) && opened.is_idle(now_ms, IDLE_MS);
-            !cell.get().is_some_and(|opened| is_idle(opened) && !is_read(&key.group))
+            // Every user holds a reference to the share partition or its cell, and new references
+            // require this lock.
+            let is_free = |opened: &Arc<OpenPartition>| {
+                Arc::strong_count(cell) == 1 && Arc::strong_count(opened) == 1
+            };
+            let is_idle =
+                |opened: &Arc<OpenPartition>| is_free(opened) && opened.is_idle(now_ms, IDLE_MS);
+            !cell
+                .get()
+                .is_some_and(|opened| is_idle(opened) && !is_read(&key.group))
         });
         known.len()
     }
 
     /// Returns all open share partitions.
     pub(super) fn all(&self) -> Vec<Arc<OpenPartition>> {
-        self.opened.lock().values().filter_map(|cell| cell.get().cloned()).collect()
+        self.opened
+            .lock()
+            .values()
+            .filter_map(|cell| cell.get().cloned())
+            .collect()
     }
 
-    /// Applies acknowledgements of a member. The receiver returns when they are stored; it is `None` if there is
-    /// nothing to store.
+    /// Applies acknowledgements of a member. The receiver returns when they are stored; it is
+    /// `None` if there is nothing to store.
     pub(crate) fn acknowledge(
         self: &Arc<Self>,
         opened: &Arc<OpenPartition>,
@@ -141,7 +158,11 @@ impl Registry {
     /// Releases the records that a member has acquired. The receivers return when that is stored.
     pub(crate) fn release(self: &Arc<Self>, member: &Member) -> Vec<oneshot::Receiver<Outcome>> {
         let mut pending = Vec::new();
-        for opened in self.all().iter().filter(|opened| opened.key.group == member.group) {
+        for opened in self
+            .all()
+            .iter()
+            .filter(|opened| opened.key.group == member.group)
+        {
             pending.extend(opened.release(&member.id));
             self.write(opened);
         }
@@ -152,7 +173,10 @@ impl Registry {
     pub(super) fn close(&self, opened: &OpenPartition) {
         opened.fence();
         let mut known = self.opened.lock();
-        let is_same = |cell: &Cell| cell.get().is_some_and(|known| std::ptr::eq(&**known, opened));
+        let is_same = |cell: &Cell| {
+            cell.get()
+                .is_some_and(|known| std::ptr::eq(&**known, opened))
+        };
         if known.get(&opened.key).is_some_and(is_same) {
             known.remove(&opened.key);
         }
@@ -160,14 +184,21 @@ impl Registry {
 
     /// Closes the share partitions of a group whose stored states were changed or deleted.
     pub(crate) fn close_group(&self, group: &str) {
-        for opened in self.all().iter().filter(|opened| *opened.key.group == *group) {
+        for opened in self
+            .all()
+            .iter()
+            .filter(|opened| *opened.key.group == *group)
+        {
             self.close(opened);
         }
     }
 
     fn forget(&self, key: &ShareKey, cell: &Cell) {
         let mut known = self.opened.lock();
-        if known.get(key).is_some_and(|known| Arc::ptr_eq(known, cell) && known.get().is_none()) {
+        if known
+            .get(key)
+            .is_some_and(|known| Arc::ptr_eq(known, cell) && known.get().is_none())
+        {
             known.remove(key);
         }
     }
@@ -179,8 +210,15 @@ impl Registry {
         options: &ShareOptions,
     ) -> Result<Arc<OpenPartition>, Failure> {
         let leader_epoch = log.bounds().leader_epoch;
-        self.coordinator.wait_for_share(key).await.map_err(persister_failure)?;
-        let state = self.coordinator.read_share(key, leader_epoch.0).await.map_err(persister_failure)?;
+        self.coordinator
+            .wait_for_share(key)
+            .await
+            .map_err(persister_failure)?;
+        let state = self
+            .coordinator
+            .read_share(key, leader_epoch.0)
+            .await
+            .map_err(persister_failure)?;
         let start = match state.start {
             UNKNOWN => self.initial_offset(log, leader_epoch, options).await?,
             start => start,
@@ -188,7 +226,12 @@ impl Registry {
         let mut partition = SharePartition::loaded(start, &state.batches, options.limits)?;
         partition.update_log_start(log.bounds().log_start.0);
         let epochs = (leader_epoch, state.state_epoch);
-        let opened = OpenPartition::new(key.clone(), log.clone(), epochs, (partition, state.start != UNKNOWN));
+        let opened = OpenPartition::new(
+            key.clone(),
+            log.clone(),
+            epochs,
+            (partition, state.start != UNKNOWN),
+        );
         self.expiry_changed.notify_one();
         Ok(Arc::new(opened))
     }
@@ -217,15 +260,26 @@ impl Registry {
 /// Converts an error of the share coordinator to the error that members get, as in Kafka.
 pub(super) fn persister_failure(error: CoordinatorError) -> Failure {
     let code = match &error {
-        CoordinatorError::Group(GroupError::FencedShareLeader { .. } | GroupError::FencedStateEpoch { .. }) => {
-            ResponseError::NotLeaderOrFollower
+        CoordinatorError::Group(
+            GroupError::FencedShareLeader { .. } | GroupError::FencedStateEpoch { .. },
+        ) => ResponseError::NotLeaderOrFollower,
+        CoordinatorError::Group(GroupError::NoShareState { .. }) => {
+            ResponseError::UnknownServerError
         }
-        CoordinatorError::Group(GroupError::NoShareState { .. }) => ResponseError::UnknownServerError,
         _ => {
             let failure = Failure::from(error);
-            let is_away =
-                matches!(failure.code, ResponseError::NotCoordinator | ResponseError::CoordinatorLoadInProgress);
-            return if is_away { Failure { code: ResponseError::CoordinatorNotAvailable, ..failure } } else { failure };
+            let is_away = matches!(
+                failure.code,
+                ResponseError::NotCoordinator | ResponseError::CoordinatorLoadInProgress
+            );
+            return if is_away {
+                Failure {
+                    code: ResponseError::CoordinatorNotAvailable,
+                    ..failure
+                }
+            } else {
+                failure
+            };
         }
     };
     Failure::new(code, error.to_string())

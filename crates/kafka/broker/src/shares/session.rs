@@ -1,5 +1,5 @@
-//! Share sessions (KIP-932): the broker remembers the partitions that a member fetches, so that requests contain only
-//! changes. This module does no I/O.
+//! Share sessions (KIP-932): the broker remembers the partitions that a member fetches, so that
+//! requests contain only changes. This module does no I/O.
 //!
 //! ```text
 //!   epoch 0    create a session, which replaces the member's previous one
@@ -64,7 +64,8 @@ pub(crate) struct Context {
 struct Session {
     epoch: i32,
     connection: u64,
-    /// Partitions in the order of their addition. The flag is set if the next response must include the partition.
+    /// Partitions in the order of their addition. The flag is set if the next response must include
+    /// the partition.
     partitions: Vec<(Partition, bool)>,
 }
 
@@ -81,11 +82,20 @@ const fn next_epoch(epoch: i32) -> i32 {
 impl Sessions {
     /// Creates a cache for at most `max` sessions.
     pub(crate) const fn new(max: usize) -> Self {
-        Self { max, sessions: BTreeMap::new() }
+        Self {
+            max,
+            sessions: BTreeMap::new(),
+        }
     }
 
-    /// Resolves the partitions of a ShareFetch request. To close the session, the caller then calls [`Self::end`].
-    pub(crate) fn fetch(&mut self, member: &Member, request: Request, connection: u64) -> Result<Context, Refused> {
+    /// Resolves the partitions of a ShareFetch request. To close the session, the caller then calls
+    /// [`Self::end`].
+    pub(crate) fn fetch(
+        &mut self,
+        member: &Member,
+        request: Request,
+        connection: u64,
+    ) -> Result<Context, Refused> {
         match request.epoch {
             FINAL_EPOCH => self.final_fetch(member),
             INITIAL_EPOCH => self.begin(member, request, connection),
@@ -95,8 +105,14 @@ impl Sessions {
 
     /// Returns whether a member of `group` has a session.
     pub(crate) fn has_member_of(&self, group: &Arc<str>) -> bool {
-        let first = Member { group: group.clone(), id: Arc::from("") };
-        self.sessions.range(first..).next().is_some_and(|(member, _)| member.group == *group)
+        let first = Member {
+            group: group.clone(),
+            id: Arc::from(""),
+        };
+        self.sessions
+            .range(first..)
+            .next()
+            .is_some_and(|(member, _)| member.group == *group)
     }
 
     /// The last request of a session returns no records, even if it lists partitions.
@@ -104,10 +120,19 @@ impl Sessions {
         if !self.sessions.contains_key(member) {
             return Err(Refused::NotFound);
         }
-        Ok(Context { incremental: true, ends: true, partitions: Vec::new() })
+        Ok(Context {
+            incremental: true,
+            ends: true,
+            partitions: Vec::new(),
+        })
     }
 
-    fn begin(&mut self, member: &Member, request: Request, connection: u64) -> Result<Context, Refused> {
+    fn begin(
+        &mut self,
+        member: &Member,
+        request: Request,
+        connection: u64,
+    ) -> Result<Context, Refused> {
         if request.acknowledges {
             return Err(Refused::AcknowledgesFirst);
         }
@@ -115,11 +140,22 @@ impl Sessions {
         if self.sessions.len() >= self.max {
             return Err(Refused::TooMany);
         }
-        let mut session = Session { epoch: next_epoch(INITIAL_EPOCH), connection, partitions: Vec::new() };
-        request.wanted.iter().for_each(|wanted| session.add_partition(*wanted, false));
+        let mut session = Session {
+            epoch: next_epoch(INITIAL_EPOCH),
+            connection,
+            partitions: Vec::new(),
+        };
+        request
+            .wanted
+            .iter()
+            .for_each(|wanted| session.add_partition(*wanted, false));
         let partitions = session.rotated(INITIAL_EPOCH);
         self.sessions.insert(member.clone(), session);
-        Ok(Context { incremental: false, ends: false, partitions })
+        Ok(Context {
+            incremental: false,
+            ends: false,
+            partitions,
+        })
     }
 
     fn resume(&mut self, member: &Member, request: Request) -> Result<Context, Refused> {
@@ -127,13 +163,23 @@ impl Sessions {
         if session.epoch != request.epoch {
             return Err(Refused::Epoch);
         }
-        request.wanted.iter().for_each(|wanted| session.add_partition(*wanted, true));
-        session.partitions.retain(|(partition, _)| !request.forgotten.contains(partition));
+        request
+            .wanted
+            .iter()
+            .for_each(|wanted| session.add_partition(*wanted, true));
+        session
+            .partitions
+            .retain(|(partition, _)| !request.forgotten.contains(partition));
         session.epoch = next_epoch(session.epoch);
-        Ok(Context { incremental: true, ends: false, partitions: session.rotated(request.epoch) })
+        Ok(Context {
+            incremental: true,
+            ends: false,
+            partitions: session.rotated(request.epoch),
+        })
     }
 
-    /// Checks the session of a ShareAcknowledge request. To close the session, the caller then calls [`Self::end`].
+    /// Checks the session of a ShareAcknowledge request. To close the session, the caller then
+    /// calls [`Self::end`].
     pub(crate) fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), Refused> {
         if epoch == INITIAL_EPOCH {
             return Err(Refused::Epoch);
@@ -149,7 +195,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Records the state of a partition that the response reports; returns whether the response must include it.
+    /// Records the state of a partition that the response reports; returns whether the response
+    /// must include it.
     pub(crate) fn record_response(
         &mut self,
         member: &Member,
@@ -158,8 +205,15 @@ impl Sessions {
         failed: bool,
     ) -> bool {
         let session = self.sessions.get_mut(member);
-        let known = session.and_then(|session| session.partitions.iter_mut().find(|(known, _)| *known == partition));
-        let Some((_, is_new)) = known else { return true };
+        let known = session.and_then(|session| {
+            session
+                .partitions
+                .iter_mut()
+                .find(|(known, _)| *known == partition)
+        });
+        let Some((_, is_new)) = known else {
+            return true;
+        };
         // After an error, the next response includes the partition once more.
         std::mem::replace(is_new, failed) || has_records || failed
     }
@@ -171,7 +225,9 @@ impl Sessions {
 
     /// Closes the sessions of a closed connection and returns their members.
     pub(crate) fn disconnected(&mut self, connection: u64) -> Vec<Member> {
-        let ended = self.sessions.extract_if(.., |_, session| session.connection == connection);
+        let ended = self
+            .sessions
+            .extract_if(.., |_, session| session.connection == connection);
         ended.map(|(member, _)| member).collect()
     }
 }
@@ -185,8 +241,15 @@ impl Session {
 
     /// Rotates the partitions, so that each is read first in its turn.
     fn rotated(&self, epoch: i32) -> Vec<Partition> {
-        let mut partitions: Vec<Partition> = self.partitions.iter().map(|(partition, _)| *partition).collect();
-        let rotation = usize::try_from(epoch).unwrap_or(0).checked_rem(partitions.len()).unwrap_or(0);
+        let mut partitions: Vec<Partition> = self
+            .partitions
+            .iter()
+            .map(|(partition, _)| *partition)
+            .collect();
+        let rotation = usize::try_from(epoch)
+            .unwrap_or(0)
+            .checked_rem(partitions.len())
+            .unwrap_or(0);
         partitions.rotate_left(rotation);
         partitions
     }

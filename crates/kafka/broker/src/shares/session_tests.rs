@@ -7,7 +7,10 @@ use super::*;
 const CONNECTION: u64 = 7;
 
 fn member(id: &str) -> Member {
-    Member { group: "g".into(), id: id.into() }
+    Member {
+        group: "g".into(),
+        id: id.into(),
+    }
 }
 
 fn partition(index: i32) -> Partition {
@@ -15,7 +18,11 @@ fn partition(index: i32) -> Partition {
 }
 
 fn request(epoch: i32, wanted: &[i32]) -> Request {
-    Request { epoch, wanted: wanted.iter().map(|index| partition(*index)).collect(), ..Request::default() }
+    Request {
+        epoch,
+        wanted: wanted.iter().map(|index| partition(*index)).collect(),
+        ..Request::default()
+    }
 }
 
 fn indexes(context: &Context) -> Vec<i32> {
@@ -24,7 +31,9 @@ fn indexes(context: &Context) -> Vec<i32> {
 
 fn with_session(wanted: &[i32]) -> Sessions {
     let mut sessions = Sessions::new(2);
-    let context = sessions.fetch(&member("a"), request(0, wanted), CONNECTION).unwrap();
+    let context = sessions
+        .fetch(&member("a"), request(0, wanted), CONNECTION)
+        .unwrap();
     assert!(!context.incremental);
     sessions
 }
@@ -32,14 +41,36 @@ fn with_session(wanted: &[i32]) -> Sessions {
 #[test]
 fn session_epochs_increment() {
     let mut sessions = with_session(&[0, 1]);
-    assert_eq!(indexes(&sessions.fetch(&member("a"), request(1, &[2]), CONNECTION).unwrap()), [1, 2, 0]);
-    assert_eq!(sessions.fetch(&member("a"), request(1, &[]), CONNECTION), Err(Refused::Epoch));
+    assert_eq!(
+        indexes(
+            &sessions
+                .fetch(&member("a"), request(1, &[2]), CONNECTION)
+                .unwrap()
+        ),
+        [1, 2, 0]
+    );
+    assert_eq!(
+        sessions.fetch(&member("a"), request(1, &[]), CONNECTION),
+        Err(Refused::Epoch)
+    );
     assert_eq!(sessions.acknowledge(&member("a"), 2), Ok(()));
     assert_eq!(sessions.acknowledge(&member("a"), 0), Err(Refused::Epoch));
-    let forget = Request { forgotten: vec![partition(0)], ..request(3, &[]) };
-    assert_eq!(indexes(&sessions.fetch(&member("a"), forget, CONNECTION).unwrap()), [2, 1]);
-    assert_eq!(sessions.fetch(&member("b"), request(1, &[]), CONNECTION), Err(Refused::NotFound));
-    assert_eq!(sessions.acknowledge(&member("b"), 1), Err(Refused::NotFound));
+    let forget = Request {
+        forgotten: vec![partition(0)],
+        ..request(3, &[])
+    };
+    assert_eq!(
+        indexes(&sessions.fetch(&member("a"), forget, CONNECTION).unwrap()),
+        [2, 1]
+    );
+    assert_eq!(
+        sessions.fetch(&member("b"), request(1, &[]), CONNECTION),
+        Err(Refused::NotFound)
+    );
+    assert_eq!(
+        sessions.acknowledge(&member("b"), 1),
+        Err(Refused::NotFound)
+    );
 }
 
 #[test]
@@ -47,7 +78,13 @@ fn partitions_rotate() {
     let mut sessions = with_session(&[0, 1, 2]);
     let mut firsts = Vec::new();
     for epoch in 1..=6 {
-        firsts.push(indexes(&sessions.fetch(&member("a"), request(epoch, &[]), CONNECTION).unwrap())[0]);
+        firsts.push(
+            indexes(
+                &sessions
+                    .fetch(&member("a"), request(epoch, &[]), CONNECTION)
+                    .unwrap(),
+            )[0],
+        );
     }
     assert_eq!(firsts, [1, 2, 0, 1, 2, 0]);
 }
@@ -55,30 +92,67 @@ fn partitions_rotate() {
 #[test]
 fn initial_request_cannot_acknowledge_and_final_fetches_nothing() {
     let mut sessions = with_session(&[0]);
-    let first = Request { acknowledges: true, ..request(0, &[0]) };
-    assert_eq!(sessions.fetch(&member("b"), first, CONNECTION), Err(Refused::AcknowledgesFirst));
-    assert_eq!(sessions.fetch(&member("b"), request(-1, &[]), CONNECTION), Err(Refused::NotFound));
-    let last = sessions.fetch(&member("a"), request(-1, &[0]), CONNECTION).unwrap();
-    assert_eq!((last.ends, indexes(&last)), (true, vec![]), "the final request fetches no partitions");
-    assert_eq!((sessions.end(&member("a")), sessions.end(&member("a"))), (Some(()), None));
+    let first = Request {
+        acknowledges: true,
+        ..request(0, &[0])
+    };
+    assert_eq!(
+        sessions.fetch(&member("b"), first, CONNECTION),
+        Err(Refused::AcknowledgesFirst)
+    );
+    assert_eq!(
+        sessions.fetch(&member("b"), request(-1, &[]), CONNECTION),
+        Err(Refused::NotFound)
+    );
+    let last = sessions
+        .fetch(&member("a"), request(-1, &[0]), CONNECTION)
+        .unwrap();
+    assert_eq!(
+        (last.ends, indexes(&last)),
+        (true, vec![]),
+        "the final request fetches no partitions"
+    );
+    assert_eq!(
+        (sessions.end(&member("a")), sessions.end(&member("a"))),
+        (Some(()), None)
+    );
 }
 
 #[test]
 fn session_count_is_limited() {
     let mut sessions = with_session(&[0]);
-    assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok());
-    assert_eq!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION), Err(Refused::TooMany));
-    assert!(sessions.fetch(&member("b"), request(0, &[0]), CONNECTION + 1).is_ok(), "b replaces its session");
+    assert!(
+        sessions
+            .fetch(&member("b"), request(0, &[0]), CONNECTION + 1)
+            .is_ok()
+    );
+    assert_eq!(
+        sessions.fetch(&member("c"), request(0, &[0]), CONNECTION),
+        Err(Refused::TooMany)
+    );
+    assert!(
+        sessions
+            .fetch(&member("b"), request(0, &[0]), CONNECTION + 1)
+            .is_ok(),
+        "b replaces its session"
+    );
     assert_eq!(sessions.disconnected(CONNECTION), [member("a")]);
-    assert!(sessions.fetch(&member("c"), request(0, &[0]), CONNECTION).is_ok());
+    assert!(
+        sessions
+            .fetch(&member("c"), request(0, &[0]), CONNECTION)
+            .is_ok()
+    );
 }
 
 #[test]
 fn response_includes_new_nonempty_and_failed_partitions() {
     let mut sessions = with_session(&[0]);
-    sessions.fetch(&member("a"), request(1, &[1]), CONNECTION).unwrap();
-    let mut is_included =
-        |index, has_records, failed| sessions.record_response(&member("a"), partition(index), has_records, failed);
+    sessions
+        .fetch(&member("a"), request(1, &[1]), CONNECTION)
+        .unwrap();
+    let mut is_included = |index, has_records, failed| {
+        sessions.record_response(&member("a"), partition(index), has_records, failed)
+    };
     assert!(!is_included(0, false, false));
     assert!(is_included(0, true, false));
     assert!(is_included(1, false, false), "it is new");

@@ -1,4 +1,5 @@
-//! Writes the state changes of a share partition in the order of the decisions: first dead letters, then the state.
+//! Writes the state changes of a share partition in the order of the decisions: first dead letters,
+//! then the state.
 
 use crate::codes::Failure;
 use crate::shares::dead_letter_queue;
@@ -38,7 +39,8 @@ impl Queue {
 }
 
 impl Registry {
-    /// Starts a task that writes the queue, unless one is running. The task completes even if its callers stop waiting.
+    /// Starts a task that writes the queue, unless one is running. The task completes even if its
+    /// callers stop waiting.
     pub(super) fn write(self: &Arc<Self>, opened: &Arc<OpenPartition>) {
         {
             let mut state = opened.state.lock();
@@ -47,8 +49,13 @@ impl Registry {
             }
             state.queue.is_writing = true;
         }
-        let (registry, opened) = (self.clone(), opened.clone());
-        self.runtime.tasks.spawn("state of a share partition", async move { registry.write_all(&opened).await });
+        let registry = self.clone();
+        let opened = opened.clone();
+        self.runtime
+            .tasks
+            .spawn("state of a share partition", async move {
+                registry.write_all(&opened).await
+            });
     }
 
     async fn write_all(&self, opened: &Arc<OpenPartition>) {
@@ -70,19 +77,26 @@ impl Registry {
     async fn write_batch(&self, opened: &Arc<OpenPartition>, waiting: Vec<PendingWrite>) {
         let mut sound = Vec::with_capacity(waiting.len());
         for one in waiting {
-            match dead_letter_queue::write_dead_letters(self, opened, &one.write.dead_letters).await {
+            match dead_letter_queue::write_dead_letters(self, opened, &one.write.dead_letters).await
+            {
                 Ok(()) => sound.push(one),
                 Err(failure) => {
-                    let (topic, partition, group) = (opened.log.topic(), opened.key.partition, &opened.key.group);
+                    let topic = opened.log.topic();
+                    let partition = opened.key.partition;
+                    let group = &opened.key.group;
                     tracing::warn!(%group, topic, partition, failure = %failure.message, "could not write dead letters; retrying");
                     self.complete_writes(opened, vec![one], &Err(failure));
                 }
             }
         }
-        let Some(state) = merge_writes(opened, &sound) else { return };
+        let Some(state) = merge_writes(opened, &sound) else {
+            return;
+        };
         let stored = self.store(opened, &state).await;
         if let Err(failure) = &stored {
-            let (topic, partition, group) = (opened.log.topic(), opened.key.partition, &opened.key.group);
+            let topic = opened.log.topic();
+            let partition = opened.key.partition;
+            let group = &opened.key.group;
             tracing::warn!(%group, topic, partition, failure = %failure.message, "could not store the state of a share partition");
         }
         self.complete_writes(opened, sound, &stored);
@@ -91,9 +105,11 @@ impl Registry {
     async fn store(&self, opened: &OpenPartition, write: &WriteState) -> Outcome {
         let key = &opened.key;
         let mut stored = self.coordinator.write_share(key, write).await;
-        // The coordinator is unavailable for a moment. Failing the write would only make members repeat the same
-        // acknowledgements, so it is retried once.
-        if stored.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::NotLeader)) {
+        // The coordinator is unavailable for a moment. Failing the write would only make members
+        // repeat the same acknowledgements, so it is retried once.
+        if stored.as_ref().is_err_and(|error| {
+            matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::NotLeader)
+        }) {
             stored = match self.coordinator.wait_for_share(key).await {
                 Ok(()) => self.coordinator.write_share(key, write).await,
                 Err(error) => Err(error),
@@ -110,14 +126,22 @@ impl Registry {
         stored.map_err(super::registry::persister_failure)
     }
 
-    fn complete_writes(&self, opened: &OpenPartition, waiting: Vec<PendingWrite>, outcome: &Result<(), Failure>) {
+    fn complete_writes(
+        &self,
+        opened: &OpenPartition,
+        waiting: Vec<PendingWrite>,
+        outcome: &Result<(), Failure>,
+    ) {
         let now_ms = self.now_ms();
         let mut has_new_records = false;
         let deadline = {
             let mut state = opened.state.lock();
             state.has_start |= outcome.is_ok();
             for one in &waiting {
-                has_new_records |= state.partition.written(one.write.ticket, outcome.is_ok(), now_ms);
+                has_new_records |=
+                    state
+                        .partition
+                        .written(one.write.ticket, outcome.is_ok(), now_ms);
             }
             state.partition.next_deadline()
         };
@@ -140,6 +164,9 @@ fn merge_writes(opened: &OpenPartition, writes: &[PendingWrite]) -> Option<Write
         leader_epoch: opened.leader_epoch.0,
         start: last.start,
         complete: i32::try_from(last.complete).unwrap_or(i32::MAX),
-        batches: writes.iter().flat_map(|one| one.write.batches.iter().copied()).collect(),
+        batches: writes
+            .iter()
+            .flat_map(|one| one.write.batches.iter().copied())
+            .collect(),
     })
 }

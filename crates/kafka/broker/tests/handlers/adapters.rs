@@ -1,5 +1,5 @@
-//! Includes the server's adapters, so that these tests run tasks over the same code. The server crate is in a higher
-//! layer, so this crate cannot depend on it.
+//! Includes the server's adapters, so that these tests run tasks over the same code. The server
+//! crate is in a higher layer, so this crate cannot depend on it.
 
 #[path = "../../../../app/server/src/adapters/cluster_view.rs"]
 pub mod cluster_view;

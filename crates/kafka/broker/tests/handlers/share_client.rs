@@ -5,7 +5,9 @@ use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
-use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
+use kafka_protocol::messages::share_fetch_request::{
+    FetchPartition, FetchTopic, ShareFetchRequest,
+};
 use kafka_protocol::messages::share_fetch_response::{PartitionData, ShareFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use millstream_group::share::ShareKey;
@@ -32,7 +34,11 @@ pub struct Member {
 
 impl Member {
     pub fn new(id: &'static str, connection_id: u64) -> Self {
-        Self { id, connection: connection(connection_id, false), epoch: 0 }
+        Self {
+            id,
+            connection: connection(connection_id, false),
+            epoch: 0,
+        }
     }
 
     /// Returns a fetch of partition 0 of "t" that waits for at most `max_wait_ms`.
@@ -51,7 +57,11 @@ impl Member {
             .with_batch_size(500);
         let is_first = self.epoch == 0;
         self.epoch += 1;
-        if is_first { request.with_topics(vec![topic]) } else { request }
+        if is_first {
+            request.with_topics(vec![topic])
+        } else {
+            request
+        }
     }
 
     pub async fn ask(&self, node: &Node, request: &ShareFetchRequest) -> ShareFetchResponse {
@@ -76,8 +86,12 @@ impl Member {
             .with_last_offset(last)
             .with_acknowledge_types(kinds.to_vec());
         let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
-        let topic = AcknowledgeTopic::default().with_topic_id(node.topic_id("t")).with_partitions(vec![partition]);
-        let request = self.acknowledge_request(self.epoch).with_topics(vec![topic]);
+        let topic = AcknowledgeTopic::default()
+            .with_topic_id(node.topic_id("t"))
+            .with_partitions(vec![partition]);
+        let request = self
+            .acknowledge_request(self.epoch)
+            .with_topics(vec![topic]);
         self.epoch += 1;
         let response = node.ask_on(&self.connection, 1, &request).await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
@@ -93,7 +107,9 @@ impl Member {
 
     /// Closes the session.
     pub async fn leave(&self, node: &Node) {
-        let response = node.ask_on(&self.connection, 1, &self.acknowledge_request(-1)).await;
+        let response = node
+            .ask_on(&self.connection, 1, &self.acknowledge_request(-1))
+            .await;
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     }
 
@@ -106,12 +122,21 @@ impl Member {
 /// Returns the acquired records of a response.
 pub fn acquired_records(response: &ShareFetchResponse) -> Vec<AcquiredRecord> {
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
-    response.responses.iter().flat_map(|topic| &topic.partitions).flat_map(acquired_records_of).collect()
+    response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(acquired_records_of)
+        .collect()
 }
 
 fn acquired_records_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
     assert_eq!(partition.error_code, 0, "{:?}", partition.error_message);
-    assert_eq!(partition.acknowledge_error_code, 0, "{:?}", partition.acknowledge_error_message);
+    assert_eq!(
+        partition.acknowledge_error_code, 0,
+        "{:?}",
+        partition.acknowledge_error_message
+    );
     let mut records = Vec::new();
     for batch in split(partition.records.clone().unwrap_or_default()).unwrap() {
         if batch.is_control() {
@@ -120,7 +145,9 @@ fn acquired_records_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
         let read = batch.for_each_record(&Limits::default(), |record| {
             let offset = record.offset.0;
             let mut acquired = partition.acquired_records.iter();
-            if let Some(one) = acquired.find(|one| (one.first_offset..=one.last_offset).contains(&offset)) {
+            if let Some(one) =
+                acquired.find(|one| (one.first_offset..=one.last_offset).contains(&offset))
+            {
                 let value = String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned();
                 records.push((offset, one.delivery_count, value));
             }
@@ -132,19 +159,33 @@ fn acquired_records_of(partition: &PartitionData) -> Vec<AcquiredRecord> {
 
 /// Returns offsets and delivery counts of records.
 pub fn delivery_counts(acquired: &[AcquiredRecord]) -> Vec<(i64, i16)> {
-    acquired.iter().map(|(offset, count, _)| (*offset, *count)).collect()
+    acquired
+        .iter()
+        .map(|(offset, count, _)| (*offset, *count))
+        .collect()
 }
 
 /// Returns the group's key for partition 0 of "t".
 pub fn key(node: &Node) -> ShareKey {
-    ShareKey { group: GROUP.into(), topic: TopicId(node.topic_id("t")), partition: 0 }
+    ShareKey {
+        group: GROUP.into(),
+        topic: TopicId(node.topic_id("t")),
+        partition: 0,
+    }
 }
 
 /// Starts a node with topic "t", which the group reads from the beginning.
-pub async fn share_node(disk: &Arc<SimDisk>, options: &[(&str, &str)], topic: &[(&str, &str)]) -> Node {
+pub async fn share_node(
+    disk: &Arc<SimDisk>,
+    options: &[(&str, &str)],
+    topic: &[(&str, &str)],
+) -> Node {
     let node = Node::on(3, disk.clone(), options).await;
     node.topic("t", 1, topic).await;
     node.coordinator.wait_for_share(&key(&node)).await.unwrap();
-    node.coordinator.initialize_share(&key(&node), 1, 0).await.unwrap();
+    node.coordinator
+        .initialize_share(&key(&node), 1, 0)
+        .await
+        .unwrap();
     node
 }

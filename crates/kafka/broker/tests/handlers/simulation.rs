@@ -1,7 +1,8 @@
-//! Simulation of a whole node with requests and tasks. Some of them are in flight when the power fails or the process
-//! is killed; the wall clock jumps forward and back; the node restarts. Two runs of one seed produce the same trace.
-//! Records acknowledged with `flush.messages=1` survive every crash, exactly once and in order. Readers of committed
-//! records see a prefix of the function's output at any time, and in the end all of it, exactly once and in order. The
+//! Simulation of a whole node with requests and tasks. Some of them are in flight when the power
+//! fails or the process is killed; the wall clock jumps forward and back; the node restarts. Two
+//! runs of one seed produce the same trace. Records acknowledged with `flush.messages=1` survive
+//! every crash, exactly once and in order. Readers of committed records see a prefix of the
+//! function's output at any time, and in the end all of it, exactly once and in order. The
 //! connector skips no line.
 
 #[path = "simulation/model.rs"]
@@ -41,7 +42,8 @@ const DURABLE: [(&str, &str); 4] = [
     // Records keep their timestamps while the clock is set back by hours.
     ("message.timestamp.after.max.ms", "9223372036854775807"),
 ];
-/// Maximum number of polls, 50 ms of virtual time apart, until the tasks must have finished their work.
+/// Maximum number of polls, 50 ms of virtual time apart, until the tasks must have finished their
+/// work.
 const POLLS_MAX: u32 = 2_000;
 
 /// FNV-1a hash of all observations.
@@ -115,22 +117,34 @@ impl Simulation {
     }
 
     fn context(&self) -> String {
-        format!("seed {} life {} after {:?}", self.seed, self.runs, self.last)
+        format!(
+            "seed {} life {} after {:?}",
+            self.seed, self.runs, self.last
+        )
     }
 
     async fn start(&mut self) -> Node {
         let clock = SimClock::new();
         clock.jump(self.clock_ahead_ms);
-        let machine = Runtime::simulated(self.seed.wrapping_mul(100) + self.runs, self.disk.clone());
-        let node =
-            Node::over(Runtime { clock: Arc::new(clock), ..machine }, &format!("boot-{}", self.boots), &[]).await;
+        let machine =
+            Runtime::simulated(self.seed.wrapping_mul(100) + self.runs, self.disk.clone());
+        let node = Node::over(
+            Runtime {
+                clock: Arc::new(clock),
+                ..machine
+            },
+            &format!("boot-{}", self.boots),
+            &[],
+        )
+        .await;
         if self.runs == 0 {
             for (topic, partitions) in [(INPUT, PARTITIONS), (OUTPUT, PARTITIONS), (LINES, 1)] {
                 node.topic(topic, partitions, &DURABLE).await;
             }
             node.reserved_topic(SOURCE_POSITIONS_TOPIC).await;
-            // The coordinators' changes to the metadata must be complete before other changes start. If several tasks
-            // wait for the same notification, the order in which they wake is random.
+            // The coordinators' changes to the metadata must be complete before other changes
+            // start. If several tasks wait for the same notification, the order in which they wake
+            // is random.
             node.coordinator.partition_of("any").await.unwrap();
             node.coordinator.init_as_admin("any", 1_000).await.unwrap();
         }
@@ -140,14 +154,17 @@ impl Simulation {
         node
     }
 
-    /// Runs the node once: checks it against the model, then sends requests until it crashes with some in flight.
+    /// Runs the node once: checks it against the model, then sends requests until it crashes with
+    /// some in flight.
     async fn run_until_crash(&mut self) {
         let node = self.start().await;
         self.check(&node).await;
         let _host = tasks::start(&node).await;
         let mut running: FuturesUnordered<LocalBoxFuture<'_, Done>> = FuturesUnordered::new();
         // Requests that the previous run left without a response are sent again first.
-        for index in (0..self.producers.len()).filter(|index| self.producers[*index].pending.is_some()) {
+        for index in
+            (0..self.producers.len()).filter(|index| self.producers[*index].pending.is_some())
+        {
             running.push(send(&node, index, &self.producers[index]));
         }
         for step in 0..self.random.below(STEPS_MAX) {
@@ -163,7 +180,12 @@ impl Simulation {
         }
     }
 
-    fn begin<'a>(&mut self, node: &'a Node, step: u64, running: &mut FuturesUnordered<LocalBoxFuture<'a, Done>>) {
+    fn begin<'a>(
+        &mut self,
+        node: &'a Node,
+        step: u64,
+        running: &mut FuturesUnordered<LocalBoxFuture<'a, Done>>,
+    ) {
         match self.random.below(8) {
             0 if !self.commits.waiting => {
                 self.commits.waiting = true;
@@ -177,11 +199,15 @@ impl Simulation {
                 running.push(Box::pin(create_topic(node, name)));
             }
             _ => {
-                let index = usize::try_from(self.random.below(self.producers.len() as u64)).unwrap();
+                let index =
+                    usize::try_from(self.random.below(self.producers.len() as u64)).unwrap();
                 if self.producers[index].pending.is_none() {
-                    let long = |random: &SeededRandom| "x".repeat(usize::try_from(random.below(400)).unwrap());
+                    let long = |random: &SeededRandom| {
+                        "x".repeat(usize::try_from(random.below(400)).unwrap())
+                    };
                     let value = |n: u64| format!("{}-{step}-{n}-{}", self.runs, long(&self.random));
-                    self.producers[index].pending = Some((0..=self.random.below(3)).map(value).collect());
+                    self.producers[index].pending =
+                        Some((0..=self.random.below(3)).map(value).collect());
                     running.push(send(node, index, &self.producers[index]));
                 }
             }
@@ -217,27 +243,43 @@ impl Simulation {
             self.producers[usize::try_from(index).unwrap()].check(&log, &context);
             let made = self.read(node, OUTPUT, index).await;
             let expected: Vec<String> = log.iter().map(|value| format!("marked {value}")).collect();
-            assert!(expected.starts_with(&made), "{context}: {made:?} came of {expected:?}");
+            assert!(
+                expected.starts_with(&made),
+                "{context}: {made:?} came of {expected:?}"
+            );
         }
         let image = node.quorum.image();
         for name in &self.topics.made {
-            assert!(image.topic_named(name).is_some(), "{}: {name} was made", self.context());
+            assert!(
+                image.topic_named(name).is_some(),
+                "{}: {name} was made",
+                self.context()
+            );
         }
         if let Some(acked) = self.commits.acked {
             let found = committed(node).await;
-            assert!(self.commits.tried.contains(&found), "{}: {found} committed", self.context());
+            assert!(
+                self.commits.tried.contains(&found),
+                "{}: {found} committed",
+                self.context()
+            );
             assert!(found >= acked, "{}: {found}, not {acked}", self.context());
             self.commits.acked = Some(found);
         }
         let lines = self.lines(node).await;
-        assert!(lines.last().copied() >= self.line, "{}: a line is gone", self.context());
+        assert!(
+            lines.last().copied() >= self.line,
+            "{}: a line is gone",
+            self.context()
+        );
         self.line = lines.last().copied();
     }
 
     /// Returns the committed values of a partition from its start.
     async fn read(&mut self, node: &Node, topic: &str, index: i32) -> Vec<String> {
         let handle = partition(node, topic, index).await;
-        let (mut values, mut from) = (Vec::new(), Offset::ZERO);
+        let mut values = Vec::new();
+        let mut from = Offset::ZERO;
         while from < handle.bounds().last_stable {
             let (batches, _) = handle.read_committed(from, 1 << 20).await.unwrap();
             for batch in batches {
@@ -247,7 +289,12 @@ impl Simulation {
                     continue;
                 }
                 let records = batch.records(&Limits::default()).unwrap();
-                values.extend(records.values.iter().map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()));
+                values.extend(
+                    records
+                        .values
+                        .iter()
+                        .map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()),
+                );
             }
         }
         values
@@ -259,7 +306,10 @@ impl Simulation {
             let handle = partition(node, OUTPUT, index).await;
             let mut from = Offset::ZERO;
             while from < handle.bounds().log_end {
-                let request = ReadRequest { isolation: Isolation::LogEnd, ..ReadRequest::new(from, 1 << 20) };
+                let request = ReadRequest {
+                    isolation: Isolation::LogEnd,
+                    ..ReadRequest::new(from, 1 << 20)
+                };
                 let (batches, _) = handle.read_batches(request).await.unwrap();
                 for batch in batches {
                     from = batch.next_offset();
@@ -275,10 +325,19 @@ impl Simulation {
 
     /// Returns the lines that the connector read, after checking that none is missing.
     async fn lines(&mut self, node: &Node) -> BTreeSet<u64> {
-        let lines: BTreeSet<u64> =
-            self.read(node, LINES, 0).await.iter().map(|line| line.parse::<u64>().unwrap()).collect();
+        let lines: BTreeSet<u64> = self
+            .read(node, LINES, 0)
+            .await
+            .iter()
+            .map(|line| line.parse::<u64>().unwrap())
+            .collect();
         let count = lines.last().map_or(0, |last| last + 1);
-        assert_eq!(lines.len() as u64, count, "{}: the connector skipped a line", self.context());
+        assert_eq!(
+            lines.len() as u64,
+            count,
+            "{}: the connector skipped a line",
+            self.context()
+        );
         lines
     }
 
@@ -293,7 +352,13 @@ impl Simulation {
                 self.note(done);
             }
         }
-        let marked = |producer: &ModelProducer| producer.acked.iter().map(|value| format!("marked {value}")).collect();
+        let marked = |producer: &ModelProducer| {
+            producer
+                .acked
+                .iter()
+                .map(|value| format!("marked {value}"))
+                .collect()
+        };
         let all: Vec<Vec<String>> = self.producers.iter().map(marked).collect();
         let lines_before = self.line;
         for look in 0.. {
@@ -302,13 +367,22 @@ impl Simulation {
                 made.push(self.read(&node, OUTPUT, index).await);
             }
             for (made, all) in made.iter().zip(&all) {
-                assert!(all.starts_with(made), "{}: {made:?} came of {all:?}", self.context());
+                assert!(
+                    all.starts_with(made),
+                    "{}: {made:?} came of {all:?}",
+                    self.context()
+                );
             }
             let lines = self.lines(&node).await;
             if made == all && lines.last().copied() > lines_before {
                 break;
             }
-            assert!(look < POLLS_MAX, "{}: {made:?}, not {all:?}; {:?}", self.context(), host.status());
+            assert!(
+                look < POLLS_MAX,
+                "{}: {made:?}, not {all:?}; {:?}",
+                self.context(),
+                host.status()
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         assert!(host.stop().await);
@@ -318,12 +392,17 @@ impl Simulation {
     /// Crashes the node. Its tasks are already gone, each at the point where it waited.
     fn crash(&mut self) {
         let random = &self.random;
-        let end = if random.below(4) == 0 { Crash::Kill } else { Crash::PowerCut };
+        let end = if random.below(4) == 0 {
+            Crash::Kill
+        } else {
+            Crash::PowerCut
+        };
         if end == Crash::PowerCut {
             self.disk.crash(|most| random.below(most + 1));
             self.boots += 1;
         }
-        let ahead = [0, 0, 3_600_000, -3_600_000, 1, -1_000][usize::try_from(random.below(6)).unwrap()];
+        let ahead =
+            [0, 0, 3_600_000, -3_600_000, 1, -1_000][usize::try_from(random.below(6)).unwrap()];
         self.clock_ahead_ms += ahead;
         self.last = Some(end);
         self.commits.waiting = false;
@@ -338,18 +417,34 @@ impl Simulation {
 fn send<'a>(node: &'a Node, index: usize, producer: &ModelProducer) -> LocalBoxFuture<'a, Done> {
     let values = producer.pending.as_ref().unwrap();
     let texts: Vec<&str> = values.iter().map(String::as_str).collect();
-    let (partition, id) = (i32::try_from(index).unwrap(), i64::try_from(index).unwrap() + 1);
-    let request = produce(INPUT, partition, Some(sequenced(id, producer.sequence(), &texts)), -1);
+    let partition = i32::try_from(index).unwrap();
+    let id = i64::try_from(index).unwrap() + 1;
+    let request = produce(
+        INPUT,
+        partition,
+        Some(sequenced(id, producer.sequence(), &texts)),
+        -1,
+    );
     Box::pin(async move {
         let response = node.ask(9, &request).await;
         let base = response.responses[0].partition_responses[0].base_offset;
-        Done::Produced { index, code: code(&response), base }
+        Done::Produced {
+            index,
+            code: code(&response),
+            base,
+        }
     })
 }
 
 async fn partition(node: &Node, topic: &str, index: i32) -> PartitionHandle {
-    let id = TopicPartition::new(node.quorum.image().topic_id(topic).unwrap(), PartitionIndex(index));
-    node.partitions.ready(id, Duration::from_secs(10)).await.unwrap()
+    let id = TopicPartition::new(
+        node.quorum.image().topic_id(topic).unwrap(),
+        PartitionIndex(index),
+    );
+    node.partitions
+        .ready(id, Duration::from_secs(10))
+        .await
+        .unwrap()
 }
 
 /// Returns whether a transaction marker commits.
@@ -357,7 +452,11 @@ fn commits(batch: &Batch) -> Option<bool> {
     let mut commits = None;
     if batch.is_control() {
         // version i16 | type i16: 0 abort, 1 commit
-        batch.for_each_record(&Limits::default(), |record| commits = Some(record.key.unwrap()[3] == 1)).unwrap();
+        batch
+            .for_each_record(&Limits::default(), |record| {
+                commits = Some(record.key.unwrap()[3] == 1)
+            })
+            .unwrap();
     }
     commits
 }
@@ -368,19 +467,28 @@ fn group() -> GroupId {
 
 async fn commit(node: &Node, offset: i64) -> Done {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(INPUT)).with_partitions(vec![partition]);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_name(INPUT))
+        .with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
         .with_group_id(group())
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     let response = node.ask(8, &request).await;
-    Done::Committed { offset, code: response.topics[0].partitions[0].error_code }
+    Done::Committed {
+        offset,
+        code: response.topics[0].partitions[0].error_code,
+    }
 }
 
 /// Returns the group's committed offset as soon as the group is loaded.
 async fn committed(node: &Node) -> i64 {
-    let topic = OffsetFetchRequestTopic::default().with_name(topic_name(INPUT)).with_partition_indexes(vec![0]);
-    let request = OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![topic]));
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(topic_name(INPUT))
+        .with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(group())
+        .with_topics(Some(vec![topic]));
     for _ in 0..POLLS_MAX {
         let response = node.ask(5, &request).await;
         if response.error_code == 0 {
@@ -392,15 +500,27 @@ async fn committed(node: &Node) -> i64 {
 }
 
 async fn create_topic(node: &Node, name: String) -> Done {
-    let topic =
-        CreatableTopic::default().with_name(topic_name(&name)).with_num_partitions(1).with_replication_factor(1);
-    let response = node.ask(7, &CreateTopicsRequest::default().with_topics(vec![topic])).await;
-    Done::Created { code: response.topics[0].error_code, name }
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(&name))
+        .with_num_partitions(1)
+        .with_replication_factor(1);
+    let response = node
+        .ask(7, &CreateTopicsRequest::default().with_topics(vec![topic]))
+        .await;
+    Done::Created {
+        code: response.topics[0].error_code,
+        name,
+    }
 }
 
-/// Runs `live` in a runtime of its own. When it returns, all its tasks end at the point where they wait.
+/// Runs `live` in a runtime of its own. When it returns, all its tasks end at the point where they
+/// wait.
 fn in_own_runtime(live: impl AsyncFnOnce()) {
-    let process = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let process = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .unwrap();
     process.block_on(live());
 }
 
@@ -416,13 +536,18 @@ fn simulate(seed: u64) -> (u64, TransactionCounts) {
 
 /// Returns the seeds. `MILLSTREAM_SEEDS` sets their number; 250 seeds are a thousand crashes.
 fn seeds() -> u64 {
-    std::env::var("MILLSTREAM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12)
+    std::env::var("MILLSTREAM_SEEDS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(12)
 }
 
 #[test]
 fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
-    let (next, seeds) = (AtomicU64::new(0), seeds());
-    let (committed, aborted) = (AtomicU64::new(0), AtomicU64::new(0));
+    let next = AtomicU64::new(0);
+    let seeds = seeds();
+    let committed = AtomicU64::new(0);
+    let aborted = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
@@ -438,17 +563,22 @@ fn acknowledged_writes_and_outputs_survive_crashes_exactly_once() {
             });
         }
     });
-    let (committed, aborted) = (committed.into_inner(), aborted.into_inner());
+    let committed = committed.into_inner();
+    let aborted = aborted.into_inner();
     println!(
         "{} simulated crashes; transactions by partition: {committed} committed, {aborted} aborted",
         seeds * CRASHES
     );
     // Lower counts would mean that the crashes did not hit open transactions.
-    assert!(committed >= seeds * 4 && aborted >= seeds / 4, "{committed} committed, {aborted} aborted");
+    assert!(
+        committed >= seeds * 4 && aborted >= seeds / 4,
+        "{committed} committed, {aborted} aborted"
+    );
 }
 
-/// Each of these seeds once found a bug: a batch survived a kill without being synced, and a later power failure lost
-/// it. By then, a retry of the batch had been acknowledged, or a function had read the batch and synced its output.
+/// Each of these seeds once found a bug: a batch survived a kill without being synced, and a later
+/// power failure lost it. By then, a retry of the batch had been acknowledged, or a function had
+/// read the batch and synced its output.
 #[test]
 fn regression_seeds_pass() {
     for seed in [439, 838, 2033] {

@@ -1,20 +1,32 @@
-//! Tests of transactions, with the protocol of Kafka 4 (`transaction.version=2`) and that of older clients.
+//! Tests of transactions, with the protocol of Kafka 4 (`transaction.version=2`) and that of older
+//! clients.
 
 use crate::node::{Node, fill, produce, topic_name, whole};
-use kafka_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
+use kafka_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeProducersRequest, DescribeTransactionsRequest,
-    EndTxnRequest, FetchRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest, ListTransactionsRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ProducerId as WireProducer, TransactionalId,
-    TxnOffsetCommitRequest, WriteTxnMarkersRequest, describe_producers_request,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeProducersRequest,
+    DescribeTransactionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest, GroupId,
+    InitProducerIdRequest, ListTransactionsRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, ProducerId as WireProducer, TransactionalId, TxnOffsetCommitRequest,
+    WriteTxnMarkersRequest, describe_producers_request,
 };
 use kafka_protocol::protocol::StrBytes;
 use millstream_net::Answer;
@@ -59,7 +71,11 @@ impl Node {
                 if code == 0 {
                     break;
                 }
-                assert_eq!(code, E::CoordinatorNotAvailable.code(), "{key}: only this error is retried");
+                assert_eq!(
+                    code,
+                    E::CoordinatorNotAvailable.code(),
+                    "{key}: only this error is retried"
+                );
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
@@ -75,11 +91,21 @@ impl Node {
             .with_producer_epoch(expected.epoch);
         loop {
             let given = self.ask(4, &request).await;
-            let again =
-                [E::ConcurrentTransactions.code(), E::CoordinatorLoadInProgress.code(), E::NotCoordinator.code()];
+            let again = [
+                E::ConcurrentTransactions.code(),
+                E::CoordinatorLoadInProgress.code(),
+                E::NotCoordinator.code(),
+            ];
             if !again.contains(&given.error_code) {
-                let producer = ProducerIdentity { id: given.producer_id.0, epoch: given.producer_epoch };
-                return if given.error_code == 0 { Ok(producer) } else { Err(given.error_code) };
+                let producer = ProducerIdentity {
+                    id: given.producer_id.0,
+                    epoch: given.producer_epoch,
+                };
+                return if given.error_code == 0 {
+                    Ok(producer)
+                } else {
+                    Err(given.error_code)
+                };
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -94,7 +120,11 @@ impl Node {
         value: &str,
     ) -> i16 {
         let builder = BatchBuilder::new(Codec::None)
-            .producer(ProducerId(producer.id), ProducerEpoch(producer.epoch), sequence)
+            .producer(
+                ProducerId(producer.id),
+                ProducerEpoch(producer.epoch),
+                sequence,
+            )
             .transactional();
         let mut request = produce("t", partition, Some(fill(builder, &[value])), -1);
         request.transactional_id = Some(id());
@@ -102,7 +132,12 @@ impl Node {
         response.responses[0].partition_responses[0].error_code
     }
 
-    async fn end(&self, producer: ProducerIdentity, version: i16, committed: bool) -> Result<ProducerIdentity, i16> {
+    async fn end(
+        &self,
+        producer: ProducerIdentity,
+        version: i16,
+        committed: bool,
+    ) -> Result<ProducerIdentity, i16> {
         let request = EndTxnRequest::default()
             .with_transactional_id(id())
             .with_producer_id(WireProducer(producer.id))
@@ -112,7 +147,10 @@ impl Node {
             let ended = self.ask(version, &request).await;
             match ended.error_code {
                 0 if version >= 5 => {
-                    return Ok(ProducerIdentity { id: ended.producer_id.0, epoch: ended.producer_epoch });
+                    return Ok(ProducerIdentity {
+                        id: ended.producer_id.0,
+                        epoch: ended.producer_epoch,
+                    });
                 }
                 0 => return Ok(producer),
                 code if code == E::ConcurrentTransactions.code() => {
@@ -135,7 +173,9 @@ impl Node {
         offset: i64,
     ) -> i16 {
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = TxnOffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
+        let topic = TxnOffsetCommitRequestTopic::default()
+            .with_name(topic_name("t"))
+            .with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(id)
             .with_group_id(GroupId(GROUP.into()))
@@ -146,29 +186,41 @@ impl Node {
         self.ask(version, &request).await.topics[0].partitions[0].error_code
     }
 
-    /// Returns the group's committed offset and error code for a reader that requires stable offsets.
+    /// Returns the group's committed offset and error code for a reader that requires stable
+    /// offsets.
     async fn offset(&self) -> (i64, i16) {
-        let topic = OffsetFetchRequestTopics::default().with_name(topic_name("t")).with_partition_indexes(vec![0]);
-        let group =
-            OffsetFetchRequestGroup::default().with_group_id(GroupId(GROUP.into())).with_topics(Some(vec![topic]));
-        let request = OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(true);
+        let topic = OffsetFetchRequestTopics::default()
+            .with_name(topic_name("t"))
+            .with_partition_indexes(vec![0]);
+        let group = OffsetFetchRequestGroup::default()
+            .with_group_id(GroupId(GROUP.into()))
+            .with_topics(Some(vec![topic]));
+        let request = OffsetFetchRequest::default()
+            .with_groups(vec![group])
+            .with_require_stable(true);
         let fetched = self.ask(9, &request).await;
         let partition = &fetched.groups[0].topics[0].partitions[0];
         (partition.committed_offset, partition.error_code)
     }
 
-    /// Returns the values in a partition as a read-committed consumer sees them: it drops the aborted transactions that
-    /// the response lists.
+    /// Returns the values in a partition as a read-committed consumer sees them: it drops the
+    /// aborted transactions that the response lists.
     async fn committed(&self, partition: i32) -> Vec<String> {
-        let wanted = FetchPartition::default().with_partition(partition).with_partition_max_bytes(1 << 20);
-        let topic = FetchTopic::default().with_topic(topic_name("t")).with_partitions(vec![wanted]);
+        let wanted = FetchPartition::default()
+            .with_partition(partition)
+            .with_partition_max_bytes(1 << 20);
+        let topic = FetchTopic::default()
+            .with_topic(topic_name("t"))
+            .with_partitions(vec![wanted]);
         let request = FetchRequest::default()
             .with_max_wait_ms(0)
             .with_max_bytes(1 << 20)
             .with_session_epoch(-1)
             .with_isolation_level(1)
             .with_topics(vec![topic]);
-        let Answer::Reply(parts) = self.send(12, &request).await else { panic!("a fetch is answered") };
+        let Answer::Reply(parts) = self.send(12, &request).await else {
+            panic!("a fetch is answered")
+        };
         let (_, response) = decode_response::<FetchRequest>(whole(parts).await, 12).unwrap();
         let data = &response.responses[0].partitions[0];
         let aborted = data.aborted_transactions.clone().unwrap();
@@ -178,16 +230,18 @@ impl Node {
             open.extend(
                 aborted
                     .iter()
-                    .filter(|txn| (batch.base_offset().0..=batch.last_offset().0).contains(&txn.first_offset))
+                    .filter(|txn| {
+                        (batch.base_offset().0..=batch.last_offset().0).contains(&txn.first_offset)
+                    })
                     .map(|txn| txn.producer_id.0),
             );
             if batch.is_control() {
                 open.retain(|producer| *producer != batch.producer_id().0);
             } else if !open.contains(&batch.producer_id().0) {
                 let columns = batch.records(&Limits::default()).unwrap();
-                values.extend(
-                    (0..columns.len()).map(|at| String::from_utf8(columns.values.get(at).unwrap().to_vec()).unwrap()),
-                );
+                values.extend((0..columns.len()).map(|at| {
+                    String::from_utf8(columns.values.get(at).unwrap().to_vec()).unwrap()
+                }));
             }
         }
         values
@@ -197,11 +251,16 @@ impl Node {
     async fn wait_for_markers(&self) {
         let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
         let settle = async {
-            while self.ask(0, &request).await.transaction_states[0].transaction_state.starts_with("Prepare") {
+            while self.ask(0, &request).await.transaction_states[0]
+                .transaction_state
+                .starts_with("Prepare")
+            {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), settle).await.expect("the markers are written in time");
+        tokio::time::timeout(Duration::from_secs(60), settle)
+            .await
+            .expect("the markers are written in time");
     }
 }
 
@@ -212,15 +271,33 @@ async fn records_and_offsets_commit_atomically() {
     let mut producer = node.init(None).await.unwrap();
     for (round, commits) in [(0, true), (1, false), (2, true)] {
         let value = format!("r{round}");
-        assert_eq!(node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await, 0);
-        assert_eq!(node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await, 0);
-        assert_eq!(node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await, 0, "a retry of the same");
+        assert_eq!(
+            node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await,
+            0
+        );
+        assert_eq!(
+            node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await,
+            0
+        );
+        assert_eq!(
+            node.write(producer, PRODUCE_BUMPING, (1, 0), &value).await,
+            0,
+            "a retry of the same"
+        );
         assert_eq!(node.commit_offset(producer, 5, 10 + round).await, 0);
         assert_eq!(node.offset().await, (-1, E::UnstableOffsetCommit.code()));
         let next = node.end(producer, 5, commits).await.unwrap();
-        assert_eq!(node.end(producer, 5, commits).await, Ok(next), "the same request again");
+        assert_eq!(
+            node.end(producer, 5, commits).await,
+            Ok(next),
+            "the same request again"
+        );
         assert_eq!((next.id, next.epoch), (producer.id, producer.epoch + 1));
-        assert_ne!(node.write(producer, PRODUCE_BUMPING, (0, 1), "late").await, 0, "a late record must be rejected");
+        assert_ne!(
+            node.write(producer, PRODUCE_BUMPING, (0, 1), "late").await,
+            0,
+            "a late record must be rejected"
+        );
         node.wait_for_markers().await;
         producer = next;
     }
@@ -235,8 +312,16 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
     let node = Node::ready(&Arc::new(SimDisk::new())).await;
     node.topic("t", 2, &[]).await;
     let producer = node.init(None).await.unwrap();
-    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, E::TransactionAbortable.code(), "not added");
-    assert_eq!(node.write(producer, 9, (0, 0), "x").await, E::InvalidTxnState.code(), "error code for old clients");
+    assert_eq!(
+        node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await,
+        E::TransactionAbortable.code(),
+        "not added"
+    );
+    assert_eq!(
+        node.write(producer, 9, (0, 0), "x").await,
+        E::InvalidTxnState.code(),
+        "error code for old clients"
+    );
     let producer = node.init(Some(producer)).await.unwrap();
     add_partitions_explicitly(&node, producer).await;
     let offsets = AddOffsetsToTxnRequest::default()
@@ -244,29 +329,62 @@ async fn older_clients_add_partitions_and_offsets_themselves() {
         .with_producer_id(WireProducer(producer.id))
         .with_producer_epoch(producer.epoch)
         .with_group_id(GroupId(GROUP.into()));
-    assert_eq!(node.commit_offset(producer, 4, 7).await, E::TransactionAbortable.code(), "the group was not added");
-    assert_eq!(node.commit_offset(producer, 3, 7).await, E::InvalidTxnState.code(), "error code for old clients");
+    assert_eq!(
+        node.commit_offset(producer, 4, 7).await,
+        E::TransactionAbortable.code(),
+        "the group was not added"
+    );
+    assert_eq!(
+        node.commit_offset(producer, 3, 7).await,
+        E::InvalidTxnState.code(),
+        "error code for old clients"
+    );
     let nobody = TransactionalId::default;
-    assert_eq!(node.commit_offset_of(nobody(), producer, 3, 6).await, E::InvalidRequest.code(), "no transactional id");
+    assert_eq!(
+        node.commit_offset_of(nobody(), producer, 3, 6).await,
+        E::InvalidRequest.code(),
+        "no transactional id"
+    );
     assert_eq!(node.ask(3, &offsets).await.error_code, 0);
     assert_eq!(node.commit_offset(producer, 3, 6).await, 0);
-    assert_eq!(node.commit_offset_of(nobody(), producer, 3, 7).await, 0, "the transaction is already verified");
-    assert_eq!(node.end(producer, 4, true).await, Ok(producer), "the epoch stays");
-    node.wait_for_markers().await;
-    assert_eq!((node.committed(0).await, node.offset().await), (vec!["x".to_owned()], (7, 0)));
-    let (old, strange) = (
-        ProducerIdentity { epoch: producer.epoch - 1, ..producer },
-        TransactionalId(StrBytes::from_static_str("another")),
+    assert_eq!(
+        node.commit_offset_of(nobody(), producer, 3, 7).await,
+        0,
+        "the transaction is already verified"
     );
+    assert_eq!(
+        node.end(producer, 4, true).await,
+        Ok(producer),
+        "the epoch stays"
+    );
+    node.wait_for_markers().await;
+    assert_eq!(
+        (node.committed(0).await, node.offset().await),
+        (vec!["x".to_owned()], (7, 0))
+    );
+    let old = ProducerIdentity {
+        epoch: producer.epoch - 1,
+        ..producer
+    };
+    let strange = TransactionalId(StrBytes::from_static_str("another"));
     let code = node.commit_offset_of(strange.clone(), old, 3, 8).await;
-    assert_eq!(code, E::InvalidProducerEpoch.code(), "the epoch is checked before the transactional id");
-    assert_eq!(node.commit_offset_of(strange, producer, 3, 8).await, E::InvalidProducerIdMapping.code());
+    assert_eq!(
+        code,
+        E::InvalidProducerEpoch.code(),
+        "the epoch is checked before the transactional id"
+    );
+    assert_eq!(
+        node.commit_offset_of(strange, producer, 3, 8).await,
+        E::InvalidProducerIdMapping.code()
+    );
 }
 
 async fn add_partitions_explicitly(node: &Node, producer: ProducerIdentity) {
     let add = |topics: &[(&str, i32)]| {
         let topics = topics.iter().map(|(name, partition)| {
-            AddPartitionsToTxnTopic::default().with_name(topic_name(name)).with_partitions(vec![*partition])
+            AddPartitionsToTxnTopic::default()
+                .with_name(topic_name(name))
+                .with_partitions(vec![*partition])
         });
         AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id())
@@ -274,13 +392,31 @@ async fn add_partitions_explicitly(node: &Node, producer: ProducerIdentity) {
             .with_v3_and_below_producer_epoch(producer.epoch)
             .with_v3_and_below_topics(topics.collect())
     };
-    let refused = node.ask(3, &add(&[("t", 0), ("nope", 0)])).await.results_by_topic_v3_and_below;
-    let codes: Vec<i16> = refused.iter().map(|topic| topic.results_by_partition[0].partition_error_code).collect();
-    assert_eq!(codes, [E::OperationNotAttempted.code(), E::UnknownTopicOrPartition.code()]);
-    let added = node.ask(3, &add(&[("t", 0)])).await.results_by_topic_v3_and_below;
+    let refused = node
+        .ask(3, &add(&[("t", 0), ("nope", 0)]))
+        .await
+        .results_by_topic_v3_and_below;
+    let codes: Vec<i16> = refused
+        .iter()
+        .map(|topic| topic.results_by_partition[0].partition_error_code)
+        .collect();
+    assert_eq!(
+        codes,
+        [
+            E::OperationNotAttempted.code(),
+            E::UnknownTopicOrPartition.code()
+        ]
+    );
+    let added = node
+        .ask(3, &add(&[("t", 0)]))
+        .await
+        .results_by_topic_v3_and_below;
     assert_eq!(added[0].results_by_partition[0].partition_error_code, 0);
     assert_eq!(node.write(producer, PRODUCE_CLASSIC, (0, 0), "x").await, 0);
-    assert_eq!(node.write(producer, PRODUCE_CLASSIC, (1, 0), "x").await, E::TransactionAbortable.code());
+    assert_eq!(
+        node.write(producer, PRODUCE_CLASSIC, (1, 0), "x").await,
+        E::TransactionAbortable.code()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,9 +426,16 @@ async fn a_new_instance_fences_the_old_one() {
     let old = node.init(None).await.unwrap();
     assert_eq!(node.write(old, PRODUCE_BUMPING, (0, 0), "old").await, 0);
     let new = node.init(None).await.unwrap();
-    assert_eq!(node.write(old, PRODUCE_BUMPING, (0, 1), "old").await, E::InvalidProducerEpoch.code());
+    assert_eq!(
+        node.write(old, PRODUCE_BUMPING, (0, 1), "old").await,
+        E::InvalidProducerEpoch.code()
+    );
     assert_eq!(node.end(old, 5, true).await, Err(E::ProducerFenced.code()));
-    assert_eq!(node.end(old, 1, true).await, Err(E::InvalidProducerEpoch.code()), "error code for old clients");
+    assert_eq!(
+        node.end(old, 1, true).await,
+        Err(E::InvalidProducerEpoch.code()),
+        "error code for old clients"
+    );
     assert_eq!(node.write(new, PRODUCE_BUMPING, (0, 0), "new").await, 0);
     node.end(new, 5, true).await.unwrap();
     node.wait_for_markers().await;
@@ -309,7 +452,10 @@ async fn a_transaction_survives_a_kill_at_any_step() {
     for round in 0..6 {
         let commits = round % 2 == 0;
         let value = format!("r{round}");
-        assert_eq!(node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await, 0);
+        assert_eq!(
+            node.write(producer, PRODUCE_BUMPING, (0, 0), &value).await,
+            0
+        );
         assert_eq!(node.commit_offset(producer, 5, round).await, 0);
         if round % 3 == 1 {
             node = restarted(node, &disk).await;
@@ -334,20 +480,32 @@ async fn later_offset_change_wins_over_a_transaction_after_a_kill() {
     node.topic("t", 1, &[]).await;
     let mut producer = node.init(None).await.unwrap();
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(9);
-    let topic = OffsetCommitRequestTopic::default().with_name(topic_name("t")).with_partitions(vec![partition]);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_name("t"))
+        .with_partitions(vec![partition]);
     let commit = OffsetCommitRequest::default()
         .with_group_id(GroupId(GROUP.into()))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     let partitions = vec![OffsetDeleteRequestPartition::default()];
-    let topic = OffsetDeleteRequestTopic::default().with_name(topic_name("t")).with_partitions(partitions);
-    let delete = OffsetDeleteRequest::default().with_group_id(GroupId(GROUP.into())).with_topics(vec![topic]);
+    let topic = OffsetDeleteRequestTopic::default()
+        .with_name(topic_name("t"))
+        .with_partitions(partitions);
+    let delete = OffsetDeleteRequest::default()
+        .with_group_id(GroupId(GROUP.into()))
+        .with_topics(vec![topic]);
     for expected in [9, -1] {
         assert_eq!(node.commit_offset(producer, 5, 5).await, 0);
         if expected == 9 {
-            assert_eq!(node.ask(8, &commit).await.topics[0].partitions[0].error_code, 0);
+            assert_eq!(
+                node.ask(8, &commit).await.topics[0].partitions[0].error_code,
+                0
+            );
         } else {
-            assert_eq!(node.ask(0, &delete).await.topics[0].partitions[0].error_code, 0);
+            assert_eq!(
+                node.ask(0, &delete).await.topics[0].partitions[0].error_code,
+                0
+            );
         }
         producer = node.end(producer, 5, true).await.unwrap();
         node.wait_for_markers().await;
@@ -359,7 +517,12 @@ async fn later_offset_change_wins_over_a_transaction_after_a_kill() {
 
 /// Kills the node and restarts it over its disk.
 async fn restarted(node: Node, disk: &Arc<SimDisk>) -> Node {
-    assert!(node.runtime.tasks.stop_and_wait(Duration::from_secs(60)).await);
+    assert!(
+        node.runtime
+            .tasks
+            .stop_and_wait(Duration::from_secs(60))
+            .await
+    );
     drop(node);
     let node = Node::ready(disk).await;
     let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]);
@@ -370,7 +533,9 @@ async fn restarted(node: Node, disk: &Arc<SimDisk>) -> Node {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), loaded).await.expect("loaded in time");
+    tokio::time::timeout(Duration::from_secs(60), loaded)
+        .await
+        .expect("loaded in time");
     node
 }
 
@@ -380,41 +545,85 @@ async fn administrators_list_transactions_and_abort_a_hanging_one() {
     node.topic("t", 1, &[]).await;
     let producer = node.init(None).await.unwrap();
     node.write(producer, PRODUCE_BUMPING, (0, 0), "hangs").await;
-    let described = node.ask(0, &DescribeTransactionsRequest::default().with_transactional_ids(vec![id()])).await;
+    let described = node
+        .ask(
+            0,
+            &DescribeTransactionsRequest::default().with_transactional_ids(vec![id()]),
+        )
+        .await;
     let state = &described.transaction_states[0];
     assert_eq!(
-        (state.error_code, state.transaction_state.as_str(), state.producer_epoch),
+        (
+            state.error_code,
+            state.transaction_state.as_str(),
+            state.producer_epoch
+        ),
         (0, "Ongoing", producer.epoch)
     );
-    assert_eq!((state.topics[0].topic.as_str(), &state.topics[0].partitions), ("t", &vec![0]));
+    assert_eq!(
+        (state.topics[0].topic.as_str(), &state.topics[0].partitions),
+        ("t", &vec![0])
+    );
     list_filters_by_state_and_pattern(&node).await;
-    let request =
-        describe_producers_request::TopicRequest::default().with_name(topic_name("t")).with_partition_indexes(vec![0]);
-    let producers = node.ask(0, &DescribeProducersRequest::default().with_topics(vec![request])).await;
+    let request = describe_producers_request::TopicRequest::default()
+        .with_name(topic_name("t"))
+        .with_partition_indexes(vec![0]);
+    let producers = node
+        .ask(
+            0,
+            &DescribeProducersRequest::default().with_topics(vec![request]),
+        )
+        .await;
     let active = &producers.topics[0].partitions[0].active_producers[0];
-    assert_eq!((active.producer_id.0, active.current_txn_start_offset), (producer.id, 0));
+    assert_eq!(
+        (active.producer_id.0, active.current_txn_start_offset),
+        (producer.id, 0)
+    );
     // The operator's tool ends the transaction in this partition only.
-    let topic = WritableTxnMarkerTopic::default().with_name(topic_name("t")).with_partition_indexes(vec![0, 9]);
+    let topic = WritableTxnMarkerTopic::default()
+        .with_name(topic_name("t"))
+        .with_partition_indexes(vec![0, 9]);
     let marker = WritableTxnMarker::default()
         .with_producer_id(WireProducer(producer.id))
         .with_producer_epoch(producer.epoch)
         .with_coordinator_epoch(0)
         .with_topics(vec![topic]);
-    let written = node.ask(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker])).await;
-    let codes: Vec<i16> =
-        written.markers[0].topics[0].partitions.iter().map(|partition| partition.error_code).collect();
+    let written = node
+        .ask(
+            1,
+            &WriteTxnMarkersRequest::default().with_markers(vec![marker]),
+        )
+        .await;
+    let codes: Vec<i16> = written.markers[0].topics[0]
+        .partitions
+        .iter()
+        .map(|partition| partition.error_code)
+        .collect();
     assert_eq!(codes, [0, E::UnknownTopicOrPartition.code()]);
     assert_eq!(node.committed(0).await, Vec::<String>::new());
-    let stable = node.partitions.all().into_iter().find(|handle| handle.topic() == "t").unwrap().bounds();
+    let stable = node
+        .partitions
+        .all()
+        .into_iter()
+        .find(|handle| handle.topic() == "t")
+        .unwrap()
+        .bounds();
     assert_eq!(stable.last_stable, stable.log_end);
 }
 
 async fn list_filters_by_state_and_pattern(node: &Node) {
     let list = |states: &[&str], pattern: Option<&str>| {
         ListTransactionsRequest::default()
-            .with_state_filters(states.iter().map(|state| StrBytes::from_string((*state).to_owned())).collect())
+            .with_state_filters(
+                states
+                    .iter()
+                    .map(|state| StrBytes::from_string((*state).to_owned()))
+                    .collect(),
+            )
             .with_duration_filter(-1)
-            .with_transactional_id_pattern(pattern.map(|pattern| StrBytes::from_string(pattern.to_owned())))
+            .with_transactional_id_pattern(
+                pattern.map(|pattern| StrBytes::from_string(pattern.to_owned())),
+            )
     };
     for (states, pattern, count) in [
         (&["Ongoing"][..], None, 1),
@@ -424,9 +633,16 @@ async fn list_filters_by_state_and_pattern(node: &Node) {
         (&["Odd"], None, 0),
     ] {
         let listed = node.ask(2, &list(states, pattern)).await;
-        assert_eq!((listed.error_code, listed.transaction_states.len()), (0, count), "{states:?} {pattern:?}");
+        assert_eq!(
+            (listed.error_code, listed.transaction_states.len()),
+            (0, count),
+            "{states:?} {pattern:?}"
+        );
     }
-    assert_eq!(node.ask(2, &list(&[], Some("["))).await.error_code, E::InvalidRegularExpression.code());
+    assert_eq!(
+        node.ask(2, &list(&[], Some("["))).await.error_code,
+        E::InvalidRegularExpression.code()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -435,7 +651,9 @@ async fn brokers_verify_and_add_for_several_transactions_at_once() {
     node.topic("t", 2, &[]).await;
     let producer = node.init(None).await.unwrap();
     let ask = |verify_only: bool, partitions: Vec<i32>| {
-        let topic = AddPartitionsToTxnTopic::default().with_name(topic_name("t")).with_partitions(partitions);
+        let topic = AddPartitionsToTxnTopic::default()
+            .with_name(topic_name("t"))
+            .with_partitions(partitions);
         let transaction = AddPartitionsToTxnTransaction::default()
             .with_transactional_id(id())
             .with_producer_id(WireProducer(producer.id))
@@ -451,7 +669,10 @@ async fn brokers_verify_and_add_for_several_transactions_at_once() {
     ] {
         let answered = node.ask(version, &ask(verify_only, partitions)).await;
         let results = &answered.results_by_transaction[0].topic_results[0].results_by_partition;
-        let codes: Vec<i16> = results.iter().map(|result| result.partition_error_code).collect();
+        let codes: Vec<i16> = results
+            .iter()
+            .map(|result| result.partition_error_code)
+            .collect();
         assert_eq!(codes, expected);
     }
 }

@@ -13,8 +13,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use millstream_group::share::StateShard;
 use millstream_group::{
-    Change, Cluster, ClusterWatch, Config, Effects, PersisterRequest, Producer, RegexMatches, Reply, Resolve,
-    Shard as Groups, Write, WriteError, resolve,
+    Change, Cluster, ClusterWatch, Config, Effects, PersisterRequest, Producer, RegexMatches,
+    Reply, Resolve, Shard as Groups, Write, WriteError, resolve,
 };
 use millstream_partition::marker_batch;
 use millstream_record::{BatchBuilder, Codec, StoredRecord};
@@ -123,13 +123,23 @@ impl Shard for Groups {
     }
 
     fn split_effects(effects: Effects) -> ShardEffects<Self> {
-        let Effects { writes, replies, rebalances_completed, resolve, shares } = effects;
+        let Effects {
+            writes,
+            replies,
+            rebalances_completed,
+            resolve,
+            shares,
+        } = effects;
         let mut jobs: Vec<Job> = resolve.into_iter().map(Job::Resolve).collect();
         jobs.extend(shares.into_iter().map(Job::Shares));
         if rebalances_completed > 0 {
             jobs.push(Job::Count(rebalances_completed));
         }
-        ShardEffects { writes, replies, jobs }
+        ShardEffects {
+            writes,
+            replies,
+            jobs,
+        }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {
@@ -149,22 +159,27 @@ impl Shard for Groups {
     ) -> Result<(), LogError> {
         match transactional {
             TransactionalWrite::Marker(marker, version) => {
-                log.append_transactional(marker_batch(&marker, now), None, version).await
+                log.append_transactional(marker_batch(&marker, now), None, version)
+                    .await
             }
             TransactionalWrite::Offsets(producer, guard) => {
-                let mut builder =
-                    BatchBuilder::new(Codec::None).producer(producer.id, producer.epoch, NO_SEQUENCE).transactional();
+                let mut builder = BatchBuilder::new(Codec::None)
+                    .producer(producer.id, producer.epoch, NO_SEQUENCE)
+                    .transactional();
                 for record in &write.records {
                     builder.push(now, Some(&record.key), record.value.as_deref(), []);
                 }
-                log.append_transactional(build(builder)?, guard, Version::EpochBump).await
+                log.append_transactional(build(builder)?, guard, Version::EpochBump)
+                    .await
             }
         }
     }
 
     fn refused(error: LogError) -> Result<WriteError, LogError> {
         match error {
-            LogError::Producer(TxnError::CoordinatorFenced { .. }) => Ok(WriteError::CoordinatorFenced),
+            LogError::Producer(TxnError::CoordinatorFenced { .. }) => {
+                Ok(WriteError::CoordinatorFenced)
+            }
             LogError::Producer(refused) => Ok(match refused.kind() {
                 ErrorKind::Fenced => WriteError::ProducerFenced,
                 _ => WriteError::NotInTransaction,
@@ -223,22 +238,28 @@ impl JobRunner<Groups> for GroupJobRunner {
                 futures::future::ready(()).boxed()
             }
             Job::Shares(request) => {
-                run_persister_request(request, self.shares.clone(), slot.clone(), clock.clone()).boxed()
+                run_persister_request(request, self.shares.clone(), slot.clone(), clock.clone())
+                    .boxed()
             }
-            Job::Resolve(resolve) => match_patterns(resolve, self.cluster.latest(), slot.clone()).boxed(),
+            Job::Resolve(resolve) => {
+                match_patterns(resolve, self.cluster.latest(), slot.clone()).boxed()
+            }
         }
     }
 }
 
 async fn match_patterns(request: Resolve, cluster: Arc<dyn Cluster>, slot: Arc<Slot<Groups>>) {
-    let mut matched = RegexMatches { version: cluster.version(), topics: resolve(&request.patterns, &[]) };
+    let mut matched = RegexMatches {
+        version: cluster.version(),
+        topics: resolve(&request.patterns, &[]),
+    };
     for some in cluster.names().chunks(NAMES_PER_YIELD) {
         for (pattern, topics) in resolve(&request.patterns, some) {
-            matched
-                .topics
-                .entry(pattern)
-                .or_default()
-                .extend(topics.into_iter().filter(|name| request.visible.contains(name)));
+            matched.topics.entry(pattern).or_default().extend(
+                topics
+                    .into_iter()
+                    .filter(|name| request.visible.contains(name)),
+            );
         }
         tokio::task::yield_now().await;
     }

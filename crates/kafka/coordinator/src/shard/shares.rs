@@ -1,5 +1,5 @@
-//! Shard with the state of share partitions. Its log is pruned: after new snapshots of all states, older records are
-//! deleted.
+//! Shard with the state of share partitions. Its log is pruned: after new snapshots of all states,
+//! older records are deleted.
 
 use super::{JobRunner, Shard, ShardEffects, Unavailable};
 use crate::error::Error;
@@ -38,7 +38,11 @@ impl Shard for StateShard {
         Self::new(*config)
     }
 
-    fn decode(key: &[u8], value: Option<&[u8]>, at: TimestampMs) -> Result<StateChange, impl Display> {
+    fn decode(
+        key: &[u8],
+        value: Option<&[u8]>,
+        at: TimestampMs,
+    ) -> Result<StateChange, impl Display> {
         StateChange::decode(key, value, at)
     }
 
@@ -88,8 +92,16 @@ impl Shard for StateShard {
     }
 
     fn split_effects(effects: StateEffects) -> ShardEffects<Self> {
-        let StateEffects { writes, replies, prunes } = effects;
-        ShardEffects { writes, replies, jobs: prunes.then_some(Prune).into_iter().collect() }
+        let StateEffects {
+            writes,
+            replies,
+            prunes,
+        } = effects;
+        ShardEffects {
+            writes,
+            replies,
+            jobs: prunes.then_some(Prune).into_iter().collect(),
+        }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {
@@ -125,7 +137,8 @@ impl JobRunner<StateShard> for Pruner {
     }
 }
 
-/// Writes snapshots of all states and deletes the records before them. After a failure, the next run deletes these records.
+/// Writes snapshots of all states and deletes the records before them. After a failure, the next
+/// run deletes these records.
 async fn prune(slot: Arc<Slot<StateShard>>, log: Arc<dyn CoordinatorLog>) {
     // Records after this offset are kept.
     let end = log.end();

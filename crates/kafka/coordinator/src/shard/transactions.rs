@@ -6,7 +6,9 @@ use crate::partitioner::TRANSACTIONS_TOPIC;
 use crate::port::{CoordinatorLog, LogError};
 use async_trait::async_trait;
 use millstream_record::StoredRecord;
-use millstream_txn::{Change, Config, Effects, Ending, Reply, Shard as Transactions, Write, WriteError};
+use millstream_txn::{
+    Change, Config, Effects, Ending, Reply, Shard as Transactions, Write, WriteError,
+};
 use millstream_types::{LeaderEpoch, Now, ProducerId, Ticket, TimestampMs};
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -102,8 +104,16 @@ impl Shard for Transactions {
     }
 
     fn split_effects(effects: Effects) -> ShardEffects<Self> {
-        let Effects { writes, replies, endings } = effects;
-        ShardEffects { writes, replies, jobs: endings }
+        let Effects {
+            writes,
+            replies,
+            endings,
+        } = effects;
+        ShardEffects {
+            writes,
+            replies,
+            jobs: endings,
+        }
     }
 
     fn unavailable(name: &str, why: Unavailable) -> Error {

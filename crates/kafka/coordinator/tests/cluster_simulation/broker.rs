@@ -6,7 +6,9 @@ use crate::cluster_simulation::network::{CALL_LIMIT, Host, text};
 use async_trait::async_trait;
 use millstream_coordinator::{self as coordinator, group};
 use millstream_metadata::brokers::{Heartbeat, Register};
-use millstream_metadata::{AlterIsr, Command, Image, IsrChange, IsrRefused, Listener, ReportLogs, ReportOffline};
+use millstream_metadata::{
+    AlterIsr, Command, Image, IsrChange, IsrRefused, Listener, ReportLogs, ReportOffline,
+};
 use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layout, Partitions};
 use millstream_runtime::{Clock, Random, Runtime};
 use millstream_telemetry::Metrics;
@@ -39,15 +41,31 @@ pub struct Process {
 
 pub async fn run(cluster: Arc<Cluster>, host: Arc<Host>) {
     let (image, applied, epoch) = Default::default();
-    let process = Arc::new(Process { cluster: cluster.clone(), host: host.clone(), image, applied, epoch });
-    host.tasks.spawn_until_stopped("metadata", process.clone().follow_metadata());
+    let process = Arc::new(Process {
+        cluster: cluster.clone(),
+        host: host.clone(),
+        image,
+        applied,
+        epoch,
+    });
+    host.tasks
+        .spawn_until_stopped("metadata", process.clone().follow_metadata());
     process.register().await;
     let broker = Arc::new(Box::pin(process.open()).await);
-    host.tasks.spawn_until_stopped("elections", broker.clone().elect_coordinators());
+    host.tasks
+        .spawn_until_stopped("elections", broker.clone().elect_coordinators());
     cluster.machines[host.host_index].lock().broker = Some(broker);
-    let heartbeat = Heartbeat { broker: broker_id(host.host_index), epoch: process.broker_epoch(), want_fence: false };
+    let heartbeat = Heartbeat {
+        broker: broker_id(host.host_index),
+        epoch: process.broker_epoch(),
+        want_fence: false,
+    };
     loop {
-        if cluster.network.deliver(&host, &cluster.controller.host).await {
+        if cluster
+            .network
+            .deliver(&host, &cluster.controller.host)
+            .await
+        {
             cluster.controller.heartbeat(&host, heartbeat);
         }
         host.sleep(HEARTBEAT_INTERVAL).await;
@@ -59,7 +77,12 @@ impl Process {
         let mut log = self.cluster.controller.log.subscribe();
         loop {
             let (commits, image) = log.borrow_and_update().clone();
-            if !self.cluster.network.deliver(&self.cluster.controller.host, &self.host).await {
+            if !self
+                .cluster
+                .network
+                .deliver(&self.cluster.controller.host, &self.host)
+                .await
+            {
                 self.host.sleep(RETRY_PAUSE).await;
                 continue;
             }
@@ -75,52 +98,93 @@ impl Process {
             broker: broker_id(self.host.host_index),
             incarnation: Uuid::from_u128(self.cluster.random.next_u128()),
             directory: DirectoryId(Uuid::from_u128(100 + self.host.host_index as u128)),
-            listeners: vec![Listener { name: "PLAINTEXT".into(), host: "simulated".into(), port: 9092 }],
+            listeners: vec![Listener {
+                name: "PLAINTEXT".into(),
+                host: "simulated".into(),
+                port: 9092,
+            }],
             rack: None,
             predecessor_alive: false,
             lost_writes: machine.lock().lost_writes,
             synced_topics: BTreeSet::new(),
         };
         // Unlike other requests, a registration does not outlive its process.
-        while !self.cluster.network.deliver(&self.host, &self.cluster.controller.host).await {
+        while !self
+            .cluster
+            .network
+            .deliver(&self.host, &self.cluster.controller.host)
+            .await
+        {
             self.host.sleep(RETRY_PAUSE).await;
         }
-        self.epoch.set(self.cluster.controller.decide(&request).unwrap().0).unwrap();
+        self.epoch
+            .set(self.cluster.controller.decide(&request).unwrap().0)
+            .unwrap();
         machine.lock().lost_writes = false;
         self.host.running().await;
     }
 
     async fn open(self: &Arc<Self>) -> Broker {
-        let (host, machine) = (self.host.clone(), &self.cluster.machines[self.host.host_index]);
-        let simulated = Runtime::simulated(self.cluster.random.next_u64(), machine.lock().disk.clone());
-        let runtime = Runtime { clock: host.clone(), tasks: host.tasks.clone(), ..simulated };
-        let (boot, metrics) = (machine.lock().boots.to_string(), Metrics::new());
-        let folders = Folders::open(&runtime, &Layout::one(Path::new("data")), Some(&boot)).await.unwrap();
+        let host = self.host.clone();
+        let machine = &self.cluster.machines[self.host.host_index];
+        let simulated =
+            Runtime::simulated(self.cluster.random.next_u64(), machine.lock().disk.clone());
+        let runtime = Runtime {
+            clock: host.clone(),
+            tasks: host.tasks.clone(),
+            ..simulated
+        };
+        let boot = machine.lock().boots.to_string();
+        let metrics = Metrics::new();
+        let folders = Folders::open(&runtime, &Layout::one(Path::new("data")), Some(&boot))
+            .await
+            .unwrap();
         let deps = Deps {
             runtime: runtime.clone(),
             metrics: metrics.clone(),
             image: self.image.subscribe(),
             cold: None,
-            cluster: Some(ClusterPorts { controller: self.clone(), leaders: self.clone() }),
+            cluster: Some(ClusterPorts {
+                controller: self.clone(),
+                leaders: self.clone(),
+            }),
         };
-        let (replica_lag_max, checkpoint_interval) = (Duration::from_secs(2), Duration::from_secs(12));
-        let config = Config { replica_lag_max, checkpoint_interval, ..Config::new(broker_id(host.host_index)) };
+        let replica_lag_max = Duration::from_secs(2);
+        let checkpoint_interval = Duration::from_secs(12);
+        let config = Config {
+            replica_lag_max,
+            checkpoint_interval,
+            ..Config::new(broker_id(host.host_index))
+        };
         let partitions = Partitions::start(config, folders, deps).await.unwrap();
         let ports = coordinator::Ports {
             controller: Arc::new(self.cluster.producer_ids.clone()),
             participants: Arc::new(partitions.clone()),
             cluster: Arc::new(NoSubscriptions),
         };
-        let coordinator = coordinator::Service::start(runtime, coordinator::Config::default(), ports, &metrics);
-        Broker { host, partitions, coordinator }
+        let coordinator =
+            coordinator::Service::start(runtime, coordinator::Config::default(), ports, &metrics);
+        Broker {
+            host,
+            partitions,
+            coordinator,
+        }
     }
 
     /// Returns the controller's answer after this process has applied the decision.
     async fn ask<C: Command>(&self, command: C) -> Result<C::Answer, String> {
-        let (controller, mut applied) = (self.cluster.controller.clone(), self.applied.subscribe());
+        let controller = self.cluster.controller.clone();
+        let mut applied = self.applied.subscribe();
         let hosts = (&self.host, &self.cluster.controller.host);
-        let (answer, commits) = self.cluster.network.call(hosts, async move { controller.decide(&command) }).await?;
-        let waited = tokio::time::timeout(CALL_LIMIT, applied.wait_for(|applied| *applied >= commits)).await.map(drop);
+        let (answer, commits) = self
+            .cluster
+            .network
+            .call(hosts, async move { controller.decide(&command) })
+            .await?;
+        let waited =
+            tokio::time::timeout(CALL_LIMIT, applied.wait_for(|applied| *applied >= commits))
+                .await
+                .map(drop);
         self.host.running().await;
         waited.map(|()| answer).map_err(text)
     }
@@ -132,7 +196,12 @@ impl Controller for Process {
         &self,
         changes: Vec<IsrChange>,
     ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String> {
-        self.ask(AlterIsr { broker: broker_id(self.host.host_index), broker_epoch: self.broker_epoch(), changes }).await
+        self.ask(AlterIsr {
+            broker: broker_id(self.host.host_index),
+            broker_epoch: self.broker_epoch(),
+            changes,
+        })
+        .await
     }
 
     async fn report_logs(&self, request: ReportLogs) -> Result<bool, String> {
@@ -158,20 +227,28 @@ impl Controller for Process {
 
 impl Broker {
     async fn elect_coordinators(self: Arc<Self>) {
-        let (mut changes, mut epochs) = (self.partitions.changes(), [None; 2]);
+        let mut changes = self.partitions.changes();
+        let mut epochs = [None; 2];
         loop {
             for (id, known) in [OFFSETS, TRANSACTIONS].into_iter().zip(&mut epochs) {
-                let log = self.partitions.get(id).ok().filter(|log| log.bounds().is_leader).map(Arc::new);
+                let log = self
+                    .partitions
+                    .get(id)
+                    .ok()
+                    .filter(|log| log.bounds().is_leader)
+                    .map(Arc::new);
                 let epoch = log.as_ref().map(|log| log.bounds().leader_epoch);
                 if std::mem::replace(known, epoch) == epoch {
                     continue;
                 }
                 if id == OFFSETS {
                     self.coordinator.resigned(id.partition);
-                    log.into_iter().for_each(|log| self.coordinator.elected(id.partition, log));
+                    log.into_iter()
+                        .for_each(|log| self.coordinator.elected(id.partition, log));
                 } else {
                     self.coordinator.txn_resigned(id.partition);
-                    log.into_iter().for_each(|log| self.coordinator.txn_elected(id.partition, log));
+                    log.into_iter()
+                        .for_each(|log| self.coordinator.txn_elected(id.partition, log));
                 }
             }
             changes.changed().await.unwrap();
@@ -179,7 +256,8 @@ impl Broker {
     }
 }
 
-/// Topics as the group coordinator knows them. The group of the simulation has offsets, but no members.
+/// Topics as the group coordinator knows them. The group of the simulation has offsets, but no
+/// members.
 #[derive(Clone)]
 struct NoSubscriptions;
 

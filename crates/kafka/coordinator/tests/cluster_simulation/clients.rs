@@ -1,4 +1,5 @@
-//! Clients: idempotent and transactional producers, readers of committed records, and a group that commits offsets.
+//! Clients: idempotent and transactional producers, readers of committed records, and a group that
+//! commits offsets.
 
 use crate::cluster_simulation::DURATION;
 use crate::cluster_simulation::broker::Broker;
@@ -21,7 +22,8 @@ use std::time::Duration;
 pub const GROUP: &str = "readers";
 const TRANSACTIONAL_ID: &str = "writer";
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
-/// Maximum attempts of a request in a transaction. After the last attempt, the producer restarts with a new epoch.
+/// Maximum attempts of a request in a transaction. After the last attempt, the producer restarts
+/// with a new epoch.
 const ATTEMPTS: usize = 8;
 
 struct Client<'a> {
@@ -43,9 +45,15 @@ pub async fn run(cluster: &Cluster, history: &History) {
         metadata: cluster.controller.image(),
     };
     let mut all = FuturesUnordered::new();
-    all.extend([client().transact().boxed_local(), client().commit_offsets().boxed_local()]);
+    all.extend([
+        client().transact().boxed_local(),
+        client().commit_offsets().boxed_local(),
+    ]);
     for index in 0..DATA.len() {
-        all.extend([client().produce(index).boxed_local(), client().consume(index).boxed_local()]);
+        all.extend([
+            client().produce(index).boxed_local(),
+            client().consume(index).boxed_local(),
+        ]);
     }
     all.count().await;
 }
@@ -68,7 +76,12 @@ impl Client<'_> {
             let state = self.metadata.partition(id).unwrap();
             if let Ok(broker) = self.cluster.broker(state.leader) {
                 let request = request(broker.clone(), state.leader_epoch);
-                if let Ok(answer) = self.cluster.network.call((&self.host, &broker.host), request).await {
+                if let Ok(answer) = self
+                    .cluster
+                    .network
+                    .call((&self.host, &broker.host), request)
+                    .await
+                {
                     return Some(answer);
                 }
             }
@@ -87,11 +100,18 @@ impl Client<'_> {
         let mut sequence = 0;
         while self.pause_and_continue(1_400).await {
             let value = format!("record {sequence}");
-            let builder = BatchBuilder::new(Codec::None).producer(ProducerId(1 << 40), ProducerEpoch::FIRST, sequence);
+            let builder = BatchBuilder::new(Codec::None).producer(
+                ProducerId(1 << 40),
+                ProducerEpoch::FIRST,
+                sequence,
+            );
             let batch = self.batch(builder, &value);
             let send = |broker, _| append(broker, DATA[index], batch.clone());
             let offset = self.ask(DATA[index], usize::MAX, send).await.unwrap();
-            self.history.partitions[index].borrow_mut().acknowledged.push((offset, value));
+            self.history.partitions[index]
+                .borrow_mut()
+                .acknowledged
+                .push((offset, value));
             sequence += 1;
         }
     }
@@ -102,8 +122,14 @@ impl Client<'_> {
             let fetch = |broker: Arc<Broker>, epoch| async move {
                 let replica = broker.partitions.get(DATA[index]).map_err(text)?;
                 replica.check_leads(epoch).map_err(text)?;
-                let latest = replica.check_high_watermark().ok().map(|()| replica.bounds().high_watermark);
-                Ok((replica.read_committed(from, 1 << 20).await.map_err(text)?.0, latest))
+                let latest = replica
+                    .check_high_watermark()
+                    .ok()
+                    .map(|()| replica.bounds().high_watermark);
+                Ok((
+                    replica.read_committed(from, 1 << 20).await.map_err(text)?.0,
+                    latest,
+                ))
             };
             let (batches, latest) = self.ask(DATA[index], usize::MAX, fetch).await.unwrap();
             from = batches.last().map_or(from, Batch::next_offset);
@@ -113,16 +139,32 @@ impl Client<'_> {
         }
     }
 
-    /// Commits each offset to a different partition, because a delayed commit may overwrite a newer commit, as in Kafka.
+    /// Commits each offset to a different partition, because a delayed commit may overwrite a newer
+    /// commit, as in Kafka.
     async fn commit_offsets(mut self) {
         let mut partition = 0;
         while self.pause_and_continue(4_000).await {
             let offset = Offset(partition.into());
             let commit = |broker: Arc<Broker>, _| async move {
-                let (leader_epoch, metadata, topic_id) = (LeaderEpoch::NONE, String::new(), TopicId::ZERO);
-                let partitions = vec![OffsetCommit { partition, offset, leader_epoch, metadata, topic_id }];
-                let topics = vec![ByTopic { topic: TOPIC.into(), partitions }];
-                broker.coordinator.commit_as_admin(GROUP, topics).await.map_err(text)
+                let leader_epoch = LeaderEpoch::NONE;
+                let metadata = String::new();
+                let topic_id = TopicId::ZERO;
+                let partitions = vec![OffsetCommit {
+                    partition,
+                    offset,
+                    leader_epoch,
+                    metadata,
+                    topic_id,
+                }];
+                let topics = vec![ByTopic {
+                    topic: TOPIC.into(),
+                    partitions,
+                }];
+                broker
+                    .coordinator
+                    .commit_as_admin(GROUP, topics)
+                    .await
+                    .map_err(text)
             };
             self.ask(OFFSETS, usize::MAX, commit).await.unwrap();
             self.history.offsets.borrow_mut().push(offset);
@@ -142,50 +184,95 @@ impl Client<'_> {
 
     async fn init(&mut self) -> Identity {
         let init = |broker: Arc<Broker>, _| async move {
-            broker.coordinator.init_transactional(TRANSACTIONAL_ID, 10_000, None).await.map_err(text)
+            broker
+                .coordinator
+                .init_transactional(TRANSACTIONAL_ID, 10_000, None)
+                .await
+                .map_err(text)
         };
         self.ask(TRANSACTIONS, usize::MAX, init).await.unwrap()
     }
 
-    /// Writes one record to each partition, and commits or aborts. Returns the identity for the next transaction.
+    /// Writes one record to each partition, and commits or aborts. Returns the identity for the
+    /// next transaction.
     async fn transaction(&mut self, identity: Identity) -> Option<Identity> {
         let outcomes = &self.history.transactions;
         let number = outcomes.borrow().len();
         outcomes.borrow_mut().push(Some(Outcome::Abort));
-        let builder = BatchBuilder::new(Codec::None).producer(identity.producer, identity.epoch, 0).transactional();
+        let builder = BatchBuilder::new(Codec::None)
+            .producer(identity.producer, identity.epoch, 0)
+            .transactional();
         let batch = self.batch(builder, &transaction_value(number));
         for id in DATA {
-            self.ask(id, ATTEMPTS, |broker, _| append(broker, id, batch.clone())).await?;
+            self.ask(id, ATTEMPTS, |broker, _| append(broker, id, batch.clone()))
+                .await?;
         }
-        let outcome = if self.random.below(3) == 0 { Outcome::Abort } else { Outcome::Commit };
+        let outcome = if self.random.below(3) == 0 {
+            Outcome::Abort
+        } else {
+            Outcome::Commit
+        };
         let end = |broker: Arc<Broker>, _| async move {
-            broker.coordinator.end_transaction(&transactional_producer(identity), outcome).await.map_err(text)
+            broker
+                .coordinator
+                .end_transaction(&transactional_producer(identity), outcome)
+                .await
+                .map_err(text)
         };
         let next = self.ask(TRANSACTIONS, ATTEMPTS, end).await;
-        outcomes.borrow_mut()[number] = (next.is_some() || outcome == Outcome::Abort).then_some(outcome);
+        outcomes.borrow_mut()[number] =
+            (next.is_some() || outcome == Outcome::Abort).then_some(outcome);
         next
     }
 }
 
 fn transactional_producer(identity: Identity) -> TransactionalProducer {
-    TransactionalProducer { id: TRANSACTIONAL_ID.to_owned(), identity, version: Version::EpochBump }
+    TransactionalProducer {
+        id: TRANSACTIONAL_ID.to_owned(),
+        identity,
+        version: Version::EpochBump,
+    }
 }
 
 /// The broker's part of a produce request with acks=all (KIP-890).
 async fn append(broker: Arc<Broker>, id: TopicPartition, batch: Batch) -> Result<Offset, String> {
     let replica = broker.partitions.get(id).map_err(text)?;
     replica.check_leads(LeaderEpoch::NONE).map_err(text)?;
-    let (producer, epoch) = (batch.producer_id(), batch.producer_epoch());
-    let unverified = VerificationRequest { producer, epoch, first_sequence: batch.base_sequence(), bumps: true };
-    let guard = if batch.is_transactional() { replica.verify(&unverified).map_err(text)? } else { None };
+    let producer = batch.producer_id();
+    let epoch = batch.producer_epoch();
+    let unverified = VerificationRequest {
+        producer,
+        epoch,
+        first_sequence: batch.base_sequence(),
+        bumps: true,
+    };
+    let guard = if batch.is_transactional() {
+        replica.verify(&unverified).map_err(text)?
+    } else {
+        None
+    };
     if guard.is_some() {
-        let partitions = [Partition { topic: TOPIC.to_owned(), index: id.partition.0 }].into();
+        let partitions = [Partition {
+            topic: TOPIC.to_owned(),
+            index: id.partition.0,
+        }]
+        .into();
         broker
             .coordinator
-            .join_transaction(&transactional_producer(Identity { producer, epoch }), &partitions)
+            .join_transaction(
+                &transactional_producer(Identity { producer, epoch }),
+                &partitions,
+            )
             .await
             .map_err(text)?;
     }
-    let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
-    Ok(replica.append(vec![batch], options).await.map_err(text)?.base_offset)
+    let options = AppendOptions {
+        guard,
+        ..AppendOptions::new(Origin::Client)
+    };
+    Ok(replica
+        .append(vec![batch], options)
+        .await
+        .map_err(text)?
+        .base_offset)
 }

@@ -32,7 +32,10 @@ const ALL: [TopicPartition; 4] = [DATA[0], DATA[1], OFFSETS, TRANSACTIONS];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const fn partition(topic: u128, index: i32) -> TopicPartition {
-    TopicPartition::new(TopicId(Uuid::from_u128(0x7000 + topic)), PartitionIndex(index))
+    TopicPartition::new(
+        TopicId(Uuid::from_u128(0x7000 + topic)),
+        PartitionIndex(index),
+    )
 }
 
 pub fn broker_id(host_index: usize) -> BrokerId {
@@ -66,38 +69,89 @@ impl Cluster {
         let random = SeededRandom::new(seed);
         let network = Network::new(random.next_u64());
         let controller = Controller::start(network.host(CONTROLLER));
-        controller.decide(&FormCluster { cluster_id: ClusterId(Uuid::from_u128(9)) }).unwrap();
-        let machines =
-            std::array::from_fn(|_| Mutex::new(Machine { disk: Arc::new(SimDisk::slow()), ..Machine::default() }));
-        let (producer_ids, min_isr, faults) = (MemoryController::new(1, 10), 1 + seed % 2, Mutex::default());
-        let cluster = Arc::new(Self { random, network, controller, producer_ids, machines, min_isr, faults });
+        controller
+            .decide(&FormCluster {
+                cluster_id: ClusterId(Uuid::from_u128(9)),
+            })
+            .unwrap();
+        let machines = std::array::from_fn(|_| {
+            Mutex::new(Machine {
+                disk: Arc::new(SimDisk::slow()),
+                ..Machine::default()
+            })
+        });
+        let producer_ids = MemoryController::new(1, 10);
+        let min_isr = 1 + seed % 2;
+        let faults = Mutex::default();
+        let cluster = Arc::new(Self {
+            random,
+            network,
+            controller,
+            producer_ids,
+            machines,
+            min_isr,
+            faults,
+        });
         (0..BROKERS).for_each(|host_index| cluster.run(host_index));
-        while !(0..BROKERS).all(|host_index| cluster.controller.image().is_alive(broker_id(host_index))) {
+        while !(0..BROKERS)
+            .all(|host_index| cluster.controller.image().is_alive(broker_id(host_index)))
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         cluster.create(TOPIC, DATA[0].topic, 2);
         for (name, id) in [(OFFSETS_TOPIC, OFFSETS), (TRANSACTIONS_TOPIC, TRANSACTIONS)] {
-            cluster.create(name, id.topic, cluster.producer_ids.ensure_internal_topic(name).await.unwrap());
+            cluster.create(
+                name,
+                id.topic,
+                cluster
+                    .producer_ids
+                    .ensure_internal_topic(name)
+                    .await
+                    .unwrap(),
+            );
         }
         cluster
     }
 
     fn create(&self, name: &str, id: TopicId, partitions: i32) {
-        let options = [("min.insync.replicas", self.min_isr), ("segment.bytes", 3_000)];
-        let configs = options.map(|(name, value)| (name.to_owned(), Some(value.to_string()))).into();
-        let layout = Layout::Counts { partitions, replication_factor: AUTOMATIC, draw: self.random.next_u64() };
-        let create = Create { name: name.to_owned(), id, layout, configs, validate_only: false };
-        self.controller.decide(&millstream_metadata::topics::Ensure(create)).unwrap();
+        let options = [
+            ("min.insync.replicas", self.min_isr),
+            ("segment.bytes", 3_000),
+        ];
+        let configs = options
+            .map(|(name, value)| (name.to_owned(), Some(value.to_string())))
+            .into();
+        let layout = Layout::Counts {
+            partitions,
+            replication_factor: AUTOMATIC,
+            draw: self.random.next_u64(),
+        };
+        let create = Create {
+            name: name.to_owned(),
+            id,
+            layout,
+            configs,
+            validate_only: false,
+        };
+        self.controller
+            .decide(&millstream_metadata::topics::Ensure(create))
+            .unwrap();
     }
 
     /// Starts the process of a machine, or resumes a frozen process.
     pub fn run(self: &Arc<Self>, host_index: usize) {
         let start = || {
             let host = self.network.host(host_index);
-            host.tasks.spawn_until_stopped("broker", broker::run(self.clone(), host.clone()));
+            host.tasks
+                .spawn_until_stopped("broker", broker::run(self.clone(), host.clone()));
             host
         };
-        self.machines[host_index].lock().process.get_or_insert_with(start).state.send_replace(State::Running);
+        self.machines[host_index]
+            .lock()
+            .process
+            .get_or_insert_with(start)
+            .state
+            .send_replace(State::Running);
     }
 
     /// Ends a process without closing anything.
@@ -112,7 +166,11 @@ impl Cluster {
 
     pub fn broker(&self, id: BrokerId) -> Result<Arc<Broker>, String> {
         let host_index = usize::try_from(id.0).map_err(|_| "there is no leader")?;
-        Ok(self.machines[host_index].lock().broker.clone().ok_or("the connection was refused")?)
+        Ok(self.machines[host_index]
+            .lock()
+            .broker
+            .clone()
+            .ok_or("the connection was refused")?)
     }
 
     pub fn state(&self, id: TopicPartition) -> Partition {
@@ -127,22 +185,29 @@ impl Cluster {
     pub fn is_healthy(&self, condition: impl Fn(Bounds) -> bool) -> bool {
         let is_good = |broker: BrokerId, id| {
             let state = self.state(id);
-            let is_current = |bounds: Bounds| bounds.leader_epoch == state.leader_epoch && condition(bounds);
+            let is_current =
+                |bounds: Bounds| bounds.leader_epoch == state.leader_epoch && condition(bounds);
             state.isr.contains(&broker)
-                && self.broker(broker).is_ok_and(|broker| broker.host.is(State::Running))
-                && self.replica(broker, id).is_ok_and(|replica| is_current(replica.bounds()))
+                && self
+                    .broker(broker)
+                    .is_ok_and(|broker| broker.host.is(State::Running))
+                && self
+                    .replica(broker, id)
+                    .is_ok_and(|replica| is_current(replica.bounds()))
         };
         (0..BROKERS).all(|host_index| ALL.into_iter().all(|id| is_good(broker_id(host_index), id)))
     }
 
-    /// Waits until every record is on all replicas, and readers of committed records reach the log ends.
+    /// Waits until every record is on all replicas, and readers of committed records reach the log
+    /// ends.
     pub async fn wait_until_settled(&self) {
         while !self.is_healthy(|bounds| bounds.last_stable == bounds.log_end) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Checks that all replicas have the same bytes, and returns the records that a read-committed consumer sees.
+    /// Checks that all replicas have the same bytes, and returns the records that a read-committed
+    /// consumer sees.
     pub async fn committed_records(&self) -> Result<[Vec<Entry>; 2], String> {
         for id in ALL {
             let first = content(&self.replica(broker_id(0), id)?).await?;
@@ -154,7 +219,8 @@ impl Cluster {
         }
         let mut logs = [Vec::new(), Vec::new()];
         for (id, log) in DATA.into_iter().zip(&mut logs) {
-            let (leader, mut from) = (self.replica(self.state(id).leader, id)?, Offset::ZERO);
+            let leader = self.replica(self.state(id).leader, id)?;
+            let mut from = Offset::ZERO;
             while from < leader.bounds().last_stable {
                 let (batches, _) = leader.read_committed(from, 1 << 20).await.map_err(text)?;
                 from = batches.last().ok_or("the log has a gap")?.next_offset();
@@ -166,15 +232,30 @@ impl Cluster {
 
     pub async fn committed_offsets(&self) -> Vec<Offset> {
         let broker = self.broker(self.state(OFFSETS).leader).unwrap();
-        let topics = broker.coordinator.fetch_as_admin(GROUP, None).await.unwrap();
-        topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.offset).collect()
+        let topics = broker
+            .coordinator
+            .fetch_as_admin(GROUP, None)
+            .await
+            .unwrap();
+        topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.offset)
+            .collect()
     }
 
     pub fn describe(&self) -> String {
-        let mut lines = vec![format!("min.insync.replicas={}, faults: {:?}", self.min_isr, self.faults.lock())];
+        let mut lines = vec![format!(
+            "min.insync.replicas={}, faults: {:?}",
+            self.min_isr,
+            self.faults.lock()
+        )];
         for id in ALL {
             lines.push(format!("{id}: {:?}", self.state(id)));
-            let bounds = |host_index| self.replica(broker_id(host_index), id).map(|replica| replica.bounds());
+            let bounds = |host_index| {
+                self.replica(broker_id(host_index), id)
+                    .map(|replica| replica.bounds())
+            };
             lines.extend((0..BROKERS).map(|host_index| format!("  {:?}", bounds(host_index))));
         }
         lines.join("\n")
@@ -182,10 +263,17 @@ impl Cluster {
 }
 
 async fn content(replica: &PartitionHandle) -> Result<Vec<u8>, String> {
-    let (log, mut from, mut all) = (replica.log(), Offset::ZERO, Vec::new());
+    let log = replica.log();
+    let mut from = Offset::ZERO;
+    let mut all = Vec::new();
     loop {
-        let slice = log.read(from, log.log_end(), 1 << 20, true).await.map_err(text)?;
-        let Some(records) = slice.records else { return Ok(all) };
+        let slice = log
+            .read(from, log.log_end(), 1 << 20, true)
+            .await
+            .map_err(text)?;
+        let Some(records) = slice.records else {
+            return Ok(all);
+        };
         all.extend_from_slice(&records.read().await.map_err(text)?);
         from = slice.next_offset;
     }

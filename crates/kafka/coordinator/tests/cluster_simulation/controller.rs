@@ -1,5 +1,5 @@
-//! The metadata quorum as one host: it runs the production controller code and never loses a decision. Freezing the
-//! host simulates a quorum without a majority.
+//! The metadata quorum as one host: it runs the production controller code and never loses a
+//! decision. Freezing the host simulates a quorum without a majority.
 
 use crate::cluster_simulation::network::{Host, State, text};
 use millstream_metadata::brokers::{Fence, Heartbeat};
@@ -30,8 +30,15 @@ pub struct Controller {
 
 impl Controller {
     pub fn start(host: Arc<Host>) -> Arc<Self> {
-        let controller = Arc::new(Self { host, log: watch::Sender::default(), sessions: Mutex::default() });
-        controller.host.tasks.spawn("sessions", controller.clone().fence_silent_brokers());
+        let controller = Arc::new(Self {
+            host,
+            log: watch::Sender::default(),
+            sessions: Mutex::default(),
+        });
+        controller
+            .host
+            .tasks
+            .spawn("sessions", controller.clone().fence_silent_brokers());
         controller
     }
 
@@ -53,10 +60,18 @@ impl Controller {
 
     pub fn heartbeat(&self, from: &Arc<Host>, heartbeat: Heartbeat) {
         if self.decide(&heartbeat).is_ok() {
-            let fence = Fence { broker: heartbeat.broker, epoch: heartbeat.epoch };
-            self.sessions
-                .lock()
-                .insert(fence.broker, Session { host: from.clone(), fence, last_heartbeat: self.host.elapsed() });
+            let fence = Fence {
+                broker: heartbeat.broker,
+                epoch: heartbeat.epoch,
+            };
+            self.sessions.lock().insert(
+                fence.broker,
+                Session {
+                    host: from.clone(),
+                    fence,
+                    last_heartbeat: self.host.elapsed(),
+                },
+            );
         }
     }
 

@@ -20,15 +20,25 @@ struct Faults<'a> {
 
 /// Injects faults for [`DURATION`], and then ends all of them.
 pub async fn inject(cluster: &Arc<Cluster>) {
-    let faults = Faults { cluster, random: SeededRandom::new(cluster.random.next_u64()) };
+    let faults = Faults {
+        cluster,
+        random: SeededRandom::new(cluster.random.next_u64()),
+    };
     while cluster.network.clock.elapsed() < DURATION {
         faults.pause(5_000).await;
         for _ in 0..=faults.random.below(4) {
             // Half of the faults hit the broker that leads.
             let home = usize::try_from(cluster.controller.image().home().0).unwrap();
-            let host_index = if faults.draw(2) == 0 { home } else { faults.draw(BROKERS) };
+            let host_index = if faults.draw(2) == 0 {
+                home
+            } else {
+                faults.draw(BROKERS)
+            };
             let kind = faults.begin(host_index).await;
-            cluster.faults.lock().push((cluster.network.clock.elapsed(), kind, host_index));
+            cluster
+                .faults
+                .lock()
+                .push((cluster.network.clock.elapsed(), kind, host_index));
             faults.pause([300, 4_000][faults.draw(2)]).await;
         }
         faults.heal();
@@ -69,7 +79,10 @@ impl Faults<'_> {
                 "no controller"
             }
             8 | 9 => {
-                cluster.machines[host_index].lock().disk.set_fault_in(Path::new(FAULTY_LOG), Some(Fault::WriteError));
+                cluster.machines[host_index]
+                    .lock()
+                    .disk
+                    .set_fault_in(Path::new(FAULTY_LOG), Some(Fault::WriteError));
                 "write errors"
             }
             _ => self.disturb(&mut cluster.network.links.lock(), host_index),
@@ -80,12 +93,16 @@ impl Faults<'_> {
         let other = (host_index + 1 + self.draw(CLIENTS)) % (CLIENTS + 1);
         match self.draw(3) {
             0 => {
-                links.cut.insert([(host_index, other), (other, host_index)][self.draw(2)]);
+                links
+                    .cut
+                    .insert([(host_index, other), (other, host_index)][self.draw(2)]);
                 "one-way cut"
             }
             1 => {
                 // Clients still reach the broker, which may believe that it is still the leader.
-                links.cut.extend((0..CLIENTS).flat_map(|other| [(host_index, other), (other, host_index)]));
+                links.cut.extend(
+                    (0..CLIENTS).flat_map(|other| [(host_index, other), (other, host_index)]),
+                );
                 "isolation"
             }
             _ => {
@@ -95,9 +112,13 @@ impl Faults<'_> {
         }
     }
 
-    /// Returns whether all brokers have all committed records, and have had the time to store a high watermark.
+    /// Returns whether all brokers have all committed records, and have had the time to store a
+    /// high watermark.
     async fn has_spare_copies(&self) -> bool {
-        let is_healthy = || self.cluster.is_healthy(|bounds| bounds.high_watermark > Offset::ZERO);
+        let is_healthy = || {
+            self.cluster
+                .is_healthy(|bounds| bounds.high_watermark > Offset::ZERO)
+        };
         let was_healthy = is_healthy();
         sleep(Duration::from_millis(150)).await;
         was_healthy && is_healthy()
@@ -106,10 +127,13 @@ impl Faults<'_> {
     /// Kills one broker or all brokers, and removes records from one disk.
     async fn lose_records(&self, host_index: usize) -> &'static str {
         let kills_all = self.draw(2) == 0;
-        (0..BROKERS).filter(|other| kills_all || *other == host_index).for_each(|other| self.cluster.kill(other));
+        (0..BROKERS)
+            .filter(|other| kills_all || *other == host_index)
+            .for_each(|other| self.cluster.kill(other));
         self.pause(1).await;
         let disk = self.cluster.machines[host_index].lock().disk.clone();
-        // With `min.insync.replicas=1`, a power failure of the last in-sync replica may lose records.
+        // With `min.insync.replicas=1`, a power failure of the last in-sync replica may lose
+        // records.
         if self.cluster.min_isr == 1 || self.draw(3) == 0 {
             disk.remove_dir_all(Path::new("data/t-0")).await.unwrap();
             return "deleted folder";
@@ -123,8 +147,17 @@ impl Faults<'_> {
 
     fn heal(&self) {
         *self.cluster.network.links.lock() = Links::default();
-        self.cluster.controller.host.state.send_replace(State::Running);
-        self.cluster.machines.iter().for_each(|machine| machine.lock().disk.set_fault_in(Path::new(FAULTY_LOG), None));
+        self.cluster
+            .controller
+            .host
+            .state
+            .send_replace(State::Running);
+        self.cluster.machines.iter().for_each(|machine| {
+            machine
+                .lock()
+                .disk
+                .set_fault_in(Path::new(FAULTY_LOG), None)
+        });
         (0..BROKERS).for_each(|host_index| self.cluster.run(host_index));
     }
 }

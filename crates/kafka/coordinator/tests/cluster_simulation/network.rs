@@ -1,4 +1,5 @@
-//! Hosts that can be frozen and killed, and a network that loses, delays and reorders their messages.
+//! Hosts that can be frozen and killed, and a network that loses, delays and reorders their
+//! messages.
 
 use async_trait::async_trait;
 use millstream_runtime::{Clock, Random, SeededRandom, SimClock, Tasks};
@@ -35,7 +36,11 @@ impl Host {
 
     pub async fn running(&self) {
         if !self.is(State::Running) {
-            self.state.subscribe().wait_for(|state| *state == State::Running).await.unwrap();
+            self.state
+                .subscribe()
+                .wait_for(|state| *state == State::Running)
+                .await
+                .unwrap();
         }
     }
 }
@@ -73,18 +78,29 @@ pub struct Network {
 
 impl Network {
     pub fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Self { links: Mutex::default(), clock: Arc::default(), seed })
+        Arc::new(Self {
+            links: Mutex::default(),
+            clock: Arc::default(),
+            seed,
+        })
     }
 
     pub fn host(&self, host_index: usize) -> Arc<Host> {
         let state = watch::Sender::new(State::Running);
-        Arc::new(Host { host_index, tasks: Tasks::new(), state, clock: self.clock.clone() })
+        Arc::new(Host {
+            host_index,
+            tasks: Tasks::new(),
+            state,
+            clock: self.clock.clone(),
+        })
     }
 
     /// Carries one message. Returns whether it has arrived.
     pub async fn deliver(&self, from: &Host, to: &Host) -> bool {
         from.running().await;
-        let Some(delay_ms) = self.delay_ms(from, to) else { return false };
+        let Some(delay_ms) = self.delay_ms(from, to) else {
+            return false;
+        };
         if delay_ms > 0 {
             sleep(Duration::from_millis(delay_ms)).await;
         }
@@ -112,8 +128,10 @@ impl Network {
         (from, to): (&Arc<Host>, &Arc<Host>),
         request: impl Future<Output = Result<T, String>> + Send + 'static,
     ) -> Result<T, String> {
-        let (network, caller, callee, (answer, answered)) =
-            (self.clone(), from.clone(), to.clone(), oneshot::channel());
+        let network = self.clone();
+        let caller = from.clone();
+        let callee = to.clone();
+        let (answer, answered) = oneshot::channel();
         let serve = Box::pin(async move {
             if network.deliver(&caller, &callee).await {
                 let result = request.await;

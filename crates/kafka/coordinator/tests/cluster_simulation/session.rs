@@ -1,19 +1,21 @@
-//! Fetch sessions of followers. Like the real broker's sessions, they read only partitions that have changed on the leader or the follower.
+//! Fetch sessions of followers. Like the real broker's sessions, they read only partitions that
+//! have changed on the leader or the follower.
 
 use crate::cluster_simulation::broker::{Broker, Process};
 use crate::cluster_simulation::cluster::broker_id;
 use crate::cluster_simulation::network::{Host, Network, text};
 use async_trait::async_trait;
 use millstream_partition::{
-    ChangedPartitions, Controller, Error, FetchPosition, FollowerFetch, FollowerRead, LeaderSession, Leaders,
-    ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
+    ChangedPartitions, Controller, Error, FetchPosition, FollowerFetch, FollowerRead,
+    LeaderSession, Leaders, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 use millstream_replica::Error as Refused;
 use millstream_runtime::Clock;
 use millstream_types::{BrokerEpoch, BrokerId};
 use std::sync::Arc;
 
-/// Limit of the records of a partition in one answer: a few batches, so that a follower catches up in several steps.
+/// Limit of the records of a partition in one answer: a few batches, so that a follower catches up
+/// in several steps.
 const PARTITION_BYTES: usize = 1_000;
 
 #[derive(Clone)]
@@ -45,8 +47,18 @@ impl Leaders for Process {
 impl LeaderSession for Session {
     async fn fetch(&mut self, request: ReplicaFetch) -> Result<Vec<ReplicaFetched>, String> {
         let mut idle = request.partitions.clone();
-        let fetched = self.network.call((&self.follower, &self.leader.host), self.clone().serve(request)).await?;
-        idle.retain(|position| !fetched.iter().any(|one| one.partition == position.partition && is_urgent(one)));
+        let fetched = self
+            .network
+            .call(
+                (&self.follower, &self.leader.host),
+                self.clone().serve(request),
+            )
+            .await?;
+        idle.retain(|position| {
+            !fetched
+                .iter()
+                .any(|one| one.partition == position.partition && is_urgent(one))
+        });
         self.idle = idle;
         Ok(fetched)
     }
@@ -66,28 +78,51 @@ impl Session {
         Ok(fetched)
     }
 
-    async fn read_changed(&self, request: &ReplicaFetch, idle: &[FetchPosition], fetched: &mut Vec<ReplicaFetched>) {
+    async fn read_changed(
+        &self,
+        request: &ReplicaFetch,
+        idle: &[FetchPosition],
+        fetched: &mut Vec<ReplicaFetched>,
+    ) {
         let changed = self.changes.take();
         for position in &request.partitions {
             if changed.contains(&position.partition) || !idle.contains(position) {
                 fetched.retain(|earlier| earlier.partition != position.partition);
-                fetched.push(ReplicaFetched { partition: position.partition, result: self.read(*position).await });
+                fetched.push(ReplicaFetched {
+                    partition: position.partition,
+                    result: self.read(*position).await,
+                });
             }
         }
     }
 
     async fn read(&self, position: FetchPosition) -> Result<ReplicaRecords, ReplicaRefused> {
-        let (broker, broker_epoch) = (broker_id(self.follower.host_index), self.broker_epoch);
-        let fetch = FollowerFetch { broker, broker_epoch, position, max_bytes: PARTITION_BYTES, at_least_one: true };
-        let replica = self.leader.partitions.get(position.partition).map_err(refusal)?;
+        let broker = broker_id(self.follower.host_index);
+        let broker_epoch = self.broker_epoch;
+        let fetch = FollowerFetch {
+            broker,
+            broker_epoch,
+            position,
+            max_bytes: PARTITION_BYTES,
+            at_least_one: true,
+        };
+        let replica = self
+            .leader
+            .partitions
+            .get(position.partition)
+            .map_err(refusal)?;
         replica.observe(&self.changes);
         match replica.fetch_as_replica(&fetch).await.map_err(refusal)? {
-            FollowerRead::Diverged(end) => {
-                Err(ReplicaRefused::Diverged { epoch: end.epoch, end_offset: end.end_offset })
-            }
+            FollowerRead::Diverged(end) => Err(ReplicaRefused::Diverged {
+                epoch: end.epoch,
+                end_offset: end.end_offset,
+            }),
             FollowerRead::Records(read) => Ok(ReplicaRecords {
                 records: match read.records.first() {
-                    Some(chunk) => chunk.read().await.map_err(|error| truncated_range(&error))?,
+                    Some(chunk) => chunk
+                        .read()
+                        .await
+                        .map_err(|error| truncated_range(&error))?,
                     None => bytes::Bytes::new(),
                 },
                 high_watermark: read.bounds.high_watermark,
@@ -99,10 +134,14 @@ impl Session {
 }
 
 fn is_urgent(fetched: &ReplicaFetched) -> bool {
-    !fetched.result.as_ref().is_ok_and(|found| found.records.is_empty())
+    !fetched
+        .result
+        .as_ref()
+        .is_ok_and(|found| found.records.is_empty())
 }
 
-/// A former leader can truncate its log while a range is being sent. The real broker then closes the connection.
+/// A former leader can truncate its log while a range is being sent. The real broker then closes
+/// the connection.
 fn truncated_range(error: &std::io::Error) -> ReplicaRefused {
     assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{error}");
     ReplicaRefused::Other(error.to_string())
@@ -111,12 +150,22 @@ fn truncated_range(error: &std::io::Error) -> ReplicaRefused {
 fn refusal(error: Error) -> ReplicaRefused {
     match error {
         Error::NotHere { .. } | Error::NotOpen { .. } => ReplicaRefused::NotLeader,
-        Error::Replica { source: Refused::NotLeader { .. }, .. } => ReplicaRefused::NotLeader,
-        Error::Replica { source: Refused::FencedEpoch { .. }, .. } => ReplicaRefused::Fenced,
-        Error::Replica { source: Refused::UnknownEpoch { .. }, .. } => ReplicaRefused::UnknownEpoch,
-        Error::Replica { source: Refused::OffsetOutOfRange { start, .. }, .. } => {
-            ReplicaRefused::OutOfRange { log_start: start }
-        }
+        Error::Replica {
+            source: Refused::NotLeader { .. },
+            ..
+        } => ReplicaRefused::NotLeader,
+        Error::Replica {
+            source: Refused::FencedEpoch { .. },
+            ..
+        } => ReplicaRefused::Fenced,
+        Error::Replica {
+            source: Refused::UnknownEpoch { .. },
+            ..
+        } => ReplicaRefused::UnknownEpoch,
+        Error::Replica {
+            source: Refused::OffsetOutOfRange { start, .. },
+            ..
+        } => ReplicaRefused::OutOfRange { log_start: start },
         error => ReplicaRefused::Other(text(error)),
     }
 }

@@ -16,12 +16,21 @@ use std::sync::Arc;
 const MEMBER_ID_SUFFIX: usize = 37;
 
 impl Classic {
-    /// Handles a join. `waiter` is answered immediately, at the end of the join phase, or when the join fails.
-    pub(crate) fn join(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
+    /// Handles a join. `waiter` is answered immediately, at the end of the join phase, or when the
+    /// join fails.
+    pub(crate) fn join(
+        &mut self,
+        request: &JoinRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         if !self.has_room_for(&request.member, context) {
             self.remove(&request.member, context);
             let max = context.config.members_max;
-            let error = Error::GroupMaxSizeReached { group: self.id.to_string(), max };
+            let error = Error::GroupMaxSizeReached {
+                group: self.id.to_string(),
+                max,
+            };
             context.refuse_join(waiter, UNKNOWN_MEMBER, error);
             self.maybe_complete_join(context);
         } else if self.state == ClassicState::Dead {
@@ -39,14 +48,17 @@ impl Classic {
         }
     }
 
-    /// Returns whether the group has room for the member. During a rebalance only members with a waiting join count, so
-    /// that a lowered limit excludes the members that rejoin last.
+    /// Returns whether the group has room for the member. During a rebalance only members with a
+    /// waiting join count, so that a lowered limit excludes the members that rejoin last.
     fn has_room_for(&self, member: &str, context: &Context<'_>) -> bool {
         let max = context.config.members_max;
         match self.state {
             ClassicState::Empty | ClassicState::Dead => true,
             ClassicState::PreparingRebalance => {
-                self.members.get(member).is_some_and(|member| member.joining.is_some()) || self.joining < max
+                self.members
+                    .get(member)
+                    .is_some_and(|member| member.joining.is_some())
+                    || self.joining < max
             }
             ClassicState::CompletingRebalance | ClassicState::Stable => {
                 self.members.contains_key(member) || self.members.len() < max
@@ -58,12 +70,20 @@ impl Classic {
         Error::InconsistentGroupProtocol {
             group: self.id.to_string(),
             protocol_type: request.protocol_type.clone(),
-            protocols: request.protocols.iter().map(|protocol| protocol.name.clone()).collect(),
+            protocols: request
+                .protocols
+                .iter()
+                .map(|protocol| protocol.name.clone())
+                .collect(),
         }
     }
 
     fn join_new(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
-        let holder = request.instance.as_ref().and_then(|instance| self.statics.get(instance)).cloned();
+        let holder = request
+            .instance
+            .as_ref()
+            .and_then(|instance| self.statics.get(instance))
+            .cloned();
         if let Some(old) = holder {
             self.replace_static(&old, request, waiter, context);
             return;
@@ -72,9 +92,16 @@ impl Classic {
         if request.instance.is_none() && request.requires_known_member {
             // The id expires after the session timeout: the client has given up by then.
             let session_ms = u64::try_from(request.session_timeout_ms).unwrap_or(0);
-            context.timers.set(&self.id, Timer::Session(id.clone()), context.now.elapsed_ms.saturating_add(session_ms));
+            context.timers.set(
+                &self.id,
+                Timer::Session(id.clone()),
+                context.now.elapsed_ms.saturating_add(session_ms),
+            );
             self.pending.insert(id.clone());
-            let error = Error::MemberIdRequired { group: self.id.to_string(), member: id.to_string() };
+            let error = Error::MemberIdRequired {
+                group: self.id.to_string(),
+                member: id.to_string(),
+            };
             context.refuse_join(waiter, &id, error);
         } else {
             self.add_and_rebalance(id, request, waiter, context);
@@ -84,15 +111,19 @@ impl Classic {
     fn rejoin_known(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
         let id = request.member.as_str();
         let is_leader = self.is_leader(id);
-        let is_same = self.member(id).is_some_and(|member| member.protocols == request.protocols);
+        let is_same = self
+            .member(id)
+            .is_some_and(|member| member.protocols == request.protocols);
         match self.state {
             ClassicState::PreparingRebalance => self.update_and_rebalance(request, waiter, context),
-            // The member may have missed the response to its join, so it gets the same response again.
+            // The member may have missed the response to its join, so it gets the same response
+            // again.
             ClassicState::CompletingRebalance if is_same => {
                 context.reply(waiter, Reply::Join(Ok(self.join_response(id, is_leader))));
             }
-            // A follower without changes continues with SyncGroup. A leader that joins again requests a rebalance: it
-            // knows of a change that its metadata does not show, such as new partitions.
+            // A follower without changes continues with SyncGroup. A leader that joins again
+            // requests a rebalance: it knows of a change that its metadata does not show, such as
+            // new partitions.
             ClassicState::Stable if is_same && !is_leader => {
                 context.reply(waiter, Reply::Join(Ok(self.join_response(id, false))));
             }
@@ -100,7 +131,10 @@ impl Classic {
                 self.update_and_rebalance(request, waiter, context)
             }
             ClassicState::Empty | ClassicState::Dead => {
-                let error = Error::UnknownMemberId { group: self.id.to_string(), member: id.to_owned() };
+                let error = Error::UnknownMemberId {
+                    group: self.id.to_string(),
+                    member: id.to_owned(),
+                };
                 context.refuse_join(waiter, id, error);
             }
         }
@@ -115,24 +149,45 @@ impl Classic {
             leader: self.leader.as_deref().unwrap_or_default().to_owned(),
             member: id.to_owned(),
             skip_assignment: false,
-            members: if with_members { self.joined_members() } else { Vec::new() },
+            members: if with_members {
+                self.joined_members()
+            } else {
+                Vec::new()
+            },
         }
     }
 
-    fn add_and_rebalance(&mut self, id: Arc<str>, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
+    fn add_and_rebalance(
+        &mut self,
+        id: Arc<str>,
+        request: &JoinRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         if self.state == ClassicState::PreparingRebalance && self.previous == ClassicState::Empty {
             self.new_member_added = true;
         }
-        self.add(Member::from_join(id.clone(), request), &request.protocol_type);
+        self.add(
+            Member::from_join(id.clone(), request),
+            &request.protocol_type,
+        );
         self.set_joining(&id, Some(waiter));
-        // A new member cannot send heartbeats before it has a response, and a closed connection is not noticed while
-        // the join waits. This timer removes a member whose client gave up.
-        let deadline = context.now.elapsed_ms.saturating_add(NEW_MEMBER_JOIN_TIMEOUT_MS);
+        // A new member cannot send heartbeats before it has a response, and a closed connection is
+        // not noticed while the join waits. This timer removes a member whose client gave up.
+        let deadline = context
+            .now
+            .elapsed_ms
+            .saturating_add(NEW_MEMBER_JOIN_TIMEOUT_MS);
         context.timers.set(&self.id, Timer::Session(id), deadline);
         self.rebalance_or_complete(context);
     }
 
-    fn update_and_rebalance(&mut self, request: &JoinRequest, waiter: Waiter, context: &mut Context<'_>) {
+    fn update_and_rebalance(
+        &mut self,
+        request: &JoinRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         self.update(&request.member, request, Some(waiter), context);
         self.rebalance_or_complete(context);
     }
@@ -145,7 +200,9 @@ impl Classic {
         waiter: Option<Waiter>,
         context: &mut Context<'_>,
     ) {
-        let Some(member) = self.members.get_mut(id) else { return };
+        let Some(member) = self.members.get_mut(id) else {
+            return;
+        };
         let before = std::mem::replace(&mut member.protocols, request.protocols.clone());
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;

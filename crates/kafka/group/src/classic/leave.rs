@@ -28,7 +28,9 @@ impl Classic {
             .collect();
         if answers.iter().any(|left| left.result.is_ok()) {
             match self.state {
-                ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(context),
+                ClassicState::Stable | ClassicState::CompletingRebalance => {
+                    self.rebalance_or_complete(context)
+                }
                 ClassicState::PreparingRebalance => self.maybe_complete_join(context),
                 ClassicState::Empty | ClassicState::Dead => {}
             }
@@ -36,11 +38,17 @@ impl Classic {
         Ok(answers)
     }
 
-    fn leave_one(&mut self, leaving: &LeavingMember, context: &mut Context<'_>) -> Result<(), Error> {
+    fn leave_one(
+        &mut self,
+        leaving: &LeavingMember,
+        context: &mut Context<'_>,
+    ) -> Result<(), Error> {
         let instance = leaving.instance.as_deref();
         if leaving.member == UNKNOWN_MEMBER {
             // An administrator can remove a static member by its instance id alone.
-            let holder = instance.and_then(|instance| self.statics.get(instance)).cloned();
+            let holder = instance
+                .and_then(|instance| self.statics.get(instance))
+                .cloned();
             let holder = holder.ok_or_else(|| Error::UnknownMemberId {
                 group: self.id.to_string(),
                 member: instance.unwrap_or_default().to_owned(),
@@ -57,10 +65,16 @@ impl Classic {
         Ok(())
     }
 
-    /// Removes a member and answers its waiting requests, so that a client that is still alive joins again.
+    /// Removes a member and answers its waiting requests, so that a client that is still alive
+    /// joins again.
     pub(super) fn fence_member(&mut self, id: &str, context: &mut Context<'_>) {
-        let Some(member) = self.remove(id, context) else { return };
-        let error = Error::UnknownMemberId { group: self.id.to_string(), member: id.to_owned() };
+        let Some(member) = self.remove(id, context) else {
+            return;
+        };
+        let error = Error::UnknownMemberId {
+            group: self.id.to_string(),
+            member: id.to_owned(),
+        };
         if let Some(waiter) = member.joining {
             context.refuse_join(waiter, UNKNOWN_MEMBER, error.clone());
         }
@@ -81,13 +95,20 @@ impl Classic {
             return;
         }
         // A member with a waiting request gets a new session with its response.
-        if self.member(id).is_none_or(crate::member::Member::is_waiting) {
+        if self
+            .member(id)
+            .is_none_or(crate::member::Member::is_waiting)
+        {
             return;
         }
         self.fence_member(id, context);
         match self.state {
-            ClassicState::Stable | ClassicState::CompletingRebalance => self.rebalance_or_complete(context),
-            ClassicState::PreparingRebalance if self.has_all_joined() => self.complete_join(context),
+            ClassicState::Stable | ClassicState::CompletingRebalance => {
+                self.rebalance_or_complete(context)
+            }
+            ClassicState::PreparingRebalance if self.has_all_joined() => {
+                self.complete_join(context)
+            }
             ClassicState::PreparingRebalance | ClassicState::Empty | ClassicState::Dead => {}
         }
     }

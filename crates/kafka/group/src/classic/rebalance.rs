@@ -34,8 +34,15 @@ impl Classic {
             let delay_ms = context.config.initial_rebalance_delay_ms;
             let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms);
             self.new_member_added = false;
-            self.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
-            context.timers.set(&self.id, Timer::Join, context.now.elapsed_ms.saturating_add(delay_ms));
+            self.initial_delay = Some(InitialDelay {
+                delay_ms,
+                remaining_ms,
+            });
+            context.timers.set(
+                &self.id,
+                Timer::Join,
+                context.now.elapsed_ms.saturating_add(delay_ms),
+            );
         } else if self.has_all_joined() {
             self.complete_join(context);
         } else {
@@ -45,11 +52,15 @@ impl Classic {
     }
 
     fn start_join_timer(&self, context: &mut Context<'_>) {
-        let deadline = context.now.elapsed_ms.saturating_add(self.rebalance_timeout_ms());
+        let deadline = context
+            .now
+            .elapsed_ms
+            .saturating_add(self.rebalance_timeout_ms());
         context.timers.set(&self.id, Timer::Join, deadline);
     }
 
-    /// Completes the join phase when every member has joined. Only the timer ends the first rebalance of a group.
+    /// Completes the join phase when every member has joined. Only the timer ends the first
+    /// rebalance of a group.
     pub(super) fn maybe_complete_join(&mut self, context: &mut Context<'_>) {
         if self.state == ClassicState::PreparingRebalance
             && self.previous != ClassicState::Empty
@@ -59,26 +70,36 @@ impl Classic {
         }
     }
 
-    /// Handles the join timer. An empty group extends its initial delay while members arrive, up to the rebalance
-    /// timeout.
+    /// Handles the join timer. An empty group extends its initial delay while members arrive, up to
+    /// the rebalance timeout.
     pub(crate) fn join_expired(&mut self, context: &mut Context<'_>) {
         if self.state != ClassicState::PreparingRebalance {
             return;
         }
         match self.initial_delay {
-            Some(InitialDelay { delay_ms, remaining_ms }) if self.new_member_added && remaining_ms > 0 => {
+            Some(InitialDelay {
+                delay_ms,
+                remaining_ms,
+            }) if self.new_member_added && remaining_ms > 0 => {
                 self.new_member_added = false;
                 let next_ms = context.config.initial_rebalance_delay_ms.min(remaining_ms);
                 let left_ms = remaining_ms.saturating_sub(delay_ms);
-                self.initial_delay = Some(InitialDelay { delay_ms: next_ms, remaining_ms: left_ms });
-                context.timers.set(&self.id, Timer::Join, context.now.elapsed_ms.saturating_add(next_ms));
+                self.initial_delay = Some(InitialDelay {
+                    delay_ms: next_ms,
+                    remaining_ms: left_ms,
+                });
+                context.timers.set(
+                    &self.id,
+                    Timer::Join,
+                    context.now.elapsed_ms.saturating_add(next_ms),
+                );
             }
             _ => self.complete_join(context),
         }
     }
 
-    /// Completes the join phase. Members that have not joined again are removed, except static members with a valid
-    /// session.
+    /// Completes the join phase. Members that have not joined again are removed, except static
+    /// members with a valid session.
     pub(super) fn complete_join(&mut self, context: &mut Context<'_>) {
         context.timers.cancel(&self.id, Timer::Join);
         let absent: Vec<Arc<str>> = self
@@ -100,9 +121,15 @@ impl Classic {
         self.next_generation(context);
         if self.state == ClassicState::Empty {
             let stored = Some(self.to_stored(|member| member.assignment.clone()));
-            // No request waits for this write. If it is lost, a restart loads the previous generation, whose members
-            // then expire.
-            let _ = context.write(vec![Change::Group { group: self.id.to_string(), stored }], Continuation::Nothing);
+            // No request waits for this write. If it is lost, a restart loads the previous
+            // generation, whose members then expire.
+            let _ = context.write(
+                vec![Change::Group {
+                    group: self.id.to_string(),
+                    stored,
+                }],
+                Continuation::Nothing,
+            );
         } else {
             self.answer_joins(context);
         }
@@ -110,20 +137,44 @@ impl Classic {
 
     /// If the leader has not rejoined, elects the first member that has rejoined.
     fn elect_leader(&mut self) -> bool {
-        let Some(leader) = self.leader.as_ref() else { return false };
-        if self.members.get(leader).is_some_and(|member| member.joining.is_some()) {
+        let Some(leader) = self.leader.as_ref() else {
+            return false;
+        };
+        if self
+            .members
+            .get(leader)
+            .is_some_and(|member| member.joining.is_some())
+        {
             return true;
         }
-        let Some(next) = self.members.values().find(|member| member.joining.is_some()) else { return false };
+        let Some(next) = self
+            .members
+            .values()
+            .find(|member| member.joining.is_some())
+        else {
+            return false;
+        };
         self.leader = Some(next.id.clone());
         true
     }
 
     fn next_generation(&mut self, context: &Context<'_>) {
-        self.generation = if self.generation == i32::MAX { 1 } else { self.generation + 1 };
-        self.protocol = if self.members.is_empty() { None } else { self.select_protocol() };
+        self.generation = if self.generation == i32::MAX {
+            1
+        } else {
+            self.generation + 1
+        };
+        self.protocol = if self.members.is_empty() {
+            None
+        } else {
+            self.select_protocol()
+        };
         self.subscribed = self.compute_subscribed();
-        let next = if self.members.is_empty() { ClassicState::Empty } else { ClassicState::CompletingRebalance };
+        let next = if self.members.is_empty() {
+            ClassicState::Empty
+        } else {
+            ClassicState::CompletingRebalance
+        };
         self.transition(next, context.now);
         self.pending_sync.clear();
     }
@@ -141,14 +192,19 @@ impl Classic {
             self.renew_session(&id, context);
             self.pending_sync.insert(id);
         }
-        let deadline = context.now.elapsed_ms.saturating_add(self.rebalance_timeout_ms());
+        let deadline = context
+            .now
+            .elapsed_ms
+            .saturating_add(self.rebalance_timeout_ms());
         context.timers.set(&self.id, Timer::Sync, deadline);
     }
 
     /// Handles the sync timer: members that have not synced are removed.
     pub(crate) fn sync_expired(&mut self, context: &mut Context<'_>) {
-        if !matches!(self.state, ClassicState::CompletingRebalance | ClassicState::Stable)
-            || self.pending_sync.is_empty()
+        if !matches!(
+            self.state,
+            ClassicState::CompletingRebalance | ClassicState::Stable
+        ) || self.pending_sync.is_empty()
         {
             return;
         }
@@ -161,19 +217,26 @@ impl Classic {
     /// Stops coordinating the group. Waiting requests get NOT_COORDINATOR.
     pub(crate) fn unload(&mut self, context: &mut Context<'_>) {
         self.transition(ClassicState::Dead, context.now);
-        let error = Error::NotCoordinator { group: self.id.to_string() };
+        let error = Error::NotCoordinator {
+            group: self.id.to_string(),
+        };
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(waiter) = self.set_joining(&id, None) {
                 context.refuse_join(waiter, &id, error.clone());
             }
-            if let Some(waiter) = self.members.get_mut(&id).and_then(|member| member.syncing.take()) {
+            if let Some(waiter) = self
+                .members
+                .get_mut(&id)
+                .and_then(|member| member.syncing.take())
+            {
                 context.reply(waiter, Reply::Sync(Err(error.clone())));
             }
         }
     }
 
-    /// Converts the group to the consumer protocol. Waiting members are told to join again, and all timers stop.
+    /// Converts the group to the consumer protocol. Waiting members are told to join again, and all
+    /// timers stop.
     pub(crate) fn prepare_upgrade(&mut self, context: &mut Context<'_>) {
         let error = self.rebalancing();
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
@@ -181,7 +244,11 @@ impl Classic {
             if let Some(waiter) = self.set_joining(id, None) {
                 context.refuse_join(waiter, id, error.clone());
             }
-            if let Some(waiter) = self.members.get_mut(id).and_then(|member| member.syncing.take()) {
+            if let Some(waiter) = self
+                .members
+                .get_mut(id)
+                .and_then(|member| member.syncing.take())
+            {
                 context.reply(waiter, Reply::Sync(Err(error.clone())));
             }
         }
@@ -193,7 +260,8 @@ impl Classic {
         context.timers.cancel(&self.id, Timer::Sync);
     }
 
-    /// Converts the group back to the classic protocol. Session timers start, and all members must join again.
+    /// Converts the group back to the classic protocol. Session timers start, and all members must
+    /// join again.
     pub(crate) fn resume_after_downgrade(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in &ids {

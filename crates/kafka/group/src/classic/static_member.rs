@@ -1,5 +1,5 @@
-//! A static member that returns without a member id replaces its old instance, without a rebalance if nothing else
-//! changes.
+//! A static member that returns without a member id replaces its old instance, without a rebalance
+//! if nothing else changes.
 
 use super::Classic;
 use super::join::new_member_id;
@@ -24,17 +24,28 @@ impl Classic {
     ) {
         let new = new_member_id(request);
         let leader_before = self.leader.clone();
-        let Some(before) = self.rename(old, &new, context) else { return };
+        let Some(before) = self.rename(old, &new, context) else {
+            return;
+        };
         self.renew_session(&new, context);
         self.update(&new, request, Some(waiter), context);
         match self.state {
             ClassicState::Stable if self.select_protocol() == self.protocol => {
                 let group = self.id.clone();
                 let supports_skipping_assignment = request.supports_skipping_assignment;
-                let then =
-                    Replaced { group, old: before, new_id: new, waiter, leader_before, supports_skipping_assignment };
+                let then = Replaced {
+                    group,
+                    old: before,
+                    new_id: new,
+                    waiter,
+                    leader_before,
+                    supports_skipping_assignment,
+                };
                 let stored = Some(self.to_stored(|member| member.assignment.clone()));
-                let change = Change::Group { group: self.id.to_string(), stored };
+                let change = Change::Group {
+                    group: self.id.to_string(),
+                    stored,
+                };
                 if let Err(Continuation::Replaced(then)) =
                     context.write(vec![change], Continuation::Replaced(Box::new(then)))
                 {
@@ -49,7 +60,8 @@ impl Classic {
         }
     }
 
-    /// Renames a static member and fences the waiting requests of the old id. Returns the member before the change.
+    /// Renames a static member and fences the waiting requests of the old id. Returns the member
+    /// before the change.
     fn rename(&mut self, old: &str, new: &Arc<str>, context: &mut Context<'_>) -> Option<Member> {
         let was_leader = self.is_leader(old);
         let mut before = self.remove(old, context)?;
@@ -76,7 +88,8 @@ impl Classic {
         Some(before)
     }
 
-    /// Handles the outcome of the write that replaces a static member's id. After a failure the old id stays.
+    /// Handles the outcome of the write that replaces a static member's id. After a failure the old
+    /// id stays.
     pub(crate) fn replacement_written(
         &mut self,
         replaced: &Replaced,
@@ -84,8 +97,12 @@ impl Classic {
         context: &mut Context<'_>,
     ) {
         let new = &replaced.new_id;
-        // A later join with the same instance id, or a rebalance, may already have answered the waiting join.
-        if self.member(new).is_none_or(|member| member.joining != Some(replaced.waiter)) {
+        // A later join with the same instance id, or a rebalance, may already have answered the
+        // waiting join.
+        if self
+            .member(new)
+            .is_none_or(|member| member.joining != Some(replaced.waiter))
+        {
             return;
         }
         if self.state != ClassicState::Stable {
@@ -93,18 +110,27 @@ impl Classic {
         }
         self.set_joining(new, None);
         if let Err(cause) = outcome {
-            context.refuse_join(replaced.waiter, UNKNOWN_MEMBER, write_error(&self.id, cause));
+            context.refuse_join(
+                replaced.waiter,
+                UNKNOWN_MEMBER,
+                write_error(&self.id, cause),
+            );
             self.restore_static(replaced, context);
             return;
         }
         let is_leader = self.is_leader(new);
-        let mut joined = self.join_response(new, is_leader && replaced.supports_skipping_assignment);
+        let mut joined =
+            self.join_response(new, is_leader && replaced.supports_skipping_assignment);
         if replaced.supports_skipping_assignment {
             joined.skip_assignment = is_leader;
         } else {
-            // An old client that learns that it is the leader would assign partitions again, so the response names the
-            // previous leader.
-            joined.leader = replaced.leader_before.as_deref().unwrap_or_default().to_owned();
+            // An old client that learns that it is the leader would assign partitions again, so the
+            // response names the previous leader.
+            joined.leader = replaced
+                .leader_before
+                .as_deref()
+                .unwrap_or_default()
+                .to_owned();
         }
         context.reply(replaced.waiter, Reply::Join(Ok(joined)));
         self.renew_session(new, context);

@@ -13,7 +13,8 @@ use millstream_types::Waiter;
 use std::collections::BTreeMap;
 
 impl Classic {
-    /// Handles a sync. `waiter` is answered immediately or after the leader's assignment is written.
+    /// Handles a sync. `waiter` is answered immediately or after the leader's assignment is
+    /// written.
     pub(crate) fn sync(&mut self, request: SyncRequest, waiter: Waiter, context: &mut Context<'_>) {
         if let Err(error) = self.check_sync(&request) {
             context.reply(waiter, Reply::Sync(Err(error)));
@@ -23,11 +24,20 @@ impl Classic {
             ClassicState::CompletingRebalance => self.await_assignment(request, waiter, context),
             ClassicState::Stable => {
                 self.mark_synced(&request.member, context);
-                let assignment = self.member(&request.member).map(|member| member.assignment.clone());
-                context.reply(waiter, Reply::Sync(Ok(self.sync_response(assignment.unwrap_or_default()))));
+                let assignment = self
+                    .member(&request.member)
+                    .map(|member| member.assignment.clone());
+                context.reply(
+                    waiter,
+                    Reply::Sync(Ok(self.sync_response(assignment.unwrap_or_default()))),
+                );
             }
-            ClassicState::PreparingRebalance => context.reply(waiter, Reply::Sync(Err(self.rebalancing()))),
-            ClassicState::Empty | ClassicState::Dead => context.reply(waiter, Reply::Sync(Err(self.not_available()))),
+            ClassicState::PreparingRebalance => {
+                context.reply(waiter, Reply::Sync(Err(self.rebalancing())))
+            }
+            ClassicState::Empty | ClassicState::Dead => {
+                context.reply(waiter, Reply::Sync(Err(self.not_available())))
+            }
         }
     }
 
@@ -35,15 +45,19 @@ impl Classic {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
-        // The previous coordinator has answered the join, but has not stored that generation. franz-go would pass any other
-        // error on to the application.
+        // The previous coordinator has answered the join, but has not stored that generation.
+        // franz-go would pass any other error on to the application.
         if self.loaded_generation == Some(self.generation) && request.generation > self.generation {
             return Err(self.rebalancing());
         }
         self.check_member(&request.member, request.instance.as_deref())?;
         self.check_generation(request.generation)?;
-        let differs = |sent: &Option<String>, own: &Option<String>| sent.is_some() && own.is_some() && sent != own;
-        if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol) {
+        let differs = |sent: &Option<String>, own: &Option<String>| {
+            sent.is_some() && own.is_some() && sent != own
+        };
+        if differs(&request.protocol_type, &self.protocol_type)
+            || differs(&request.protocol, &self.protocol)
+        {
             return Err(Error::InconsistentGroupProtocol {
                 group: self.id.to_string(),
                 protocol_type: request.protocol_type.clone().unwrap_or_default(),
@@ -53,9 +67,16 @@ impl Classic {
         Ok(())
     }
 
-    fn await_assignment(&mut self, request: SyncRequest, waiter: Waiter, context: &mut Context<'_>) {
-        let superseded =
-            self.members.get_mut(request.member.as_str()).and_then(|member| member.syncing.replace(waiter));
+    fn await_assignment(
+        &mut self,
+        request: SyncRequest,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
+        let superseded = self
+            .members
+            .get_mut(request.member.as_str())
+            .and_then(|member| member.syncing.replace(waiter));
         if let Some(superseded) = superseded {
             context.reply(superseded, Reply::Sync(Err(self.rebalancing())));
         }
@@ -64,9 +85,17 @@ impl Classic {
             return;
         }
         let assignments: BTreeMap<String, Bytes> = request.assignments.into_iter().collect();
-        let stored = self.to_stored(|member| assignments.get(&*member.id).cloned().unwrap_or_default());
-        let change = Change::Group { group: self.id.to_string(), stored: Some(stored) };
-        let then = Continuation::Assign { group: self.id.clone(), generation: self.generation, assignments };
+        let stored =
+            self.to_stored(|member| assignments.get(&*member.id).cloned().unwrap_or_default());
+        let change = Change::Group {
+            group: self.id.to_string(),
+            stored: Some(stored),
+        };
+        let then = Continuation::Assign {
+            group: self.id.clone(),
+            generation: self.generation,
+            assignments,
+        };
         if context.write(vec![change], then).is_err() {
             self.assignment_failed(WriteError::TooLarge, context);
         }
@@ -81,10 +110,15 @@ impl Classic {
     }
 
     fn sync_response(&self, assignment: Bytes) -> SyncResponse {
-        SyncResponse { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
+        SyncResponse {
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            assignment,
+        }
     }
 
-    /// Handles the outcome of the write of an assignment. The result is ignored if a new rebalance has started.
+    /// Handles the outcome of the write of an assignment. The result is ignored if a new rebalance
+    /// has started.
     pub(crate) fn assignment_written(
         &mut self,
         generation: i32,
@@ -134,7 +168,11 @@ impl Classic {
         }
     }
 
-    pub(crate) fn heartbeat(&self, request: &HeartbeatRequest, context: &mut Context<'_>) -> Result<(), Error> {
+    pub(crate) fn heartbeat(
+        &self,
+        request: &HeartbeatRequest,
+        context: &mut Context<'_>,
+    ) -> Result<(), Error> {
         if self.state == ClassicState::Dead {
             return Err(self.not_available());
         }
@@ -145,9 +183,10 @@ impl Classic {
             ClassicState::PreparingRebalance => Err(self.rebalancing()),
             // Members can send heartbeats before they have their assignment.
             ClassicState::CompletingRebalance | ClassicState::Stable => Ok(()),
-            ClassicState::Empty | ClassicState::Dead => {
-                Err(Error::UnknownMemberId { group: self.id.to_string(), member: request.member.clone() })
-            }
+            ClassicState::Empty | ClassicState::Dead => Err(Error::UnknownMemberId {
+                group: self.id.to_string(),
+                member: request.member.clone(),
+            }),
         }
     }
 }

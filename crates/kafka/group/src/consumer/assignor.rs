@@ -1,4 +1,5 @@
-//! Server-side assignors: pure functions from subscriptions and the previous assignment to the next one.
+//! Server-side assignors: pure functions from subscriptions and the previous assignment to the next
+//! one.
 
 mod range;
 mod uniform;
@@ -48,14 +49,19 @@ impl Assignor {
 
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|assignor| assignor.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|assignor| assignor.name() == name)
     }
 
     /// Computes the assignment. Every partition of a subscribed topic gets exactly one owner.
     #[must_use]
     pub fn assign(self, spec: &GroupSpec<'_>) -> BTreeMap<Arc<str>, Partitions> {
-        let mut assigned: BTreeMap<Arc<str>, Partitions> =
-            spec.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+        let mut assigned: BTreeMap<Arc<str>, Partitions> = spec
+            .members
+            .keys()
+            .map(|member| (member.clone(), Partitions::new()))
+            .collect();
         match self {
             Self::Uniform => uniform::assign(spec, &mut assigned),
             Self::Range => range::assign(spec, &mut assigned),

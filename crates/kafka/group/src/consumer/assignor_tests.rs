@@ -12,13 +12,21 @@ fn members(of: &[(&str, &[u128])]) -> BTreeMap<Arc<str>, Subscriber> {
     of.iter()
         .map(|(id, topics)| {
             let topics = topics.iter().map(|number| topic(*number)).collect();
-            (Arc::from(*id), Subscriber { instance: None, topics })
+            (
+                Arc::from(*id),
+                Subscriber {
+                    instance: None,
+                    topics,
+                },
+            )
         })
         .collect()
 }
 
 fn topics(of: &[(u128, i32)]) -> BTreeMap<TopicId, i32> {
-    of.iter().map(|(number, partitions)| (topic(*number), *partitions)).collect()
+    of.iter()
+        .map(|(number, partitions)| (topic(*number), *partitions))
+        .collect()
 }
 
 fn assignment(
@@ -26,8 +34,15 @@ fn assignment(
     members: &BTreeMap<Arc<str>, Subscriber>,
     topics: &BTreeMap<TopicId, i32>,
 ) -> Vec<Vec<i32>> {
-    let assigned = assignor.assign(&GroupSpec { members, topics, before: &BTreeMap::new() });
-    assigned.values().map(|partitions| partitions.values().flatten().copied().collect()).collect()
+    let assigned = assignor.assign(&GroupSpec {
+        members,
+        topics,
+        before: &BTreeMap::new(),
+    });
+    assigned
+        .values()
+        .map(|partitions| partitions.values().flatten().copied().collect())
+        .collect()
 }
 
 #[test]
@@ -42,13 +57,19 @@ fn range_sorts_static_members_first() {
     let mut members = members(&[("a", &[1]), ("b", &[1]), ("c", &[1])]);
     members.get_mut("c").unwrap().instance = Some("i1".into());
     members.get_mut("b").unwrap().instance = Some("i2".into());
-    assert_eq!(assignment(Assignor::Range, &members, &topics(&[(1, 3)])), [vec![2], vec![1], vec![0]]);
+    assert_eq!(
+        assignment(Assignor::Range, &members, &topics(&[(1, 3)])),
+        [vec![2], vec![1], vec![0]]
+    );
 }
 
 #[test]
 fn uniform_shares_evenly_over_topics() {
     let members = members(&[("a", &[1, 2]), ("b", &[1, 2])]);
-    assert_eq!(assignment(Assignor::Uniform, &members, &topics(&[(1, 3), (2, 2)])), [vec![0, 1, 1], vec![2, 0]]);
+    assert_eq!(
+        assignment(Assignor::Uniform, &members, &topics(&[(1, 3), (2, 2)])),
+        [vec![0, 1, 1], vec![2, 0]]
+    );
 }
 
 #[test]
@@ -56,17 +77,28 @@ fn uniform_moves_only_what_a_new_member_needs() {
     let two = members(&[("a", &[1]), ("b", &[1])]);
     let topics = topics(&[(1, 6)]);
     let before: BTreeMap<Arc<str>, Arc<Partitions>> = Assignor::Uniform
-        .assign(&GroupSpec { members: &two, topics: &topics, before: &BTreeMap::new() })
+        .assign(&GroupSpec {
+            members: &two,
+            topics: &topics,
+            before: &BTreeMap::new(),
+        })
         .into_iter()
         .map(|(member, partitions)| (member, Arc::new(partitions)))
         .collect();
     let three = members(&[("a", &[1]), ("b", &[1]), ("c", &[1])]);
-    let after = Assignor::Uniform.assign(&GroupSpec { members: &three, topics: &topics, before: &before });
+    let after = Assignor::Uniform.assign(&GroupSpec {
+        members: &three,
+        topics: &topics,
+        before: &before,
+    });
     let moved: usize = before
         .iter()
         .map(|(member, had)| {
             let has = after.get(member).unwrap();
-            had.get(&topic(1)).unwrap().difference(has.get(&topic(1)).unwrap()).count()
+            had.get(&topic(1))
+                .unwrap()
+                .difference(has.get(&topic(1)).unwrap())
+                .count()
         })
         .sum();
     assert_eq!(moved, 2);
@@ -75,7 +107,10 @@ fn uniform_moves_only_what_a_new_member_needs() {
 #[test]
 fn uniform_balances_heterogeneous_subscriptions() {
     let members = members(&[("a", &[1]), ("b", &[1, 2])]);
-    assert_eq!(assignment(Assignor::Uniform, &members, &topics(&[(1, 4), (2, 2)])), [vec![0, 1, 2], vec![3, 0, 1]]);
+    assert_eq!(
+        assignment(Assignor::Uniform, &members, &topics(&[(1, 4), (2, 2)])),
+        [vec![0, 1, 2], vec![3, 0, 1]]
+    );
 }
 
 /// Random subscriptions, topic sizes and previous owners.

@@ -45,18 +45,24 @@ impl Consumer {
         self.stored.subscribed_names().contains(topic)
     }
 
-    /// Checks that a member with that epoch can commit offsets. A member with an older epoch can still commit for
-    /// partitions that it has owned since then (KIP-1251), which [`Committer::check`] decides per partition.
+    /// Checks that a member with that epoch can commit offsets. A member with an older epoch can
+    /// still commit for partitions that it has owned since then (KIP-1251), which
+    /// [`Committer::check`] decides per partition.
     pub(crate) fn check_commit(
         &self,
         member: &str,
         epoch: i32,
         has_member_epoch: bool,
     ) -> Result<Committer<'_>, Error> {
-        let (id, metadata) = self.stored.member(member).ok_or_else(|| self.unknown(member))?;
+        let (id, metadata) = self
+            .stored
+            .member(member)
+            .ok_or_else(|| self.unknown(member))?;
         let current = self.stored.current(&id);
         if metadata.classic.is_none() && !has_member_epoch {
-            return Err(Error::UnsupportedVersion { group: self.id.to_string() });
+            return Err(Error::UnsupportedVersion {
+                group: self.id.to_string(),
+            });
         }
         let is_behind = epoch < current.epoch;
         if epoch == current.epoch || is_behind {
@@ -75,15 +81,26 @@ impl Consumer {
     fn stale(&self, is_classic: bool, sent: i32, current: i32) -> Error {
         let group = self.id.to_string();
         if is_classic {
-            Error::IllegalGeneration { group, sent, current }
+            Error::IllegalGeneration {
+                group,
+                sent,
+                current,
+            }
         } else {
-            Error::StaleMemberEpoch { group, sent, current }
+            Error::StaleMemberEpoch {
+                group,
+                sent,
+                current,
+            }
         }
     }
 
     /// Checks that a member with that epoch can fetch committed offsets.
     pub(crate) fn check_fetch(&self, member: &str, epoch: i32) -> Result<(), Error> {
-        let (id, metadata) = self.stored.member(member).ok_or_else(|| self.unknown(member))?;
+        let (id, metadata) = self
+            .stored
+            .member(member)
+            .ok_or_else(|| self.unknown(member))?;
         let current = self.stored.current(&id).epoch;
         if epoch == current {
             return Ok(());
@@ -113,10 +130,22 @@ pub(crate) struct Committer<'a> {
 
 impl Committer<'_> {
     /// Checks that the member can commit the offset of this partition.
-    pub(crate) fn check(&self, topic: &str, partition: i32, cluster: &dyn Cluster) -> Result<(), Error> {
-        let Some(epoch) = self.oldest else { return Ok(()) };
+    pub(crate) fn check(
+        &self,
+        topic: &str,
+        partition: i32,
+        cluster: &dyn Cluster,
+    ) -> Result<(), Error> {
+        let Some(epoch) = self.oldest else {
+            return Ok(());
+        };
         let topic = cluster.topic(topic);
-        let since = topic.and_then(|topic| self.group.stored.current(&self.id).owned_epoch(topic.id, partition));
+        let since = topic.and_then(|topic| {
+            self.group
+                .stored
+                .current(&self.id)
+                .owned_epoch(topic.id, partition)
+        });
         match since {
             Some(since) if since <= epoch => Ok(()),
             _ => Err(self.group.stale(self.is_classic, epoch, self.current)),

@@ -2,7 +2,9 @@
 
 use super::Consumer;
 use super::assignor::{Assignor, GroupSpec, Subscriber};
-use super::member::{Current, JOIN_EPOCH, MemberMetadata, Owned, Partitions, STATIC_LEAVE_EPOCH, without_epochs};
+use super::member::{
+    Current, JOIN_EPOCH, MemberMetadata, Owned, Partitions, STATIC_LEAVE_EPOCH, without_epochs,
+};
 use super::reconcile::Step;
 use super::stored::{ConsumerChange, TargetEpoch};
 use crate::Error;
@@ -48,16 +50,25 @@ impl Consumer {
                     if group.uses_classic(&holder) || current.epoch == STATIC_LEAVE_EPOCH {
                         return Ok(());
                     }
-                    Err(Error::UnreleasedInstanceId { group: group.id.to_string(), instance: instance.to_owned() })
+                    Err(Error::UnreleasedInstanceId {
+                        group: group.id.to_string(),
+                        instance: instance.to_owned(),
+                    })
                 })?
             }
             Some(instance) => self.static_member(&request.member, instance)?,
         };
         check_epoch(request, &update.previous_assignment)?;
         self.visible = Some(request.visible.clone());
-        let reported = ReportedState { metadata: request.updated(&update.before), owned: request.owned.as_ref() };
+        let reported = ReportedState {
+            metadata: request.updated(&update.before),
+            owned: request.owned.as_ref(),
+        };
         self.update_member(&update, reported, context)?;
-        let interval_ms = context.config.consumer.heartbeat_ms(context.cluster.overrides_of(&self.id));
+        let interval_ms = context
+            .config
+            .consumer
+            .heartbeat_ms(context.cluster.overrides_of(&self.id));
         let current = self.stored.current(&update.id);
         let sends_assignment = request.epoch == JOIN_EPOCH
             || request.is_full()
@@ -70,7 +81,8 @@ impl Consumer {
         })
     }
 
-    /// Updates the member, computes a new target assignment if necessary, and moves the member towards it.
+    /// Updates the member, computes a new target assignment if necessary, and moves the member
+    /// towards it.
     pub(super) fn update_member(
         &mut self,
         update: &MemberUpdate,
@@ -81,7 +93,10 @@ impl Consumer {
         let ReportedState { metadata, owned } = reported;
         let names_changed = metadata.topics != before.topics;
         if metadata != **before || !self.stored.has_member(id) {
-            self.change(ConsumerChange::Member(id.clone(), Some(Arc::new(metadata.clone()))));
+            self.change(ConsumerChange::Member(
+                id.clone(),
+                Some(Arc::new(metadata.clone())),
+            ));
         }
         let regex = self.update_regex(before.pattern(), metadata.pattern(), context)?;
         let is_upgraded = std::mem::take(&mut self.is_upgraded);
@@ -96,15 +111,26 @@ impl Consumer {
 
     pub(super) fn check_max_size(&self, member: &str, max: usize) -> Result<(), Error> {
         if self.stored.len() >= max && !self.stored.has_member(member) {
-            return Err(Error::GroupMaxSizeReached { group: self.id.to_string(), max });
+            return Err(Error::GroupMaxSizeReached {
+                group: self.id.to_string(),
+                max,
+            });
         }
         Ok(())
     }
 
     pub(super) fn member_update(&self, id: Arc<str>) -> MemberUpdate {
-        let before = self.stored.member(&id).map(|(_, metadata)| metadata).unwrap_or_default();
+        let before = self
+            .stored
+            .member(&id)
+            .map(|(_, metadata)| metadata)
+            .unwrap_or_default();
         let previous_assignment = self.stored.current(&id);
-        MemberUpdate { id, before, previous_assignment }
+        MemberUpdate {
+            id,
+            before,
+            previous_assignment,
+        }
     }
 
     pub(super) fn dynamic_member(&self, member: &str, joins: bool) -> Result<MemberUpdate, Error> {
@@ -116,8 +142,15 @@ impl Consumer {
     }
 
     /// Finds the static member with that instance id and checks its member id.
-    pub(super) fn static_member(&self, member: &str, instance: &str) -> Result<MemberUpdate, Error> {
-        let holder = self.stored.holder(instance).ok_or_else(|| self.unknown(instance))?;
+    pub(super) fn static_member(
+        &self,
+        member: &str,
+        instance: &str,
+    ) -> Result<MemberUpdate, Error> {
+        let holder = self
+            .stored
+            .holder(instance)
+            .ok_or_else(|| self.unknown(instance))?;
         if *holder != *member {
             return Err(Error::FencedInstanceId {
                 group: self.id.to_string(),
@@ -129,18 +162,25 @@ impl Consumer {
         Ok(self.member_update(holder))
     }
 
-    /// Adds a static member. If `may_replace` allows it, the member replaces the current owner of its instance id.
+    /// Adds a static member. If `may_replace` allows it, the member replaces the current owner of
+    /// its instance id.
     pub(super) fn join_static_member(
         &mut self,
         member: &str,
         instance: &str,
         may_replace: impl FnOnce(Arc<str>, &Self) -> Result<(), Error>,
     ) -> Result<MemberUpdate, Error> {
-        let Some(holder) = self.stored.holder(instance) else { return self.dynamic_member(member, true) };
+        let Some(holder) = self.stored.holder(instance) else {
+            return self.dynamic_member(member, true);
+        };
         may_replace(holder.clone(), self)?;
         let before = self.member_update(holder.clone());
         let target = self.stored.target(&holder);
-        let current = Current { epoch: JOIN_EPOCH, previous_epoch: 0, ..(*before.previous_assignment).clone() };
+        let current = Current {
+            epoch: JOIN_EPOCH,
+            previous_epoch: 0,
+            ..(*before.previous_assignment).clone()
+        };
         let id: Arc<str> = Arc::from(member);
         self.remove_member(&holder);
         self.change(ConsumerChange::Member(id.clone(), Some(before.before)));
@@ -163,21 +203,40 @@ impl Consumer {
             .members()
             .map(|(id, metadata)| {
                 let topics = self.stored.topics_of(metadata, context.cluster);
-                (id.clone(), Subscriber { instance: metadata.instance.clone(), topics })
+                (
+                    id.clone(),
+                    Subscriber {
+                        instance: metadata.instance.clone(),
+                        topics,
+                    },
+                )
             })
             .collect();
         let names = self.stored.subscribed_names();
-        let topics = names.into_iter().filter_map(|name| context.cluster.topic(name));
+        let topics = names
+            .into_iter()
+            .filter_map(|name| context.cluster.topic(name));
         let topics = topics.map(|topic| (topic.id, topic.partitions)).collect();
-        let spec = GroupSpec { members: &members, topics: &topics, before: self.stored.targets() };
+        let spec = GroupSpec {
+            members: &members,
+            topics: &topics,
+            before: self.stored.targets(),
+        };
         let assigned = self.assignor().assign(&spec);
         for (id, partitions) in assigned {
-            let is_known = self.stored.targets().get(&id).is_some_and(|before| **before == partitions);
+            let is_known = self
+                .stored
+                .targets()
+                .get(&id)
+                .is_some_and(|before| **before == partitions);
             if !is_known {
                 self.change(ConsumerChange::Target(id, Some(Arc::new(partitions))));
             }
         }
-        let epoch = TargetEpoch { epoch: self.stored.epoch(), at: context.now.wall };
+        let epoch = TargetEpoch {
+            epoch: self.stored.epoch(),
+            at: context.now.wall,
+        };
         self.change(ConsumerChange::TargetEpoch(Some(epoch)));
     }
 
@@ -207,7 +266,11 @@ impl Consumer {
         if !subscription_changed && now.is_reconciled_to(target_epoch) {
             return Ok(());
         }
-        let metadata = self.stored.member(id).map(|(_, metadata)| metadata).unwrap_or_default();
+        let metadata = self
+            .stored
+            .member(id)
+            .map(|(_, metadata)| metadata)
+            .unwrap_or_default();
         let step = Step {
             target_epoch,
             target: &self.stored.target(id),
@@ -215,7 +278,9 @@ impl Consumer {
             enforces_subscription: subscription_changed,
             owned,
         };
-        let next = step.next(&now, |topic, partition| self.stored.is_owned_by_other(id, topic, partition))?;
+        let next = step.next(&now, |topic, partition| {
+            self.stored.is_owned_by_other(id, topic, partition)
+        })?;
         if next != *now {
             self.change(ConsumerChange::Current(id.clone(), Some(Arc::new(next))));
             self.start_revocation_timer(id, context);
@@ -224,24 +289,32 @@ impl Consumer {
     }
 }
 
-/// Checks the member epoch of a request. The previous epoch is valid too, because the response with the new one may
-/// have been lost.
+/// Checks the member epoch of a request. The previous epoch is valid too, because the response with
+/// the new one may have been lost.
 fn check_epoch(request: &ConsumerHeartbeatRequest, current: &Current) -> Result<(), Error> {
     if request.epoch == JOIN_EPOCH || request.epoch == current.epoch {
         return Ok(());
     }
     let is_lost_answer = request.epoch < current.epoch
         && request.epoch == current.previous_epoch
-        && request.owned.as_ref().is_some_and(|owned| is_subset(owned, &current.assigned));
+        && request
+            .owned
+            .as_ref()
+            .is_some_and(|owned| is_subset(owned, &current.assigned));
     if is_lost_answer {
         return Ok(());
     }
-    Err(Error::FencedMemberEpoch { sent: request.epoch, current: current.epoch })
+    Err(Error::FencedMemberEpoch {
+        sent: request.epoch,
+        current: current.epoch,
+    })
 }
 
 fn is_subset(owned: &Partitions, assigned: &Owned) -> bool {
     owned.iter().all(|(topic, partitions)| {
-        assigned.get(topic).is_some_and(|has| partitions.iter().all(|one| has.contains_key(one)))
+        assigned
+            .get(topic)
+            .is_some_and(|has| partitions.iter().all(|one| has.contains_key(one)))
     })
 }
 

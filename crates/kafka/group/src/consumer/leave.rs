@@ -23,16 +23,25 @@ impl Consumer {
         if request.instance.is_some() && request.epoch == STATIC_LEAVE_EPOCH {
             let before = self.stored.current(&id);
             let epoch = STATIC_LEAVE_EPOCH;
-            let away = Current { epoch, revoking: Owned::new(), ..(*before).clone() };
+            let away = Current {
+                epoch,
+                revoking: Owned::new(),
+                ..(*before).clone()
+            };
             self.change(ConsumerChange::Current(id, Some(Arc::new(away))));
         } else {
             self.fence_member([id].into_iter().collect(), context);
         }
-        Ok(HeartbeatResponse { member: request.member.clone(), epoch: request.epoch, interval_ms: 0, assignment: None })
+        Ok(HeartbeatResponse {
+            member: request.member.clone(),
+            epoch: request.epoch,
+            interval_ms: 0,
+            assignment: None,
+        })
     }
 
-    /// Removes members and increments the group epoch. If only members of the classic protocol remain, the group
-    /// returns to that protocol.
+    /// Removes members and increments the group epoch. If only members of the classic protocol
+    /// remain, the group returns to that protocol.
     pub(super) fn fence_member(&mut self, ids: BTreeSet<Arc<str>>, context: &mut Context<'_>) {
         if ids.is_empty() {
             return;
@@ -40,8 +49,10 @@ impl Consumer {
         if self.downgrade_without(&ids, context) {
             return;
         }
-        let patterns: Vec<Arc<str>> =
-            ids.iter().filter_map(|id| self.stored.member(id)?.1.pattern().map(Arc::from)).collect();
+        let patterns: Vec<Arc<str>> = ids
+            .iter()
+            .filter_map(|id| self.stored.member(id)?.1.pattern().map(Arc::from))
+            .collect();
         for id in &ids {
             self.remove_member(id);
             self.cancel_timers(id, context);
@@ -53,7 +64,10 @@ impl Consumer {
         }
         let metadata_hash = self.stored.hash_of_topics(context.cluster);
         let epoch = self.stored.epoch() + 1;
-        self.change(ConsumerChange::Group(Some(GroupEpoch { epoch, metadata_hash })));
+        self.change(ConsumerChange::Group(Some(GroupEpoch {
+            epoch,
+            metadata_hash,
+        })));
     }
 
     /// Handles an expired session, join or sync timer.

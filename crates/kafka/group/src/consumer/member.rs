@@ -129,15 +129,20 @@ impl Current {
         self.assigned.get(&topic)?.get(&partition).copied()
     }
 
-    /// Epoch in which the partition was assigned to the member, including partitions that it has not revoked yet.
+    /// Epoch in which the partition was assigned to the member, including partitions that it has
+    /// not revoked yet.
     #[must_use]
     pub fn owned_epoch(&self, topic: TopicId, partition: i32) -> Option<i32> {
-        self.assigned_epoch(topic, partition).or_else(|| self.revoking.get(&topic)?.get(&partition).copied())
+        self.assigned_epoch(topic, partition)
+            .or_else(|| self.revoking.get(&topic)?.get(&partition).copied())
     }
 }
 
 /// Partitions without their epochs.
 #[must_use]
 pub fn without_epochs(owned: &Owned) -> Partitions {
-    owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
+    owned
+        .iter()
+        .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()))
+        .collect()
 }

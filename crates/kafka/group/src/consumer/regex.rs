@@ -1,5 +1,5 @@
-//! Subscriptions by topic pattern. The server matches them against all topic names, outside of decisions, and stores
-//! the result.
+//! Subscriptions by topic pattern. The server matches them against all topic names, outside of
+//! decisions, and stores the result.
 
 use super::Consumer;
 use super::stored::{ConsumerChange, Resolved};
@@ -50,7 +50,11 @@ impl Eq for TopicFilter {}
 
 impl std::fmt::Debug for TopicFilter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if self.0.is_some() { "some topics" } else { "all topics" })
+        f.write_str(if self.0.is_some() {
+            "some topics"
+        } else {
+            "all topics"
+        })
     }
 }
 
@@ -65,12 +69,19 @@ pub struct RegexMatches {
 
 /// Returns the matching names of each pattern. Invalid patterns are left out.
 #[must_use]
-pub fn resolve(patterns: &BTreeSet<Arc<str>>, names: &[String]) -> BTreeMap<Arc<str>, BTreeSet<String>> {
+pub fn resolve(
+    patterns: &BTreeSet<Arc<str>>,
+    names: &[String],
+) -> BTreeMap<Arc<str>, BTreeSet<String>> {
     patterns
         .iter()
         .filter_map(|pattern| {
             let compiled = compile(pattern)?;
-            let matched = names.iter().filter(|name| compiled.is_match(name)).cloned().collect();
+            let matched = names
+                .iter()
+                .filter(|name| compiled.is_match(name))
+                .cloned()
+                .collect();
             Some((pattern.clone(), matched))
         })
         .collect()
@@ -92,19 +103,24 @@ impl Consumer {
         new: Option<&str>,
         context: &mut Context<'_>,
     ) -> Result<RegexChange, Error> {
-        let mut change = RegexChange { changed: old != new, bumps: false };
+        let mut change = RegexChange {
+            changed: old != new,
+            bumps: false,
+        };
         let mut is_due = false;
         if change.changed {
-            if let Some(old) =
-                old.filter(|old| self.stored.subscribers_of(old) == 0 && self.stored.resolved(old).is_some())
-            {
+            if let Some(old) = old.filter(|old| {
+                self.stored.subscribers_of(old) == 0 && self.stored.resolved(old).is_some()
+            }) {
                 self.change(ConsumerChange::Regex(Arc::from(old), None));
             }
             match new {
                 None => change.bumps = true,
                 Some(new) if self.stored.resolved(new).is_some() => change.bumps = true,
                 Some(new) => {
-                    compile(new).ok_or_else(|| Error::InvalidRegularExpression { regex: new.to_owned() })?;
+                    compile(new).ok_or_else(|| Error::InvalidRegularExpression {
+                        regex: new.to_owned(),
+                    })?;
                     is_due = true;
                 }
             }
@@ -117,27 +133,44 @@ impl Consumer {
         if self.resolving || self.stored.patterns().next().is_none() {
             return;
         }
-        let Some(visible) = self.visible.clone() else { return };
+        let Some(visible) = self.visible.clone() else {
+            return;
+        };
         // The first match does not wait for the interval.
-        let last = self.stored.last_resolved().map(|stored| self.resolved.unwrap_or(stored));
+        let last = self
+            .stored
+            .last_resolved()
+            .map(|stored| self.resolved.unwrap_or(stored));
         let elapsed_ms = last.map_or(i64::MAX, |(at, _)| context.now.wall.0.saturating_sub(at.0));
         // A clock that was set back must not block matches.
         if (0..=REFRESH_INTERVAL_MS_MIN).contains(&elapsed_ms) {
             return;
         }
-        let is_unknown = self.stored.patterns().any(|regex| self.stored.resolved(regex).is_none());
+        let is_unknown = self
+            .stored
+            .patterns()
+            .any(|regex| self.stored.resolved(regex).is_none());
         let is_old = last.is_none_or(|(_, version)| version != context.cluster.version());
-        if is_due || is_unknown || is_old || elapsed_ms > context.config.consumer.regex_refresh_interval_ms {
+        if is_due
+            || is_unknown
+            || is_old
+            || elapsed_ms > context.config.consumer.regex_refresh_interval_ms
+        {
             self.resolving = true;
             let patterns = self.stored.patterns().cloned().collect();
-            context.effects.resolve.push(Resolve { group: self.id.clone(), patterns, visible });
+            context.effects.resolve.push(Resolve {
+                group: self.id.clone(),
+                patterns,
+                visible,
+            });
         }
     }
 
     /// Stores the result of a match.
     pub(crate) fn resolved(&mut self, matched: &RegexMatches, context: &mut Context<'_>) {
         self.resolving = false;
-        let (version, at) = (matched.version, context.now.wall);
+        let version = matched.version;
+        let at = context.now.wall;
         self.resolved = Some((at, version));
         let mut changed = false;
         for (regex, topics) in &matched.topics {
@@ -149,8 +182,15 @@ impl Consumer {
                 continue;
             }
             changed |= before.is_some() || !topics.is_empty();
-            let resolved = Resolved { topics: topics.clone(), version: to_stored_version(version), at };
-            self.change(ConsumerChange::Regex(regex.clone(), Some(Arc::new(resolved))));
+            let resolved = Resolved {
+                topics: topics.clone(),
+                version: to_stored_version(version),
+                at,
+            };
+            self.change(ConsumerChange::Regex(
+                regex.clone(),
+                Some(Arc::new(resolved)),
+            ));
         }
         self.update_group_epoch(changed, context);
     }

@@ -1,11 +1,12 @@
-//! Share states of a share group's partitions. The share coordinator initializes them before partitions are assigned, and deletes them with
-//! the offsets, the group or the topic.
+//! Share states of a share group's partitions. The share coordinator initializes them before
+//! partitions are assigned, and deletes them with the offsets, the group or the topic.
 //!
 //! ```text
 //!   nothing --written--> initializing --initialized--> initialized --written--> deleting --deleted--> nothing
 //! ```
 //!
-//! The group sends one request at a time to the share coordinator. Further requests wait or must be retried.
+//! The group sends one request at a time to the share coordinator. Further requests wait or must be
+//! retried.
 
 use super::Consumer;
 use super::member::Partitions;
@@ -63,16 +64,32 @@ impl Consumer {
         !self.persister.is_none()
     }
 
-    /// Starts to initialize partitions of subscribed topics. Returns whether the member must wait for them.
-    pub(super) fn initialize_missing(&mut self, request: &ShareHeartbeatRequest, context: &mut Context<'_>) -> bool {
+    /// Starts to initialize partitions of subscribed topics. Returns whether the member must wait
+    /// for them.
+    pub(super) fn initialize_missing(
+        &mut self,
+        request: &ShareHeartbeatRequest,
+        context: &mut Context<'_>,
+    ) -> bool {
         let mut starts = Vec::new();
         let mut next = (*self.stored.shares()).clone();
-        let names: Vec<String> = self.stored.subscribed_names().into_iter().map(str::to_owned).collect();
+        let names: Vec<String> = self
+            .stored
+            .subscribed_names()
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         for name in names {
-            let Some(topic) = context.cluster.topic(&name) else { continue };
-            let has = next.initialized.get(&topic.id).map(|shared| &shared.partitions);
-            let missing: BTreeSet<i32> =
-                (0..topic.partitions).filter(|one| has.is_none_or(|has| !has.contains(one))).collect();
+            let Some(topic) = context.cluster.topic(&name) else {
+                continue;
+            };
+            let has = next
+                .initialized
+                .get(&topic.id)
+                .map(|shared| &shared.partitions);
+            let missing: BTreeSet<i32> = (0..topic.partitions)
+                .filter(|one| has.is_none_or(|has| !has.contains(one)))
+                .collect();
             if !missing.is_empty() {
                 starts.extend(missing.iter().map(|partition| ShareStart {
                     topic: topic.id,
@@ -88,14 +105,21 @@ impl Consumer {
         let waits = request.topics.is_some() && self.persister.waiting.len() < PARKED_MAX;
         if self.persister.is_none() {
             self.change_shares(next);
-            let (group, state_epoch) = (self.id.clone(), self.stored.epoch());
-            self.persister.next = Some(PersisterRequest::Initialize { group, state_epoch, starts });
+            let group = self.id.clone();
+            let state_epoch = self.stored.epoch();
+            self.persister.next = Some(PersisterRequest::Initialize {
+                group,
+                state_epoch,
+                starts,
+            });
         }
         waits
     }
 
     pub(super) fn wait_for_persister(&mut self, request: ShareHeartbeatRequest, waiter: Waiter) {
-        self.persister.waiting.push(PersisterWaiter::Heartbeat(request, waiter));
+        self.persister
+            .waiting
+            .push(PersisterWaiter::Heartbeat(request, waiter));
     }
 
     fn change_shares(&mut self, next: ShareTopics) {
@@ -116,8 +140,9 @@ impl Consumer {
     pub(super) fn drop_persister_request(&mut self, context: &mut Context<'_>) {
         if self.persister.next.take().is_some() {
             let error = write_error(&self.id, WriteError::NotAvailable);
-            for (waiter, reply) in
-                std::mem::take(&mut self.persister.waiting).into_iter().map(|one| one.refused(&error))
+            for (waiter, reply) in std::mem::take(&mut self.persister.waiting)
+                .into_iter()
+                .map(|one| one.refused(&error))
             {
                 context.reply(waiter, reply);
             }
@@ -125,15 +150,25 @@ impl Consumer {
     }
 
     /// Handles a complete or partial result of the share coordinator.
-    pub(crate) fn persister_completed(&mut self, response: &PersisterResponse, context: &mut Context<'_>) {
+    pub(crate) fn persister_completed(
+        &mut self,
+        response: &PersisterResponse,
+        context: &mut Context<'_>,
+    ) {
         self.persister.is_in_flight = false;
         let mut next = (*self.stored.shares()).clone();
-        let is_altered = self.persister.waiting.iter().any(|waiting| matches!(waiting, PersisterWaiter::Altered(..)));
+        let is_altered = self
+            .persister
+            .waiting
+            .iter()
+            .any(|waiting| matches!(waiting, PersisterWaiter::Altered(..)));
         next.settle(response, is_altered);
         self.change_shares(next);
         for waiting in std::mem::take(&mut self.persister.waiting) {
             match waiting {
-                PersisterWaiter::Heartbeat(request, waiter) if !self.stored.has_member(&request.member) => {
+                PersisterWaiter::Heartbeat(request, waiter)
+                    if !self.stored.has_member(&request.member) =>
+                {
                     let error = self.unknown(&request.member);
                     self.answer(waiter, Reply::Heartbeat(Err(error)));
                 }
@@ -142,7 +177,9 @@ impl Consumer {
                     let answer = self.try_share_heartbeat(&request, context);
                     self.answer(waiter, Reply::Heartbeat(answer));
                 }
-                PersisterWaiter::Heartbeat(request, waiter) => self.share_heartbeat(request, waiter, context),
+                PersisterWaiter::Heartbeat(request, waiter) => {
+                    self.share_heartbeat(request, waiter, context)
+                }
                 PersisterWaiter::Altered(mut topics, waiter) => {
                     topics.iter_mut().for_each(|topic| topic.fail(response));
                     self.answer(waiter, Reply::SharesAltered(Ok(topics)));
@@ -158,7 +195,10 @@ impl Consumer {
     fn check_unused(&self) -> Result<(), Error> {
         let group = || self.id.to_string();
         if !self.is_empty() {
-            return Err(Error::NonEmptyGroup { group: group(), state: crate::GroupState::Stable });
+            return Err(Error::NonEmptyGroup {
+                group: group(),
+                state: crate::GroupState::Stable,
+            });
         }
         if self.awaits_persister() {
             return Err(Error::CoordinatorNotAvailable { group: group() });
@@ -167,12 +207,18 @@ impl Consumer {
     }
 
     /// Starts to change start offsets.
-    pub(crate) fn alter_shares(&mut self, request: &AlterShares, waiter: Waiter, context: &mut Context<'_>) {
+    pub(crate) fn alter_shares(
+        &mut self,
+        request: &AlterShares,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         if let Err(error) = self.check_unused() {
             return self.answer(waiter, Reply::SharesAltered(Err(error)));
         }
         let mut next = (*self.stored.shares()).clone();
-        let (mut starts, mut altered) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut altered = Vec::new();
         for (name, partitions) in &request.topics {
             let topic = context.cluster.topic(name);
             let mut known = BTreeSet::new();
@@ -181,12 +227,19 @@ impl Consumer {
                 let result = match found {
                     Some(topic) => {
                         known.insert(*partition);
-                        starts.push(ShareStart { topic: topic.id, partition: *partition, start: *start });
+                        starts.push(ShareStart {
+                            topic: topic.id,
+                            partition: *partition,
+                            start: *start,
+                        });
                         Ok(())
                     }
                     None => Err(unknown_offset(&self.id, name, "a partition")),
                 };
-                PartitionResult { partition: *partition, result }
+                PartitionResult {
+                    partition: *partition,
+                    result,
+                }
             });
             let partitions: Vec<PartitionResult> = results.collect();
             // Like Kafka, create the group even if none of the partitions exists.
@@ -197,19 +250,35 @@ impl Consumer {
             if topic.is_none() && partitions.is_empty() {
                 continue;
             }
-            altered.push(AlteredTopic { name: name.clone(), id: topic.map(|topic| topic.id), partitions });
+            altered.push(AlteredTopic {
+                name: name.clone(),
+                id: topic.map(|topic| topic.id),
+                partitions,
+            });
         }
         self.change_shares(next);
         if starts.is_empty() {
             return self.answer(waiter, Reply::SharesAltered(Ok(altered)));
         }
-        let (group, state_epoch) = (self.id.clone(), self.stored.epoch());
-        self.persister.next = Some(PersisterRequest::Initialize { group, state_epoch, starts });
-        self.persister.waiting.push(PersisterWaiter::Altered(altered, waiter));
+        let group = self.id.clone();
+        let state_epoch = self.stored.epoch();
+        self.persister.next = Some(PersisterRequest::Initialize {
+            group,
+            state_epoch,
+            starts,
+        });
+        self.persister
+            .waiting
+            .push(PersisterWaiter::Altered(altered, waiter));
     }
 
     /// Starts to delete the offsets of some topics, or of all.
-    pub(crate) fn delete_shares(&mut self, topics: Option<&[String]>, waiter: Waiter, context: &mut Context<'_>) {
+    pub(crate) fn delete_shares(
+        &mut self,
+        topics: Option<&[String]>,
+        waiter: Waiter,
+        context: &mut Context<'_>,
+    ) {
         if let Err(error) = self.check_unused() {
             return self.answer(waiter, Reply::SharesDeleted(Err(error)));
         }
@@ -230,7 +299,11 @@ impl Consumer {
                         None => Err(unknown_offset(&self.id, name, "an offset")),
                     };
                     let id = topic.filter(|_| result.is_ok()).map(|topic| topic.id);
-                    deleted.push(DeletedTopic { name: name.clone(), id, result });
+                    deleted.push(DeletedTopic {
+                        name: name.clone(),
+                        id,
+                        result,
+                    });
                 }
             }
         }
@@ -238,25 +311,46 @@ impl Consumer {
             return self.answer(waiter, Reply::SharesDeleted(Ok(deleted)));
         }
         self.change_shares(next);
-        self.persister.next = Some(PersisterRequest::Delete { group: self.id.clone(), partitions });
-        self.persister.waiting.push(PersisterWaiter::Deleted(deleted, waiter));
+        self.persister.next = Some(PersisterRequest::Delete {
+            group: self.id.clone(),
+            partitions,
+        });
+        self.persister
+            .waiting
+            .push(PersisterWaiter::Deleted(deleted, waiter));
     }
 
     /// Removes the states of deleted topics.
-    pub(crate) fn share_topics_deleted(&mut self, names: &BTreeSet<Arc<str>>, context: &mut Context<'_>) {
+    pub(crate) fn share_topics_deleted(
+        &mut self,
+        names: &BTreeSet<Arc<str>>,
+        context: &mut Context<'_>,
+    ) {
         let mut next = (*self.stored.shares()).clone();
         // A topic that was recreated under the same name has another id and keeps its state.
-        let partitions = next
-            .forget(|name, id| names.contains(name) && context.cluster.topic(name).is_none_or(|topic| topic.id != id));
+        let partitions = next.forget(|name, id| {
+            names.contains(name)
+                && context
+                    .cluster
+                    .topic(name)
+                    .is_none_or(|topic| topic.id != id)
+        });
         if *self.stored.shares() != next {
             self.change_shares(next);
-            context.effects.shares.push(PersisterRequest::Forget { group: self.id.clone(), partitions });
+            context.effects.shares.push(PersisterRequest::Forget {
+                group: self.id.clone(),
+                partitions,
+            });
         }
     }
 }
 
 fn unknown_offset(group: &str, topic: &str, what: &'static str) -> Error {
-    Error::UnknownShareOffset { group: group.to_owned(), topic: topic.to_owned(), what }
+    Error::UnknownShareOffset {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        what,
+    }
 }
 
 impl ShareTopics {
@@ -265,7 +359,8 @@ impl ShareTopics {
         self.initialized.contains_key(&topic) || self.initializing.contains_key(&topic)
     }
 
-    /// Marks partitions as initializing. If initialization fails, partitions that were already initialized keep their state.
+    /// Marks partitions as initializing. If initialization fails, partitions that were already
+    /// initialized keep their state.
     fn initialize(&mut self, topic: Topic, name: &str, partitions: BTreeSet<i32>) {
         self.deleting.remove(&topic.id);
         add(&mut self.initializing, topic.id, name, partitions);
@@ -287,9 +382,14 @@ impl ShareTopics {
 
     fn delete_all(&mut self) -> Partitions {
         let mut partitions = Partitions::new();
-        let all = std::mem::take(&mut self.initialized).into_iter().chain(std::mem::take(&mut self.initializing));
+        let all = std::mem::take(&mut self.initialized)
+            .into_iter()
+            .chain(std::mem::take(&mut self.initializing));
         for (topic, shared) in all {
-            partitions.entry(topic).or_default().extend(shared.partitions);
+            partitions
+                .entry(topic)
+                .or_default()
+                .extend(shared.partitions);
             self.deleting.insert(topic, shared.name);
         }
         partitions
@@ -302,7 +402,10 @@ impl ShareTopics {
             topics.retain(|id, shared| {
                 let is_deleted = is_gone(&shared.name, *id);
                 if is_deleted {
-                    partitions.entry(*id).or_default().extend(&shared.partitions);
+                    partitions
+                        .entry(*id)
+                        .or_default()
+                        .extend(&shared.partitions);
                 }
                 !is_deleted
             });
@@ -311,11 +414,14 @@ impl ShareTopics {
         partitions
     }
 
-    /// Completes successful initializations and deletions. Like Kafka, partitions that were altered together become
-    /// initialized only if all succeeded, or if they were initialized before.
+    /// Completes successful initializations and deletions. Like Kafka, partitions that were altered
+    /// together become initialized only if all succeeded, or if they were initialized before.
     fn settle(&mut self, response: &PersisterResponse, is_altered: bool) {
         for (topic, partitions) in &response.done {
-            let name = self.initializing.get(topic).map(|shared| shared.name.clone());
+            let name = self
+                .initializing
+                .get(topic)
+                .map(|shared| shared.name.clone());
             match name {
                 Some(_) if is_altered && !response.failed.is_empty() => {}
                 Some(name) => add(&mut self.initialized, *topic, &name, partitions.clone()),
@@ -329,12 +435,21 @@ impl ShareTopics {
             remove(&mut self.initializing, *topic, partitions);
         }
         for (topic, partitions) in &response.failed {
-            remove(&mut self.initializing, *topic, &partitions.keys().copied().collect());
+            remove(
+                &mut self.initializing,
+                *topic,
+                &partitions.keys().copied().collect(),
+            );
         }
     }
 }
 
-fn add(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, name: &str, partitions: BTreeSet<i32>) {
+fn add(
+    topics: &mut BTreeMap<TopicId, SharedTopic>,
+    topic: TopicId,
+    name: &str,
+    partitions: BTreeSet<i32>,
+) {
     let shared = topics.entry(topic).or_default();
     name.clone_into(&mut shared.name);
     shared.partitions.extend(partitions);
@@ -342,7 +457,9 @@ fn add(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, name: &str, 
 
 fn remove(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, partitions: &BTreeSet<i32>) {
     if let Some(shared) = topics.get_mut(&topic) {
-        shared.partitions.retain(|partition| !partitions.contains(partition));
+        shared
+            .partitions
+            .retain(|partition| !partitions.contains(partition));
         if shared.partitions.is_empty() {
             topics.remove(&topic);
         }
@@ -352,9 +469,13 @@ fn remove(topics: &mut BTreeMap<TopicId, SharedTopic>, topic: TopicId, partition
 impl AlteredTopic {
     /// Each partition gets the share coordinator's error.
     fn fail(&mut self, response: &PersisterResponse) {
-        let Some(failed) = self.id.and_then(|id| response.failed.get(&id)) else { return };
+        let Some(failed) = self.id.and_then(|id| response.failed.get(&id)) else {
+            return;
+        };
         for one in self.partitions.iter_mut().filter(|one| one.result.is_ok()) {
-            one.result = failed.get(&one.partition).map_or(Ok(()), |error| Err(error.clone()));
+            one.result = failed
+                .get(&one.partition)
+                .map_or(Ok(()), |error| Err(error.clone()));
         }
     }
 }
@@ -362,7 +483,9 @@ impl AlteredTopic {
 impl DeletedTopic {
     /// The topic gets the error of its first failed partition.
     fn fail(&mut self, response: &PersisterResponse) {
-        let failed = self.id.and_then(|id| response.failed.get(&id)?.values().next());
+        let failed = self
+            .id
+            .and_then(|id| response.failed.get(&id)?.values().next());
         if let (Ok(()), Some(error)) = (&self.result, failed) {
             self.result = Err(error.clone());
         }

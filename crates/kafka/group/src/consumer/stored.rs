@@ -1,5 +1,5 @@
-//! Stored state of a group of the consumer protocol. Only [`Stored::apply`] changes it, so that replaying the log gives
-//! the same state.
+//! Stored state of a group of the consumer protocol. Only [`Stored::apply`] changes it, so that
+//! replaying the log gives the same state.
 
 use super::member::{Current, MemberMetadata, Owned, Partitions};
 use crate::GroupState;
@@ -8,8 +8,8 @@ use millstream_types::{TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Epoch of a new group and of its empty target assignment. A member that waits for the first assignment needs a valid
-/// epoch, which 0 is not (KIP-1263).
+/// Epoch of a new group and of its empty target assignment. A member that waits for the first
+/// assignment needs a valid epoch, which 0 is not (KIP-1263).
 const FIRST_EPOCH: i32 = 1;
 
 /// Group epoch together with the topics that it was computed for.
@@ -117,8 +117,12 @@ impl Stored {
     /// Applies a change and returns its inverse.
     pub(crate) fn apply(&mut self, change: ConsumerChange) -> ConsumerChange {
         match change {
-            ConsumerChange::Group(group) => ConsumerChange::Group(std::mem::replace(&mut self.group, group)),
-            ConsumerChange::Topics(has) => ConsumerChange::Topics(std::mem::replace(&mut self.has_topics_record, has)),
+            ConsumerChange::Group(group) => {
+                ConsumerChange::Group(std::mem::replace(&mut self.group, group))
+            }
+            ConsumerChange::Topics(has) => {
+                ConsumerChange::Topics(std::mem::replace(&mut self.has_topics_record, has))
+            }
             ConsumerChange::Member(id, metadata) => self.set_member(id, metadata),
             ConsumerChange::TargetEpoch(epoch) => {
                 ConsumerChange::TargetEpoch(std::mem::replace(&mut self.target_epoch, epoch))
@@ -132,29 +136,46 @@ impl Stored {
                 let before = set(&mut self.regexes, &regex, resolved);
                 ConsumerChange::Regex(regex, before)
             }
-            ConsumerChange::Shares(shares) => ConsumerChange::Shares(std::mem::replace(&mut self.shares, shares)),
+            ConsumerChange::Shares(shares) => {
+                ConsumerChange::Shares(std::mem::replace(&mut self.shares, shares))
+            }
         }
     }
 
-    fn set_member(&mut self, id: Arc<str>, metadata: Option<Arc<MemberMetadata>>) -> ConsumerChange {
+    fn set_member(
+        &mut self,
+        id: Arc<str>,
+        metadata: Option<Arc<MemberMetadata>>,
+    ) -> ConsumerChange {
         if let Some(metadata) = &metadata {
             if let Some(instance) = &metadata.instance {
                 self.statics.insert(instance.clone(), id.clone());
             }
-            metadata.topics.iter().for_each(|name| *self.names.entry(name.clone()).or_default() += 1);
+            metadata
+                .topics
+                .iter()
+                .for_each(|name| *self.names.entry(name.clone()).or_default() += 1);
             if let Some(regex) = metadata.pattern() {
                 *self.patterns.entry(Arc::from(regex)).or_default() += 1;
             }
         }
-        let stays = metadata.as_ref().and_then(|metadata| metadata.instance.clone());
+        let stays = metadata
+            .as_ref()
+            .and_then(|metadata| metadata.instance.clone());
         let before = set(&mut self.members, &id, metadata);
         if let Some(before) = &before {
-            if let Some(instance) = before.instance.as_ref().filter(|instance| stays.as_ref() != Some(*instance))
+            if let Some(instance) = before
+                .instance
+                .as_ref()
+                .filter(|instance| stays.as_ref() != Some(*instance))
                 && self.statics.get(instance) == Some(&id)
             {
                 self.statics.remove(instance);
             }
-            before.topics.iter().for_each(|name| decrement(&mut self.names, name));
+            before
+                .topics
+                .iter()
+                .for_each(|name| decrement(&mut self.names, name));
             if let Some(regex) = before.pattern() {
                 decrement(&mut self.patterns, regex);
             }
@@ -167,7 +188,9 @@ impl Stored {
         let before = set(&mut self.currents, &id, current);
         if let Some(before) = &before {
             for (topic, partition) in held(before) {
-                let Some(owners) = self.owners.get_mut(&topic) else { continue };
+                let Some(owners) = self.owners.get_mut(&topic) else {
+                    continue;
+                };
                 if owners.get(&partition) == Some(&id) {
                     owners.remove(&partition);
                 }
@@ -178,7 +201,10 @@ impl Stored {
         }
         if let Some(after) = &after {
             for (topic, partition) in held(after) {
-                self.owners.entry(topic).or_default().insert(partition, id.clone());
+                self.owners
+                    .entry(topic)
+                    .or_default()
+                    .insert(partition, id.clone());
             }
         }
         ConsumerChange::Current(id, before)
@@ -230,7 +256,9 @@ impl Stored {
 
     /// Member id as a shared string, with the member's data.
     pub(crate) fn member(&self, id: &str) -> Option<(Arc<str>, Arc<MemberMetadata>)> {
-        self.members.get_key_value(id).map(|(id, metadata)| (id.clone(), metadata.clone()))
+        self.members
+            .get_key_value(id)
+            .map(|(id, metadata)| (id.clone(), metadata.clone()))
     }
 
     pub(crate) fn has_member(&self, id: &str) -> bool {
@@ -256,7 +284,10 @@ impl Stored {
 
     /// Returns whether a member other than `id` owns the partition or has not revoked it yet.
     pub(crate) fn is_owned_by_other(&self, id: &str, topic: TopicId, partition: i32) -> bool {
-        let owner = self.owners.get(&topic).and_then(|owners| owners.get(&partition));
+        let owner = self
+            .owners
+            .get(&topic)
+            .and_then(|owners| owners.get(&partition));
         owner.is_some_and(|owner| **owner != *id)
     }
 
@@ -275,39 +306,70 @@ impl Stored {
 
     /// Time and metadata version of the last pattern match.
     pub(crate) fn last_resolved(&self) -> Option<(TimestampMs, u64)> {
-        let all = self.regexes.values().map(|resolved| (resolved.at, u64::try_from(resolved.version).unwrap_or(0)));
+        let all = self
+            .regexes
+            .values()
+            .map(|resolved| (resolved.at, u64::try_from(resolved.version).unwrap_or(0)));
         all.max()
     }
 
     /// Names of all topics with at least one subscriber.
     pub(crate) fn subscribed_names(&self) -> BTreeSet<&str> {
-        let resolved = self.patterns.keys().filter_map(|regex| self.regexes.get(regex));
+        let resolved = self
+            .patterns
+            .keys()
+            .filter_map(|regex| self.regexes.get(regex));
         let resolved = resolved.flat_map(|resolved| resolved.topics.iter().map(String::as_str));
-        self.names.keys().map(String::as_str).chain(resolved).collect()
+        self.names
+            .keys()
+            .map(String::as_str)
+            .chain(resolved)
+            .collect()
     }
 
     /// Existing topics that one member subscribes to.
-    pub(crate) fn topics_of(&self, metadata: &MemberMetadata, cluster: &dyn Cluster) -> BTreeSet<TopicId> {
+    pub(crate) fn topics_of(
+        &self,
+        metadata: &MemberMetadata,
+        cluster: &dyn Cluster,
+    ) -> BTreeSet<TopicId> {
         let resolved = metadata.pattern().and_then(|regex| self.regexes.get(regex));
-        let names = metadata.topics.iter().chain(resolved.into_iter().flat_map(|resolved| &resolved.topics));
-        names.filter_map(|name| cluster.topic(name)).map(|topic| topic.id).collect()
+        let names = metadata
+            .topics
+            .iter()
+            .chain(resolved.into_iter().flat_map(|resolved| &resolved.topics));
+        names
+            .filter_map(|name| cluster.topic(name))
+            .map(|topic| topic.id)
+            .collect()
     }
 
-    /// FNV-1a hash of the subscribed topics. It changes when one is created, deleted or gets partitions.
+    /// FNV-1a hash of the subscribed topics. It changes when one is created, deleted or gets
+    /// partitions.
     pub(crate) fn hash_of_topics(&self, cluster: &dyn Cluster) -> i64 {
         const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
         const PRIME: u64 = 0x0000_0100_0000_01b3;
         let mut hash = OFFSET_BASIS;
         let mut is_any = false;
         for name in self.subscribed_names() {
-            let Some(topic) = cluster.topic(name) else { continue };
+            let Some(topic) = cluster.topic(name) else {
+                continue;
+            };
             is_any = true;
-            let parts = [name.as_bytes(), topic.id.0.as_bytes(), &topic.partitions.to_be_bytes()];
+            let parts = [
+                name.as_bytes(),
+                topic.id.0.as_bytes(),
+                &topic.partitions.to_be_bytes(),
+            ];
             for byte in parts.into_iter().flatten() {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
             }
         }
-        if is_any { i64::from_be_bytes(hash.to_be_bytes()) } else { 0 }
+        if is_any {
+            i64::from_be_bytes(hash.to_be_bytes())
+        } else {
+            0
+        }
     }
 
     pub(crate) fn state(&self) -> GroupState {
@@ -315,7 +377,11 @@ impl Stored {
             GroupState::Empty
         } else if self.epoch() > self.target_epoch() {
             GroupState::Assigning
-        } else if self.members.keys().any(|id| !self.current(id).is_reconciled_to(self.target_epoch())) {
+        } else if self
+            .members
+            .keys()
+            .any(|id| !self.current(id).is_reconciled_to(self.target_epoch()))
+        {
             GroupState::Reconciling
         } else {
             GroupState::Stable
@@ -325,16 +391,32 @@ impl Stored {
     /// Changes that remove all records, members first.
     pub(crate) fn removals(&self) -> Vec<ConsumerChange> {
         let mut changes = Vec::new();
-        changes.extend(self.currents.keys().map(|id| ConsumerChange::Current(id.clone(), None)));
-        changes.extend(self.targets.keys().map(|id| ConsumerChange::Target(id.clone(), None)));
+        changes.extend(
+            self.currents
+                .keys()
+                .map(|id| ConsumerChange::Current(id.clone(), None)),
+        );
+        changes.extend(
+            self.targets
+                .keys()
+                .map(|id| ConsumerChange::Target(id.clone(), None)),
+        );
         if self.target_epoch.is_some() {
             changes.push(ConsumerChange::TargetEpoch(None));
         }
-        changes.extend(self.members.keys().map(|id| ConsumerChange::Member(id.clone(), None)));
+        changes.extend(
+            self.members
+                .keys()
+                .map(|id| ConsumerChange::Member(id.clone(), None)),
+        );
         if self.has_topics_record {
             changes.push(ConsumerChange::Topics(false));
         }
-        changes.extend(self.regexes.keys().map(|regex| ConsumerChange::Regex(regex.clone(), None)));
+        changes.extend(
+            self.regexes
+                .keys()
+                .map(|regex| ConsumerChange::Regex(regex.clone(), None)),
+        );
         if self.shares.is_some() {
             changes.push(ConsumerChange::Shares(None));
         }
@@ -354,9 +436,14 @@ fn set<T>(map: &mut BTreeMap<Arc<str>, T>, key: &Arc<str>, value: Option<T>) -> 
 
 fn held(current: &Current) -> impl Iterator<Item = (TopicId, i32)> {
     let all = |owned: &Owned| -> Vec<(TopicId, i32)> {
-        owned.iter().flat_map(|(topic, partitions)| partitions.keys().map(|one| (*topic, *one))).collect()
+        owned
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.keys().map(|one| (*topic, *one)))
+            .collect()
     };
-    all(&current.assigned).into_iter().chain(all(&current.revoking))
+    all(&current.assigned)
+        .into_iter()
+        .chain(all(&current.revoking))
 }
 
 fn decrement<K: Ord + std::borrow::Borrow<str>>(counts: &mut BTreeMap<K, usize>, key: &str) {

@@ -1,5 +1,5 @@
-//! The records of the consumer protocol (KIP-848), as Kafka 4.3 writes them. The key numbers are stored on
-//! disk and must never change.
+//! The records of the consumer protocol (KIP-848), as Kafka 4.3 writes them. The key numbers are
+//! stored on disk and must never change.
 //!
 //! ```text
 //! key  3 group                 epoch i32 | tag 0: hash of the topics' metadata i64
@@ -15,7 +15,9 @@
 //!
 //! Every value has the flexible version 0.
 
-use crate::consumer::member::{ClassicMember, Current, MemberMetadata, MemberState, Owned, Partitions};
+use crate::consumer::member::{
+    ClassicMember, Current, MemberMetadata, MemberState, Owned, Partitions,
+};
 use crate::consumer::stored::{ConsumerChange, GroupEpoch, Resolved, TargetEpoch};
 use crate::request::Protocol;
 use bytes::Bytes;
@@ -51,11 +53,23 @@ pub(super) fn read(
     let change = match kind {
         GROUP => ConsumerChange::Group(value.map(group_value).transpose()?),
         TOPICS => ConsumerChange::Topics(value.is_some()),
-        MEMBER => ConsumerChange::Member(name("member")?, value.map(member_value).transpose()?.map(Arc::new)),
+        MEMBER => ConsumerChange::Member(
+            name("member")?,
+            value.map(member_value).transpose()?.map(Arc::new),
+        ),
         TARGET_EPOCH => ConsumerChange::TargetEpoch(value.map(target_epoch_value).transpose()?),
-        TARGET => ConsumerChange::Target(name("member")?, value.map(target_value).transpose()?.map(Arc::new)),
-        CURRENT => ConsumerChange::Current(name("member")?, value.map(current_value).transpose()?.map(Arc::new)),
-        _ => ConsumerChange::Regex(name("regular expression")?, value.map(regex_value).transpose()?.map(Arc::new)),
+        TARGET => ConsumerChange::Target(
+            name("member")?,
+            value.map(target_value).transpose()?.map(Arc::new),
+        ),
+        CURRENT => ConsumerChange::Current(
+            name("member")?,
+            value.map(current_value).transpose()?.map(Arc::new),
+        ),
+        _ => ConsumerChange::Regex(
+            name("regular expression")?,
+            value.map(regex_value).transpose()?.map(Arc::new),
+        ),
     };
     Ok(Some((group, change)))
 }
@@ -66,7 +80,10 @@ pub(super) fn value_of(value: &[u8]) -> Result<StoredReader<'_>, Malformed> {
 
 pub(super) fn group_value(value: &[u8]) -> Result<GroupEpoch, Malformed> {
     let mut value = value_of(value)?;
-    let mut group = GroupEpoch { epoch: value.i32("epoch")?, metadata_hash: 0 };
+    let mut group = GroupEpoch {
+        epoch: value.i32("epoch")?,
+        metadata_hash: 0,
+    };
     value.for_each_tag(|tag, mut field| {
         if tag == 0 {
             group.metadata_hash = field.i64("metadata hash")?;
@@ -83,7 +100,10 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
         rack: value.nullable("rack")?,
         client_id: value.string("client id")?,
         client_host: value.string("client host")?,
-        topics: value.each("topics", |value| value.string("topic"))?.into_iter().collect(),
+        topics: value
+            .each("topics", |value| value.string("topic"))?
+            .into_iter()
+            .collect(),
         regex: value.nullable("regular expression")?,
         rebalance_timeout_ms: value.i32("rebalance timeout")?,
         assignor: value.nullable("assignor")?,
@@ -101,17 +121,24 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
 fn classic_member(field: &mut StoredReader<'_>) -> Result<ClassicMember, Malformed> {
     let session_timeout_ms = field.i32("session timeout")?;
     let protocols = field.each("protocols", |field| {
-        let (name, metadata) = (field.string("protocol")?, field.bytes("protocol's metadata")?);
+        let name = field.string("protocol")?;
+        let metadata = field.bytes("protocol's metadata")?;
         field.skip_tags()?;
         Ok(Protocol { name, metadata })
     })?;
     field.skip_tags()?;
-    Ok(ClassicMember { session_timeout_ms, protocols })
+    Ok(ClassicMember {
+        session_timeout_ms,
+        protocols,
+    })
 }
 
 pub(super) fn target_epoch_value(value: &[u8]) -> Result<TargetEpoch, Malformed> {
     let mut value = value_of(value)?;
-    let mut target = TargetEpoch { epoch: value.i32("assignment epoch")?, at: TimestampMs(0) };
+    let mut target = TargetEpoch {
+        epoch: value.i32("assignment epoch")?,
+        at: TimestampMs(0),
+    };
     value.for_each_tag(|tag, mut field| {
         if tag == 0 {
             target.at = TimestampMs(field.i64("assignment's time")?);
@@ -164,8 +191,11 @@ fn owned(value: &mut StoredReader<'_>, epoch: i32) -> Result<Owned, Malformed> {
             Ok(())
         })?;
         let given = |index: usize| epochs.get(index).copied().unwrap_or(epoch);
-        let partitions: BTreeMap<i32, i32> =
-            partitions.into_iter().enumerate().map(|(index, one)| (one, given(index))).collect();
+        let partitions: BTreeMap<i32, i32> = partitions
+            .into_iter()
+            .enumerate()
+            .map(|(index, one)| (one, given(index)))
+            .collect();
         Ok((topic, partitions))
     })?;
     Ok(topics.into_iter().collect())
@@ -174,7 +204,10 @@ fn owned(value: &mut StoredReader<'_>, epoch: i32) -> Result<Owned, Malformed> {
 fn regex_value(value: &[u8]) -> Result<Resolved, Malformed> {
     let mut value = value_of(value)?;
     let resolved = Resolved {
-        topics: value.each("topics", |value| value.string("topic"))?.into_iter().collect(),
+        topics: value
+            .each("topics", |value| value.string("topic"))?
+            .into_iter()
+            .collect(),
         version: value.i64("version")?,
         at: TimestampMs(value.i64("timestamp")?),
     };
@@ -186,7 +219,8 @@ pub(super) fn topic_id(value: &mut StoredReader<'_>) -> Result<TopicId, Malforme
     Ok(TopicId(Uuid::from_bytes(value.array("topic id")?)))
 }
 
-/// Encodes a change. Returns `None` if a string is too long for the layout, or if the node never writes such a record.
+/// Encodes a change. Returns `None` if a string is too long for the layout, or if the node never
+/// writes such a record.
 pub(super) fn write(group: &str, change: &ConsumerChange) -> Option<StoredRecord> {
     let key = |kind, names: &[&str]| {
         let mut key = StoredWriter::plain(kind);
@@ -198,11 +232,22 @@ pub(super) fn write(group: &str, change: &ConsumerChange) -> Option<StoredRecord
         ConsumerChange::Group(group) => (key(GROUP, &[]), group.as_ref().map(write_group)),
         ConsumerChange::Topics(false) => (key(TOPICS, &[]), None),
         ConsumerChange::Topics(true) | ConsumerChange::Shares(_) => return None,
-        ConsumerChange::Member(id, member) => (key(MEMBER, &[id]), member.as_deref().map(write_member)),
-        ConsumerChange::TargetEpoch(epoch) => (key(TARGET_EPOCH, &[]), epoch.as_ref().map(write_target_epoch)),
-        ConsumerChange::Target(id, target) => (key(TARGET, &[id]), target.as_deref().map(write_target)),
-        ConsumerChange::Current(id, current) => (key(CURRENT, &[id]), current.as_deref().map(write_current)),
-        ConsumerChange::Regex(regex, resolved) => (key(REGEX, &[regex]), resolved.as_deref().map(write_regex)),
+        ConsumerChange::Member(id, member) => {
+            (key(MEMBER, &[id]), member.as_deref().map(write_member))
+        }
+        ConsumerChange::TargetEpoch(epoch) => (
+            key(TARGET_EPOCH, &[]),
+            epoch.as_ref().map(write_target_epoch),
+        ),
+        ConsumerChange::Target(id, target) => {
+            (key(TARGET, &[id]), target.as_deref().map(write_target))
+        }
+        ConsumerChange::Current(id, current) => {
+            (key(CURRENT, &[id]), current.as_deref().map(write_current))
+        }
+        ConsumerChange::Regex(regex, resolved) => {
+            (key(REGEX, &[regex]), resolved.as_deref().map(write_regex))
+        }
     };
     let value = match value {
         Some(written) => Some(written?),
@@ -216,7 +261,11 @@ pub(super) fn write_group(group: &GroupEpoch) -> Option<Bytes> {
     out.i32(group.epoch);
     let hash = group.metadata_hash.to_be_bytes();
     let fields: [(usize, &[u8]); 1] = [(0, &hash)];
-    out.tags(if group.metadata_hash == 0 { &[] } else { &fields });
+    out.tags(if group.metadata_hash == 0 {
+        &[]
+    } else {
+        &fields
+    });
     out.finish()
 }
 

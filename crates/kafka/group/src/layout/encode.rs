@@ -14,13 +14,20 @@ const GROUP_VALUE: i16 = 3;
 
 pub(super) fn change(change: &Change) -> Option<StoredRecord> {
     match change {
-        Change::Offset { group, topic, partition, committed } => {
+        Change::Offset {
+            group,
+            topic,
+            partition,
+            committed,
+        } => {
             let mut key = key(OFFSET_KEY, group);
             key.string(topic);
             key.i32(*partition);
             record(key, committed.as_ref().map(offset_value))
         }
-        Change::Group { group, stored } => record(key(GROUP_KEY, group), stored.as_ref().map(group_value)),
+        Change::Group { group, stored } => {
+            record(key(GROUP_KEY, group), stored.as_ref().map(group_value))
+        }
         Change::Consumer { group, change } => consumer::write(group, change),
         Change::Share { group, change } => share::write(group, change),
         Change::Other(_) => None,
@@ -39,7 +46,10 @@ fn record(key: StoredWriter, value: Option<Option<Bytes>>) -> Option<StoredRecor
         Some(written) => Some(written?),
         None => None,
     };
-    Some(StoredRecord { key: key.finish()?, value })
+    Some(StoredRecord {
+        key: key.finish()?,
+        value,
+    })
 }
 
 fn offset_value(committed: &Committed) -> Option<Bytes> {

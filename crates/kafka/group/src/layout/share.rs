@@ -11,8 +11,12 @@
 //!
 //! Every value has the flexible version 0. Share groups never revoke partitions.
 
-use super::consumer::{target_epoch_value, target_value, topic_id, value_of, write_target, write_target_epoch};
-use crate::consumer::member::{Current, MemberMetadata, MemberState, Owned, Partitions, without_epochs};
+use super::consumer::{
+    target_epoch_value, target_value, topic_id, value_of, write_target, write_target_epoch,
+};
+use crate::consumer::member::{
+    Current, MemberMetadata, MemberState, Owned, Partitions, without_epochs,
+};
 use crate::consumer::share::with_epoch;
 use crate::consumer::stored::{ConsumerChange, GroupEpoch, ShareTopics, SharedTopic};
 use bytes::Bytes;
@@ -41,11 +45,20 @@ pub(super) fn read(
     let group = key.string("group")?;
     let mut name = |field| key.string(field).map(Arc::<str>::from);
     let change = match kind {
-        MEMBER => ConsumerChange::Member(name("member")?, value.map(member_value).transpose()?.map(Arc::new)),
+        MEMBER => ConsumerChange::Member(
+            name("member")?,
+            value.map(member_value).transpose()?.map(Arc::new),
+        ),
         GROUP => ConsumerChange::Group(value.map(group_value).transpose()?),
         TARGET_EPOCH => ConsumerChange::TargetEpoch(value.map(target_epoch_value).transpose()?),
-        TARGET => ConsumerChange::Target(name("member")?, value.map(target_value).transpose()?.map(Arc::new)),
-        CURRENT => ConsumerChange::Current(name("member")?, value.map(current_value).transpose()?.map(Arc::new)),
+        TARGET => ConsumerChange::Target(
+            name("member")?,
+            value.map(target_value).transpose()?.map(Arc::new),
+        ),
+        CURRENT => ConsumerChange::Current(
+            name("member")?,
+            value.map(current_value).transpose()?.map(Arc::new),
+        ),
         _ => ConsumerChange::Shares(value.map(shares_value).transpose()?.map(Arc::new)),
     };
     Ok(Some((group, change)))
@@ -57,7 +70,10 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
         rack: value.nullable("rack")?,
         client_id: value.string("client id")?,
         client_host: value.string("client host")?,
-        topics: value.each("topics", |value| value.string("topic"))?.into_iter().collect(),
+        topics: value
+            .each("topics", |value| value.string("topic"))?
+            .into_iter()
+            .collect(),
         ..MemberMetadata::default()
     };
     value.skip_tags()?;
@@ -66,7 +82,10 @@ fn member_value(value: &[u8]) -> Result<MemberMetadata, Malformed> {
 
 fn group_value(value: &[u8]) -> Result<GroupEpoch, Malformed> {
     let mut value = value_of(value)?;
-    let group = GroupEpoch { epoch: value.i32("epoch")?, metadata_hash: value.i64("metadata hash")? };
+    let group = GroupEpoch {
+        epoch: value.i32("epoch")?,
+        metadata_hash: value.i64("metadata hash")?,
+    };
     value.skip_tags()?;
     Ok(group)
 }
@@ -78,7 +97,13 @@ fn current_value(value: &[u8]) -> Result<Current, Malformed> {
     let state = MemberState::of_id(value.i8("state")?);
     let assigned = read_partitions(&mut value)?;
     value.skip_tags()?;
-    Ok(Current { epoch, previous_epoch, state, assigned: with_epoch(epoch, &assigned), revoking: Owned::new() })
+    Ok(Current {
+        epoch,
+        previous_epoch,
+        state,
+        assigned: with_epoch(epoch, &assigned),
+        revoking: Owned::new(),
+    })
 }
 
 fn read_partitions(value: &mut StoredReader<'_>) -> Result<Partitions, Malformed> {
@@ -101,21 +126,32 @@ fn shares_value(value: &[u8]) -> Result<ShareTopics, Malformed> {
         Ok(topic)
     })?;
     value.skip_tags()?;
-    Ok(ShareTopics { initializing, initialized, deleting: deleting.into_iter().collect() })
+    Ok(ShareTopics {
+        initializing,
+        initialized,
+        deleting: deleting.into_iter().collect(),
+    })
 }
 
 fn read_shared(value: &mut StoredReader<'_>) -> Result<BTreeMap<TopicId, SharedTopic>, Malformed> {
     let topics = value.each("topics", |value| {
-        let (topic, name) = (topic_id(value)?, value.string("topic")?);
+        let topic = topic_id(value)?;
+        let name = value.string("topic")?;
         let partitions = value.each("partitions", |value| value.i32("partition"))?;
         value.skip_tags()?;
-        Ok((topic, SharedTopic { name, partitions: partitions.into_iter().collect() }))
+        Ok((
+            topic,
+            SharedTopic {
+                name,
+                partitions: partitions.into_iter().collect(),
+            },
+        ))
     })?;
     Ok(topics.into_iter().collect())
 }
 
-/// Encodes a change. Returns `None` for strings that are too long for the layout and for changes that share groups do
-/// not have.
+/// Encodes a change. Returns `None` for strings that are too long for the layout and for changes
+/// that share groups do not have.
 pub(super) fn write(group: &str, change: &ConsumerChange) -> Option<StoredRecord> {
     let key = |kind, names: &[&str]| {
         let mut key = StoredWriter::plain(kind);
@@ -124,11 +160,20 @@ pub(super) fn write(group: &str, change: &ConsumerChange) -> Option<StoredRecord
         key.finish()
     };
     let (key, value) = match change {
-        ConsumerChange::Member(id, member) => (key(MEMBER, &[id]), member.as_deref().map(write_member)),
+        ConsumerChange::Member(id, member) => {
+            (key(MEMBER, &[id]), member.as_deref().map(write_member))
+        }
         ConsumerChange::Group(group) => (key(GROUP, &[]), group.as_ref().map(write_group)),
-        ConsumerChange::TargetEpoch(epoch) => (key(TARGET_EPOCH, &[]), epoch.as_ref().map(write_target_epoch)),
-        ConsumerChange::Target(id, target) => (key(TARGET, &[id]), target.as_deref().map(write_target)),
-        ConsumerChange::Current(id, current) => (key(CURRENT, &[id]), current.as_deref().map(write_current)),
+        ConsumerChange::TargetEpoch(epoch) => (
+            key(TARGET_EPOCH, &[]),
+            epoch.as_ref().map(write_target_epoch),
+        ),
+        ConsumerChange::Target(id, target) => {
+            (key(TARGET, &[id]), target.as_deref().map(write_target))
+        }
+        ConsumerChange::Current(id, current) => {
+            (key(CURRENT, &[id]), current.as_deref().map(write_current))
+        }
         ConsumerChange::Shares(shares) => (key(SHARES, &[]), shares.as_deref().map(write_shares)),
         ConsumerChange::Topics(_) | ConsumerChange::Regex(..) => return None,
     };
@@ -162,11 +207,14 @@ fn write_current(current: &Current) -> Option<Bytes> {
     out.i32(current.epoch);
     out.i32(current.previous_epoch);
     out.i8(current.state.id());
-    out.each(without_epochs(&current.assigned).iter(), |out, (topic, partitions)| {
-        out.raw(topic.0.as_bytes());
-        out.each(partitions.iter(), |out, partition| out.i32(*partition));
-        out.tags(&[]);
-    });
+    out.each(
+        without_epochs(&current.assigned).iter(),
+        |out, (topic, partitions)| {
+            out.raw(topic.0.as_bytes());
+            out.each(partitions.iter(), |out, partition| out.i32(*partition));
+            out.tags(&[]);
+        },
+    );
     out.tags(&[]);
     out.finish()
 }
@@ -177,7 +225,9 @@ fn write_shares(shares: &ShareTopics) -> Option<Bytes> {
         out.each(topics.iter(), |out, (topic, shared)| {
             out.raw(topic.0.as_bytes());
             out.string(&shared.name);
-            out.each(shared.partitions.iter(), |out, partition| out.i32(*partition));
+            out.each(shared.partitions.iter(), |out, partition| {
+                out.i32(*partition)
+            });
             out.tags(&[]);
         });
     }

@@ -30,11 +30,15 @@ impl StateChange {
     /// # Errors
     /// `CorruptRecord` with the field at which decoding failed.
     pub fn decode(key: &[u8], value: Option<&[u8]>, timestamp: TimestampMs) -> Result<Self, Error> {
-        read(key, value).map_err(|Malformed { field, why }| Error::CorruptRecord { field, timestamp, why })
+        read(key, value).map_err(|Malformed { field, why }| Error::CorruptRecord {
+            field,
+            timestamp,
+            why,
+        })
     }
 
-    /// Encodes the change. Returns `None` for [`StateChange::Other`] and for a group name that is too long for Kafka's
-    /// layout.
+    /// Encodes the change. Returns `None` for [`StateChange::Other`] and for a group name that is
+    /// too long for Kafka's layout.
     #[must_use]
     pub fn encode(&self) -> Option<StoredRecord> {
         let (kind, key, value) = match self {
@@ -50,7 +54,10 @@ impl StateChange {
             Some(written) => Some(written?),
             None => None,
         };
-        Some(StoredRecord { key: out.finish()?, value })
+        Some(StoredRecord {
+            key: out.finish()?,
+            value,
+        })
     }
 }
 
@@ -66,9 +73,15 @@ fn read(key: &[u8], value: Option<&[u8]>) -> Result<StateChange, Malformed> {
         partition: key.i32("partition")?,
     };
     if kind == SNAPSHOT {
-        return Ok(StateChange::Snapshot(share, value.map(read_snapshot).transpose()?));
+        return Ok(StateChange::Snapshot(
+            share,
+            value.map(read_snapshot).transpose()?,
+        ));
     }
-    Ok(StateChange::Update(share, value.map(read_update).transpose()?))
+    Ok(StateChange::Update(
+        share,
+        value.map(read_update).transpose()?,
+    ))
 }
 
 fn read_snapshot(value: &[u8]) -> Result<ShareState, Malformed> {
@@ -101,12 +114,21 @@ fn read_update(value: &[u8]) -> Result<StateUpdate, Malformed> {
 }
 
 fn read_batch(value: &mut StoredReader<'_>) -> Result<StateBatch, Malformed> {
-    let (first, last) = (value.i64("first offset")?, value.i64("last offset")?);
+    let first = value.i64("first offset")?;
+    let last = value.i64("last offset")?;
     let field = "delivery state";
-    let delivery = Delivery::of_id(value.i8(field)?).ok_or(Malformed { field, why: "there is no such state" })?;
+    let delivery = Delivery::of_id(value.i8(field)?).ok_or(Malformed {
+        field,
+        why: "there is no such state",
+    })?;
     let count = value.i16("delivery count")?;
     value.skip_tags()?;
-    Ok(StateBatch { first, last, delivery, count })
+    Ok(StateBatch {
+        first,
+        last,
+        delivery,
+        count,
+    })
 }
 
 fn read_complete_count(value: &mut StoredReader<'_>) -> Result<i32, Malformed> {

@@ -2,7 +2,9 @@
 
 use crate::Error;
 use crate::consumer::assignor::Assignor;
-use crate::consumer::member::{JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH};
+use crate::consumer::member::{
+    JOIN_EPOCH, LEAVE_EPOCH, MemberMetadata, Partitions, STATIC_LEAVE_EPOCH,
+};
 use crate::{GroupState, TopicFilter};
 use std::collections::BTreeSet;
 
@@ -42,7 +44,9 @@ pub struct ConsumerHeartbeatRequest {
 impl ConsumerHeartbeatRequest {
     /// Returns whether the request has all fields. The response then includes the assignment.
     pub(crate) const fn is_full(&self) -> bool {
-        self.rebalance_timeout_ms.is_some() && (self.topics.is_some() || self.regex.is_some()) && self.owned.is_some()
+        self.rebalance_timeout_ms.is_some()
+            && (self.topics.is_some() || self.regex.is_some())
+            && self.owned.is_some()
     }
 
     pub(crate) const fn leaves(&self) -> bool {
@@ -62,12 +66,16 @@ impl ConsumerHeartbeatRequest {
             self.epoch_violation()
         };
         if let Some(why) = wrong {
-            return Err(Error::InvalidRequest { group: self.group.clone(), why });
+            return Err(Error::InvalidRequest {
+                group: self.group.clone(),
+                why,
+            });
         }
         match self.assignor.as_deref() {
-            Some(name) if Assignor::of_name(name).is_none() => {
-                Err(Error::UnsupportedAssignor { group: self.group.clone(), assignor: name.to_owned() })
-            }
+            Some(name) if Assignor::of_name(name).is_none() => Err(Error::UnsupportedAssignor {
+                group: self.group.clone(),
+                assignor: name.to_owned(),
+            }),
             _ => Ok(()),
         }
     }
@@ -83,7 +91,9 @@ impl ConsumerHeartbeatRequest {
             JOIN_EPOCH if self.topics.is_none() && self.regex.is_none() => Some(
                 "a joining member must subscribe to topics by a list of names, which may be empty, or by a pattern",
             ),
-            STATIC_LEAVE_EPOCH if self.instance.is_none() => Some("only a static member leaves with epoch -2"),
+            STATIC_LEAVE_EPOCH if self.instance.is_none() => {
+                Some("only a static member leaves with epoch -2")
+            }
             epoch if epoch < STATIC_LEAVE_EPOCH => Some("the member epoch is below -2"),
             _ => None,
         }
@@ -99,7 +109,9 @@ impl ConsumerHeartbeatRequest {
             client_host: self.client_host.clone(),
             topics: self.topics.clone().unwrap_or_else(|| before.topics.clone()),
             regex: or(&self.regex, &before.regex),
-            rebalance_timeout_ms: self.rebalance_timeout_ms.unwrap_or(before.rebalance_timeout_ms),
+            rebalance_timeout_ms: self
+                .rebalance_timeout_ms
+                .unwrap_or(before.rebalance_timeout_ms),
             assignor: or(&self.assignor, &before.assignor),
             classic: None,
         }

@@ -44,7 +44,12 @@ impl ShareHeartbeatRequest {
         } else {
             None
         };
-        wrong.map_or(Ok(()), |why| Err(Error::InvalidRequest { group: self.group.clone(), why }))
+        wrong.map_or(Ok(()), |why| {
+            Err(Error::InvalidRequest {
+                group: self.group.clone(),
+                why,
+            })
+        })
     }
 
     /// Member data after this request.
@@ -107,9 +112,15 @@ pub enum PersisterRequest {
         starts: Vec<ShareStart>,
     },
     /// Delete the state of partitions, then report the result.
-    Delete { group: Arc<str>, partitions: Partitions },
+    Delete {
+        group: Arc<str>,
+        partitions: Partitions,
+    },
     /// Delete the state of partitions of deleted topics, without a report.
-    Forget { group: Arc<str>, partitions: Partitions },
+    Forget {
+        group: Arc<str>,
+        partitions: Partitions,
+    },
 }
 
 /// Result of a request to the share coordinator.

@@ -19,9 +19,17 @@ impl Shard {
     /// # Errors
     /// `GroupIdNotFound`. Older versions of the request show such a group as dead.
     pub fn describe(&self, group: &str) -> Result<Description, Error> {
-        let found = self.groups.get(group).ok_or_else(|| Error::GroupIdNotFound { group: group.to_owned() })?;
+        let found = self
+            .groups
+            .get(group)
+            .ok_or_else(|| Error::GroupIdNotFound {
+                group: group.to_owned(),
+            })?;
         let Membership::Classic(classic) = &found.membership else {
-            return Err(Error::OtherProtocol { group: group.to_owned(), wanted: GroupType::Classic.name() });
+            return Err(Error::OtherProtocol {
+                group: group.to_owned(),
+                wanted: GroupType::Classic.name(),
+            });
         };
         let is_stable = classic.state() == ClassicState::Stable;
         let protocol = classic.protocol().filter(|_| is_stable);
@@ -49,7 +57,10 @@ impl Shard {
     #[must_use]
     pub fn list(&self, filter: &ListFilter) -> Vec<Listed> {
         let passes = |allowed: &[String], name: &str| {
-            allowed.is_empty() || allowed.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
+            allowed.is_empty()
+                || allowed
+                    .iter()
+                    .any(|wanted| wanted.eq_ignore_ascii_case(name))
         };
         self.groups
             .values()
@@ -57,7 +68,9 @@ impl Shard {
             .map(|group| Listed {
                 group: group.id.to_string(),
                 protocol_type: match &group.membership {
-                    Membership::Classic(classic) => classic.protocol_type().unwrap_or_default().to_owned(),
+                    Membership::Classic(classic) => {
+                        classic.protocol_type().unwrap_or_default().to_owned()
+                    }
                     Membership::Consumer(_) => CONSUMER.to_owned(),
                     Membership::Share(_) => GroupType::Share.name().to_owned(),
                 },
@@ -98,17 +111,25 @@ impl Shard {
     }
 
     /// Removes all offsets of deleted topics.
-    pub fn topics_deleted(&mut self, topics: &Arc<BTreeSet<Arc<str>>>, waiter: Waiter, now: Now) -> Effects {
+    pub fn topics_deleted(
+        &mut self,
+        topics: &Arc<BTreeSet<Arc<str>>>,
+        waiter: Waiter,
+        now: Now,
+    ) -> Effects {
         self.with_context(now, |known, context| {
             let mut answers = Vec::new();
             for group in known.values_mut() {
                 if group.share_mut().is_some() {
                     group.handle_event(MembershipEvent::TopicsDeleted(topics.clone()), context);
                 }
-                // One write per tombstone: the shell batches them, and a single write could exceed the maximum batch
-                // size.
+                // One write per tombstone: the shell batches them, and a single write could exceed
+                // the maximum batch size.
                 for changes in group.offsets.tombstones_of(&group.id, topics) {
-                    answers.push((group.id.to_string(), group.try_write_offsets(changes, context)));
+                    answers.push((
+                        group.id.to_string(),
+                        group.try_write_offsets(changes, context),
+                    ));
                 }
             }
             context.reply_when_written(waiter, Reply::Deleted(answers));
@@ -117,23 +138,38 @@ impl Shard {
 }
 
 impl Group {
-    /// Deletes the group with all its offsets. Until the deletion is written, nobody can join it or commit to it.
+    /// Deletes the group with all its offsets. Until the deletion is written, nobody can join it or
+    /// commit to it.
     pub(super) fn delete(&mut self, context: &mut Context<'_>) -> Result<(), Error> {
-        let (id, state) = (self.id.clone(), self.state());
+        let id = self.id.clone();
+        let state = self.state();
         match state {
-            GroupState::Dead => return Err(Error::GroupIdNotFound { group: id.to_string() }),
+            GroupState::Dead => {
+                return Err(Error::GroupIdNotFound {
+                    group: id.to_string(),
+                });
+            }
             GroupState::Empty => {}
-            active => return Err(Error::NonEmptyGroup { group: id.to_string(), state: active }),
+            active => {
+                return Err(Error::NonEmptyGroup {
+                    group: id.to_string(),
+                    state: active,
+                });
+            }
         }
         if self.awaits_write() {
-            return Err(Error::CoordinatorNotAvailable { group: id.to_string() });
+            return Err(Error::CoordinatorNotAvailable {
+                group: id.to_string(),
+            });
         }
         let names = self.offsets.tombstones(&id);
         let mut changes = names.clone();
         match &mut self.membership {
             // A deletion now would leave behind the share state that is being initialized.
             Membership::Share(share) if share.awaits_persister() => {
-                return Err(Error::CoordinatorNotAvailable { group: id.to_string() });
+                return Err(Error::CoordinatorNotAvailable {
+                    group: id.to_string(),
+                });
             }
             Membership::Consumer(consumer) | Membership::Share(consumer) => {
                 consumer.delete(changes);
@@ -143,13 +179,21 @@ impl Group {
                 }
             }
             Membership::Classic(classic) => {
-                changes.push(Change::Group { group: id.to_string(), stored: None });
-                context.write(changes, Continuation::Nothing).map_err(|_| write_error(&id, WriteError::TooLarge))?;
+                changes.push(Change::Group {
+                    group: id.to_string(),
+                    stored: None,
+                });
+                context
+                    .write(changes, Continuation::Nothing)
+                    .map_err(|_| write_error(&id, WriteError::TooLarge))?;
                 classic.kill(context.now);
             }
         }
         for change in names {
-            if let Change::Offset { topic, partition, .. } = change {
+            if let Change::Offset {
+                topic, partition, ..
+            } = change
+            {
                 self.offsets.begin(&topic, partition);
             }
         }

@@ -9,7 +9,8 @@ use crate::group::{Group, Membership};
 use crate::layout::{Change, Committed};
 use crate::offsets;
 use crate::request::{
-    ByTopic, CommitRequest, FetchRequest, FetchedOffset, GroupType, OffsetCommit, OffsetDeleteRequest, PartitionResult,
+    ByTopic, CommitRequest, FetchRequest, FetchedOffset, GroupType, OffsetCommit,
+    OffsetDeleteRequest, PartitionResult,
 };
 use crate::state::ClassicState;
 use crate::{Error, GroupState};
@@ -41,19 +42,27 @@ impl Shard {
         now: Now,
     ) -> Effects {
         if request.generation >= 0 && !self.groups.contains_key(request.group.as_str()) {
-            let error = Error::GroupIdNotFound { group: request.group };
+            let error = Error::GroupIdNotFound {
+                group: request.group,
+            };
             return Effects::answer(waiter, Reply::Offsets(Err(error)));
         }
         let id: Arc<str> = self.group_or_new(&request.group, Some(now)).id.clone();
-        self.with_group(&id, now, |group, context| group.commit(transaction, request, waiter, context))
+        self.with_group(&id, now, |group, context| {
+            group.commit(transaction, request, waiter, context)
+        })
     }
 
     /// OffsetFetch for one group. Partitions without a commit get the offset -1.
     ///
     /// # Errors
-    /// `UnknownMemberId` or `StaleMemberEpoch` for a member of the consumer protocol with a wrong member epoch.
+    /// `UnknownMemberId` or `StaleMemberEpoch` for a member of the consumer protocol with a wrong
+    /// member epoch.
     pub fn fetch(&self, request: &FetchRequest) -> Result<Vec<ByTopic<FetchedOffset>>, Error> {
-        let group = self.groups.get(request.group.as_str()).filter(|group| group.state() != GroupState::Dead);
+        let group = self
+            .groups
+            .get(request.group.as_str())
+            .filter(|group| group.state() != GroupState::Dead);
         if let (Some(Membership::Consumer(consumer)), Some((member, epoch))) =
             (group.map(|group| &group.membership), &request.member)
         {
@@ -89,15 +98,27 @@ impl Shard {
     }
 
     /// OffsetDelete.
-    pub fn delete_offsets(&mut self, request: &OffsetDeleteRequest, waiter: Waiter, now: Now) -> Effects {
-        // The empty group id can hold offsets of clients without a group, but OffsetDelete refuses it.
+    pub fn delete_offsets(
+        &mut self,
+        request: &OffsetDeleteRequest,
+        waiter: Waiter,
+        now: Now,
+    ) -> Effects {
+        // The empty group id can hold offsets of clients without a group, but OffsetDelete refuses
+        // it.
         if request.group.is_empty() {
             return Effects::answer(waiter, Reply::Offsets(Err(Error::InvalidGroupId)));
         }
-        let Some(id) = self.groups.get_key_value(request.group.as_str()).map(|(id, _)| id.clone()) else {
+        let Some(id) = self
+            .groups
+            .get_key_value(request.group.as_str())
+            .map(|(id, _)| id.clone())
+        else {
             let error = match request.group.as_str() {
                 "" => Error::InvalidGroupId,
-                group => Error::GroupIdNotFound { group: group.to_owned() },
+                group => Error::GroupIdNotFound {
+                    group: group.to_owned(),
+                },
             };
             return Effects::answer(waiter, Reply::Offsets(Err(error)));
         };
@@ -109,20 +130,32 @@ impl Shard {
 }
 
 impl Group {
-    /// Checks that the client can commit. For a consumer protocol member with an older epoch, the returned `Committer`
-    /// checks each partition.
-    fn check_commit(&self, request: &CommitRequest, is_transactional: bool) -> Result<Option<Committer<'_>>, Error> {
-        let uses_membership = request.generation >= 0 || !request.member.is_empty() || request.instance.is_some();
+    /// Checks that the client can commit. For a consumer protocol member with an older epoch, the
+    /// returned `Committer` checks each partition.
+    fn check_commit(
+        &self,
+        request: &CommitRequest,
+        is_transactional: bool,
+    ) -> Result<Option<Committer<'_>>, Error> {
+        let uses_membership =
+            request.generation >= 0 || !request.member.is_empty() || request.instance.is_some();
         match &self.membership {
-            Membership::Classic(classic) => check_classic(classic, request, is_transactional).map(|()| None),
-            Membership::Share(_) => {
-                Err(Error::OtherProtocol { group: self.id.to_string(), wanted: GroupType::Consumer.name() })
+            Membership::Classic(classic) => {
+                check_classic(classic, request, is_transactional).map(|()| None)
             }
-            Membership::Consumer(consumer) if request.generation < 0 && consumer.is_empty() => Ok(None),
+            Membership::Share(_) => Err(Error::OtherProtocol {
+                group: self.id.to_string(),
+                wanted: GroupType::Consumer.name(),
+            }),
+            Membership::Consumer(consumer) if request.generation < 0 && consumer.is_empty() => {
+                Ok(None)
+            }
             Membership::Consumer(_) if is_transactional && !uses_membership => Ok(None),
             Membership::Consumer(consumer) => {
                 let has_member_epoch = request.has_member_epoch || is_transactional;
-                consumer.check_commit(&request.member, request.generation, has_member_epoch).map(Some)
+                consumer
+                    .check_commit(&request.member, request.generation, has_member_epoch)
+                    .map(Some)
             }
         }
     }
@@ -136,7 +169,12 @@ impl Group {
     ) {
         match self.commit_changes(&request, transaction.is_some(), context) {
             Ok((changes, answers)) => {
-                self.write_offsets(transaction, changes, (waiter, Reply::Offsets(Ok(answers))), context);
+                self.write_offsets(
+                    transaction,
+                    changes,
+                    (waiter, Reply::Offsets(Ok(answers))),
+                    context,
+                );
             }
             Err(error) => context.reply(waiter, Reply::Offsets(Err(error))),
         }
@@ -151,32 +189,51 @@ impl Group {
         let committer = self.check_commit(request, is_transactional)?;
         if let Some(classic) = self.classic()
             && !is_transactional
-            && matches!(classic.state(), ClassicState::Stable | ClassicState::PreparingRebalance)
+            && matches!(
+                classic.state(),
+                ClassicState::Stable | ClassicState::PreparingRebalance
+            )
         {
             classic.renew_session(&request.member, context);
         }
-        let expires_at =
-            request.retention_ms.map(|retention_ms| TimestampMs(context.now.wall.0.saturating_add(retention_ms)));
+        let expires_at = request
+            .retention_ms
+            .map(|retention_ms| TimestampMs(context.now.wall.0.saturating_add(retention_ms)));
         let max = context.config.offset_metadata_bytes_max;
         let mut changes = Vec::new();
         let mut answers = Vec::with_capacity(request.topics.len());
         for ByTopic { topic, partitions } in &request.topics {
             let mut results = Vec::with_capacity(partitions.len());
             for commit in partitions {
-                let (partition, bytes) = (commit.partition, commit.metadata.len());
+                let partition = commit.partition;
+                let bytes = commit.metadata.len();
                 if bytes > max {
                     let result = Err(Error::OffsetMetadataTooLarge { bytes, max });
                     results.push(PartitionResult { partition, result });
                     continue;
                 }
                 // Like Kafka, refuse all partitions if the member cannot commit one of them.
-                committer.as_ref().map_or(Ok(()), |committer| committer.check(topic, partition, context.cluster))?;
+                committer.as_ref().map_or(Ok(()), |committer| {
+                    committer.check(topic, partition, context.cluster)
+                })?;
                 let committed = Some(committed(commit.clone(), context.now.wall, expires_at));
-                let (group, topic) = (request.group.clone(), topic.clone());
-                changes.push(Change::Offset { group, topic, partition, committed });
-                results.push(PartitionResult { partition, result: Ok(()) });
+                let group = request.group.clone();
+                let topic = topic.clone();
+                changes.push(Change::Offset {
+                    group,
+                    topic,
+                    partition,
+                    committed,
+                });
+                results.push(PartitionResult {
+                    partition,
+                    result: Ok(()),
+                });
             }
-            answers.push(ByTopic { topic: topic.clone(), partitions: results });
+            answers.push(ByTopic {
+                topic: topic.clone(),
+                partitions: results,
+            });
         }
         Ok((changes, answers))
     }
@@ -195,7 +252,11 @@ impl Group {
         }
     }
 
-    pub(super) fn try_write_offsets(&mut self, changes: Vec<Change>, context: &mut Context<'_>) -> Result<(), Error> {
+    pub(super) fn try_write_offsets(
+        &mut self,
+        changes: Vec<Change>,
+        context: &mut Context<'_>,
+    ) -> Result<(), Error> {
         self.try_write_offsets_in(None, changes, context)
     }
 
@@ -211,11 +272,18 @@ impl Group {
         let names: Vec<(String, i32)> = changes
             .iter()
             .filter_map(|change| match change {
-                Change::Offset { topic, partition, .. } => Some((topic.clone(), *partition)),
-                Change::Group { .. } | Change::Consumer { .. } | Change::Share { .. } | Change::Other(_) => None,
+                Change::Offset {
+                    topic, partition, ..
+                } => Some((topic.clone(), *partition)),
+                Change::Group { .. }
+                | Change::Consumer { .. }
+                | Change::Share { .. }
+                | Change::Other(_) => None,
             })
             .collect();
-        let then = transaction.map_or(Continuation::Nothing, |producer| Continuation::Hold(producer.id));
+        let then = transaction.map_or(Continuation::Nothing, |producer| {
+            Continuation::Hold(producer.id)
+        });
         let written = context.write_in(transaction, changes, then);
         written.map_err(|_| write_error(&self.id, WriteError::TooLarge))?;
         for (topic, partition) in names {
@@ -229,12 +297,16 @@ impl Group {
         request: &OffsetDeleteRequest,
         context: &mut Context<'_>,
     ) -> Result<Vec<ByTopic<PartitionResult>>, Error> {
-        let (id, state) = (self.id.to_string(), self.state());
+        let id = self.id.to_string();
+        let state = self.state();
         if state == GroupState::Dead {
             return Err(Error::GroupIdNotFound { group: id });
         }
         if self.group_type() == GroupType::Share {
-            return Err(Error::OtherProtocol { group: id, wanted: GroupType::Consumer.name() });
+            return Err(Error::OtherProtocol {
+                group: id,
+                wanted: GroupType::Consumer.name(),
+            });
         }
         if state.is_active() && self.classic().is_some_and(|classic| !classic.is_consumer()) {
             return Err(Error::NonEmptyGroup { group: id, state });
@@ -246,7 +318,10 @@ impl Group {
             let mut results = Vec::with_capacity(partitions.len());
             for &partition in partitions {
                 let result = if is_subscribed {
-                    Err(Error::GroupSubscribedToTopic { group: id.clone(), topic: topic.clone() })
+                    Err(Error::GroupSubscribedToTopic {
+                        group: id.clone(),
+                        topic: topic.clone(),
+                    })
                 } else {
                     Ok(())
                 };
@@ -255,7 +330,10 @@ impl Group {
                 }
                 results.push(PartitionResult { partition, result });
             }
-            answers.push(ByTopic { topic: topic.clone(), partitions: results });
+            answers.push(ByTopic {
+                topic: topic.clone(),
+                partitions: results,
+            });
         }
         self.try_write_offsets(changes, context)?;
         Ok(answers)
@@ -263,7 +341,11 @@ impl Group {
 }
 
 /// Checks that the client can commit to a classic group.
-fn check_classic(classic: &Classic, request: &CommitRequest, is_transactional: bool) -> Result<(), Error> {
+fn check_classic(
+    classic: &Classic,
+    request: &CommitRequest,
+    is_transactional: bool,
+) -> Result<(), Error> {
     let group = || classic.id.to_string();
     if classic.state() == ClassicState::Dead {
         return Err(Error::CoordinatorNotAvailable { group: group() });
@@ -275,7 +357,10 @@ fn check_classic(classic: &Classic, request: &CommitRequest, is_transactional: b
         classic.check_member(&request.member, request.instance.as_deref())?;
         classic.check_generation(request.generation)?;
     } else if !is_transactional && classic.state() != ClassicState::Empty {
-        return Err(Error::UnknownMemberId { group: group(), member: request.member.clone() });
+        return Err(Error::UnknownMemberId {
+            group: group(),
+            member: request.member.clone(),
+        });
     }
     // The member has joined this generation but has not synced, so it cannot own partitions yet.
     if !is_transactional && classic.state() == ClassicState::CompletingRebalance {

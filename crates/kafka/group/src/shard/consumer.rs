@@ -11,12 +11,19 @@ use std::sync::Arc;
 
 impl Shard {
     /// ConsumerGroupHeartbeat.
-    pub fn consumer_heartbeat(&mut self, mut request: ConsumerHeartbeatRequest, waiter: Waiter, now: Now) -> Effects {
+    pub fn consumer_heartbeat(
+        &mut self,
+        mut request: ConsumerHeartbeatRequest,
+        waiter: Waiter,
+        now: Now,
+    ) -> Effects {
         let joins = request.epoch == crate::JOIN_EPOCH;
         let refused = match request.check() {
             Err(error) => Some(error),
             Ok(()) if joins || self.groups.contains_key(request.group.as_str()) => None,
-            Ok(()) => Some(Error::GroupIdNotFound { group: request.group.clone() }),
+            Ok(()) => Some(Error::GroupIdNotFound {
+                group: request.group.clone(),
+            }),
         };
         if let Some(error) = refused {
             return Effects::answer(waiter, Reply::Heartbeat(Err(error)));
@@ -33,7 +40,9 @@ impl Shard {
 
     /// Takes the topics that match a group's patterns, see [`Effects::resolve`].
     pub fn resolved(&mut self, group: &Arc<str>, matched: RegexMatches, now: Now) -> Effects {
-        self.with_group(group, now, |group, context| group.handle_event(MembershipEvent::Resolved(matched), context))
+        self.with_group(group, now, |group, context| {
+            group.handle_event(MembershipEvent::Resolved(matched), context)
+        })
     }
 
     /// ConsumerGroupDescribe for one group.
@@ -46,10 +55,13 @@ impl Shard {
         }
         match self.groups.get(group).map(|group| &group.membership) {
             Some(Membership::Consumer(consumer)) => Ok(consumer.describe()),
-            Some(Membership::Classic(_) | Membership::Share(_)) => {
-                Err(Error::OtherProtocol { group: group.to_owned(), wanted: GroupType::Consumer.name() })
-            }
-            None => Err(Error::GroupIdNotFound { group: group.to_owned() }),
+            Some(Membership::Classic(_) | Membership::Share(_)) => Err(Error::OtherProtocol {
+                group: group.to_owned(),
+                wanted: GroupType::Consumer.name(),
+            }),
+            None => Err(Error::GroupIdNotFound {
+                group: group.to_owned(),
+            }),
         }
     }
 }

@@ -22,8 +22,9 @@ impl Shard {
                 if group.is_unused_without(expired.len()) {
                     let _ = group.delete(context);
                 } else {
-                    let tombstones =
-                        expired.into_iter().map(|(topic, partition)| offsets::tombstone(&id, &topic, partition));
+                    let tombstones = expired
+                        .into_iter()
+                        .map(|(topic, partition)| offsets::tombstone(&id, &topic, partition));
                     let _ = group.try_write_offsets(tombstones.collect(), context);
                 }
             });
@@ -42,10 +43,12 @@ impl Group {
             && self.offsets.len() == expired
     }
 
-    /// Returns the expired offsets, by Kafka's rules. In an empty group, the retention time starts when the group became empty,
-    /// or at the commit if the group never had members. In a stable group, only offsets of topics without subscribers expire.
+    /// Returns the expired offsets, by Kafka's rules. In an empty group, the retention time starts
+    /// when the group became empty, or at the commit if the group never had members. In a stable
+    /// group, only offsets of topics without subscribers expire.
     fn expired_offsets(&self, config: &Config, now: Now) -> Vec<(String, i32)> {
-        // A deployment commits only when it has input. Without its offsets it would repeat or skip records.
+        // A deployment commits only when it has input. Without its offsets it would repeat or skip
+        // records.
         if deployment_of(&self.id).is_some() {
             return Vec::new();
         }
@@ -61,13 +64,23 @@ impl Group {
             }
         };
         if classic.protocol_type().is_none() {
-            self.offsets.expired(|_, committed| is_expired(committed, committed.committed_at, retention_ms, now.wall))
+            self.offsets.expired(|_, committed| {
+                is_expired(committed, committed.committed_at, retention_ms, now.wall)
+            })
         } else if classic.state() == ClassicState::Empty {
             let since = classic.state_since();
             self.offsets.expired(|_, committed| {
-                is_expired(committed, since.unwrap_or(committed.committed_at), retention_ms, now.wall)
+                is_expired(
+                    committed,
+                    since.unwrap_or(committed.committed_at),
+                    retention_ms,
+                    now.wall,
+                )
             })
-        } else if classic.state() == ClassicState::Stable && classic.is_consumer() && classic.knows_subscriptions() {
+        } else if classic.state() == ClassicState::Stable
+            && classic.is_consumer()
+            && classic.knows_subscriptions()
+        {
             self.offsets.expired(|topic, committed| {
                 !classic.is_subscribed_to(topic)
                     && is_expired(committed, committed.committed_at, retention_ms, now.wall)

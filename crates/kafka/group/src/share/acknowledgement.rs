@@ -46,31 +46,46 @@ impl Acknowledgement {
     /// Validates the acknowledgements of one partition: `(first, last, kinds)`, sorted by offset.
     ///
     /// # Errors
-    /// `InvalidAcknowledgement` for unsorted offsets, missing or unknown types, and for `Renew` unless `renews` allows
-    /// it.
+    /// `InvalidAcknowledgement` for unsorted offsets, missing or unknown types, and for `Renew`
+    /// unless `renews` allows it.
     pub fn parse(batches: &[(i64, i64, Vec<i8>)], renews: bool) -> Result<Vec<Self>, Error> {
         let mut before = -1;
         let mut parsed = Vec::with_capacity(batches.len());
         for (first, last, ids) in batches {
             if first > last {
-                return Err(invalid(format!("the range {first} to {last} ends before it starts")));
+                return Err(invalid(format!(
+                    "the range {first} to {last} ends before it starts"
+                )));
             }
             // This also finds offsets that appear twice.
             if *first < before {
-                return Err(invalid(format!("record {first} is acknowledged after record {before}")));
+                return Err(invalid(format!(
+                    "record {first} is acknowledged after record {before}"
+                )));
             }
-            let records = last.checked_sub(*first).and_then(|span| usize::try_from(span).ok()?.checked_add(1));
+            let records = last
+                .checked_sub(*first)
+                .and_then(|span| usize::try_from(span).ok()?.checked_add(1));
             if ids.is_empty() || (ids.len() > 1 && Some(ids.len()) != records) {
                 let count = ids.len();
                 return Err(invalid(format!(
                     "{count} types for records {first} to {last}: expected one, or one per record"
                 )));
             }
-            let kinds = ids.iter().map(|id| Kind::of_id(*id).filter(|kind| renews || *kind != Kind::Renew).ok_or(*id));
+            let kinds = ids.iter().map(|id| {
+                Kind::of_id(*id)
+                    .filter(|kind| renews || *kind != Kind::Renew)
+                    .ok_or(*id)
+            });
             let kinds = kinds.collect::<Result<Vec<Kind>, i8>>();
-            let kinds = kinds.map_err(|id| invalid(format!("unknown acknowledgement type {id}")))?;
+            let kinds =
+                kinds.map_err(|id| invalid(format!("unknown acknowledgement type {id}")))?;
             before = *last;
-            parsed.push(Self { first: *first, last: *last, kinds });
+            parsed.push(Self {
+                first: *first,
+                last: *last,
+                kinds,
+            });
         }
         Ok(parsed)
     }
@@ -78,7 +93,11 @@ impl Acknowledgement {
     /// Type for the record at `offset`, which must be in the range.
     pub(super) fn kind_at(&self, offset: i64) -> Kind {
         let index = usize::try_from(offset - self.first).unwrap_or(0);
-        self.kinds.get(index).or_else(|| self.kinds.first()).copied().unwrap_or(Kind::Gap)
+        self.kinds
+            .get(index)
+            .or_else(|| self.kinds.first())
+            .copied()
+            .unwrap_or(Kind::Gap)
     }
 
     /// End of the run of equal types that starts at `offset`.
@@ -87,7 +106,9 @@ impl Acknowledgement {
             return self.last + 1;
         }
         let kind = self.kind_at(offset);
-        (offset + 1..=self.last).find(|next| self.kind_at(*next) != kind).unwrap_or(self.last + 1)
+        (offset + 1..=self.last)
+            .find(|next| self.kind_at(*next) != kind)
+            .unwrap_or(self.last + 1)
     }
 }
 

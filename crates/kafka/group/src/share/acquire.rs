@@ -24,14 +24,19 @@ pub struct Read<'a> {
     pub from: i64,
     /// Offset ranges of the record batches, in order.
     pub batches: &'a [Range<i64>],
-    /// Offset ranges of aborted transactions, in order. Empty if the group reads uncommitted records.
+    /// Offset ranges of aborted transactions, in order. Empty if the group reads uncommitted
+    /// records.
     pub aborted: &'a [Range<i64>],
 }
 
 impl Read<'_> {
-    /// End of the batch that contains `offset`. An offset that compaction removed between two batches counts as a batch of its own.
+    /// End of the batch that contains `offset`. An offset that compaction removed between two
+    /// batches counts as a batch of its own.
     fn batch_end(&self, offset: i64) -> i64 {
-        self.batches.iter().find(|batch| batch.contains(&offset)).map_or(offset + 1, |batch| batch.end)
+        self.batches
+            .iter()
+            .find(|batch| batch.contains(&offset))
+            .map_or(offset + 1, |batch| batch.end)
     }
 }
 
@@ -57,34 +62,61 @@ struct Acquisition<'a> {
 }
 
 impl Acquisition<'_> {
-    /// Returns the offset at which the acquisition stops within `range`, rounded up to the end of a batch.
+    /// Returns the offset at which the acquisition stops within `range`, rounded up to the end of a
+    /// batch.
     fn end_within(&self, range: &Range<i64>) -> i64 {
         if self.left >= range.end - range.start {
             return range.end;
         }
-        self.read.batch_end(range.start + self.left - 1).min(range.end)
+        self.read
+            .batch_end(range.start + self.left - 1)
+            .min(range.end)
     }
 
     fn record(&mut self, range: &Range<i64>, count: i16) {
         self.left -= range.end - range.start;
-        self.acquired.push(Acquired { first: range.start, last: range.end - 1, count });
+        self.acquired.push(Acquired {
+            first: range.start,
+            last: range.end - 1,
+            count,
+        });
     }
 }
 
 impl SharePartition {
     /// Acquires available records of `read` for a member.
-    pub fn acquire(&mut self, request: &AcquireRequest, read: &Read<'_>, now_ms: u64) -> Vec<Acquired> {
-        let (Some(first), Some(last)) = (read.batches.first(), read.batches.last()) else { return Vec::new() };
+    pub fn acquire(
+        &mut self,
+        request: &AcquireRequest,
+        read: &Read<'_>,
+        now_ms: u64,
+    ) -> Vec<Acquired> {
+        let (Some(first), Some(last)) = (read.batches.first(), read.batches.last()) else {
+            return Vec::new();
+        };
         self.archive_missing(read.from..first.start);
-        let Some((left, limit)) = self.bounds(request, read.from, last.end) else { return Vec::new() };
-        let lock = Lock { member: request.member.clone(), until: now_ms.saturating_add(self.limits.lock_ms) };
-        let mut acquisition = Acquisition { request, read, lock, left, acquired: Vec::new() };
+        let Some((left, limit)) = self.bounds(request, read.from, last.end) else {
+            return Vec::new();
+        };
+        let lock = Lock {
+            member: request.member.clone(),
+            until: now_ms.saturating_add(self.limits.lock_ms),
+        };
+        let mut acquisition = Acquisition {
+            request,
+            read,
+            lock,
+            left,
+            acquired: Vec::new(),
+        };
         let from = first.start.max(self.start);
         let can_continue = self.acquire_in_flight(&(from..limit.min(self.end)), &mut acquisition);
         if can_continue && acquisition.left > 0 && limit > self.end {
             self.acquire_new(from.max(self.end)..limit, &mut acquisition);
         }
-        let Acquisition { lock, mut acquired, .. } = acquisition;
+        let Acquisition {
+            lock, mut acquired, ..
+        } = acquisition;
         if !acquired.is_empty() {
             self.next_lock_expiry = self.next_lock_expiry.min(lock.until);
         }
@@ -95,14 +127,17 @@ impl SharePartition {
         acquired
     }
 
-    /// Limits of the acquisition: number of records and end offset. At the limit of records in flight, a member can
-    /// acquire only records that are already in flight.
+    /// Limits of the acquisition: number of records and end offset. At the limit of records in
+    /// flight, a member can acquire only records that are already in flight.
     fn bounds(&self, request: &AcquireRequest, from: i64, read_end: i64) -> Option<(i64, i64)> {
         let room = self.limits.in_flight_max - (self.end - self.start);
         let (left, limit) = if room > 0 {
             (request.records_max.min(room), read_end)
         } else {
-            (request.records_max.min(self.end - from), read_end.min(self.end))
+            (
+                request.records_max.min(self.end - from),
+                read_end.min(self.end),
+            )
         };
         (left > 0).then_some((left, limit))
     }
@@ -118,12 +153,16 @@ impl SharePartition {
         self.advance_start();
     }
 
-    /// Acquires records that are available again or were skipped before. Returns whether new records can follow.
+    /// Acquires records that are available again or were skipped before. Returns whether new
+    /// records can follow.
     fn acquire_in_flight(&mut self, range: &Range<i64>, acquisition: &mut Acquisition<'_>) -> bool {
         let mut at = range.start;
         for delivery_range in self.delivery_ranges.overlapping(range) {
             let can_continue = self.acquire_skipped(at..delivery_range.start, acquisition);
-            if !can_continue || acquisition.left <= 0 || !self.reacquire(&delivery_range, range, acquisition) {
+            if !can_continue
+                || acquisition.left <= 0
+                || !self.reacquire(&delivery_range, range, acquisition)
+            {
                 return false;
             }
             at = delivery_range.end;
@@ -142,20 +181,28 @@ impl SharePartition {
         true
     }
 
-    /// Acquires released records of `delivery_range`, a range that was first delivered as a whole. Records with a high
-    /// delivery count are delivered in smaller groups, and separately from other records.
+    /// Acquires released records of `delivery_range`, a range that was first delivered as a whole.
+    /// Records with a high delivery count are delivered in smaller groups, and separately from
+    /// other records.
     fn reacquire(
         &mut self,
         delivery_range: &Range<i64>,
         range: &Range<i64>,
         acquisition: &mut Acquisition<'_>,
     ) -> bool {
-        let available = self.available(&(delivery_range.start.max(range.start)..delivery_range.end.min(range.end)));
-        let is_throttled = available.iter().any(|(_, count)| *count >= self.limits.throttle_threshold());
+        let available = self
+            .available(&(delivery_range.start.max(range.start)..delivery_range.end.min(range.end)));
+        let is_throttled = available
+            .iter()
+            .any(|(_, count)| *count >= self.limits.throttle_threshold());
         if is_throttled && !acquisition.acquired.is_empty() {
             return false;
         }
-        let limit = if acquisition.request.is_limit_strict { acquisition.left } else { i64::MAX };
+        let limit = if acquisition.request.is_limit_strict {
+            acquisition.left
+        } else {
+            i64::MAX
+        };
         let mut throttled = None;
         let mut taken = 0;
         for (part, count) in available {
@@ -167,10 +214,20 @@ impl SharePartition {
                 throttled = throttled.or_else(|| Some(self.throttled_count(delivery_range, count)));
             }
             // The member may already have more records than the reduced number.
-            let most = throttled.filter(|throttled| taken < *throttled).map_or(limit, |throttled| limit.min(throttled))
+            let most = throttled
+                .filter(|throttled| taken < *throttled)
+                .map_or(limit, |throttled| limit.min(throttled))
                 - taken;
-            let end = part.end.min(part.start.saturating_add(if is_last_delivery { 1 } else { most }));
-            self.lock(&(part.start..end), count.saturating_add(1), &acquisition.lock);
+            let end =
+                part.end.min(
+                    part.start
+                        .saturating_add(if is_last_delivery { 1 } else { most }),
+                );
+            self.lock(
+                &(part.start..end),
+                count.saturating_add(1),
+                &acquisition.lock,
+            );
             acquisition.record(&(part.start..end), count.saturating_add(1));
             taken += end - part.start;
             if is_last_delivery || throttled == Some(taken) {
@@ -185,12 +242,19 @@ impl SharePartition {
         if range.start >= range.end {
             return Vec::new();
         }
-        let runs = self.runs.from(range.start).take_while(|(first, _)| *first < range.end);
-        let available = runs.filter(|(_, run)| run.phase == Phase::Available && run.end > range.start);
-        available.map(|(first, run)| (first.max(range.start)..run.end.min(range.end), run.count)).collect()
+        let runs = self
+            .runs
+            .from(range.start)
+            .take_while(|(first, _)| *first < range.end);
+        let available =
+            runs.filter(|(_, run)| run.phase == Phase::Available && run.end > range.start);
+        available
+            .map(|(first, run)| (first.max(range.start)..run.end.min(range.end), run.count))
+            .collect()
     }
 
-    /// Returns whether the next delivery is the last one, so that the record must be delivered alone.
+    /// Returns whether the next delivery is the last one, so that the record must be delivered
+    /// alone.
     const fn is_last_delivery(&self, count: i16) -> bool {
         self.limits.deliveries_max > 2 && count >= self.limits.deliveries_max - 1
     }
@@ -198,7 +262,10 @@ impl SharePartition {
     /// Reduced number of records per delivery: half as many with each further delivery.
     fn throttled_count(&self, delivery_range: &Range<i64>, count: i16) -> i64 {
         let halvings = u32::try_from(count - self.limits.throttle_threshold() + 1).unwrap_or(0);
-        (delivery_range.end - delivery_range.start).checked_shr(halvings).unwrap_or(0).max(1)
+        (delivery_range.end - delivery_range.start)
+            .checked_shr(halvings)
+            .unwrap_or(0)
+            .max(1)
     }
 
     fn lock(&mut self, range: &Range<i64>, count: i16, lock: &Lock) {
@@ -221,8 +288,8 @@ impl SharePartition {
         self.acquire_new_batches(range, acquisition);
     }
 
-    /// Acquires new records up to the end of the last batch. With a strict limit, the records beyond the limit stay
-    /// available for the next request.
+    /// Acquires new records up to the end of the last batch. With a strict limit, the records
+    /// beyond the limit stay available for the next request.
     fn acquire_new_batches(&mut self, range: Range<i64>, acquisition: &mut Acquisition<'_>) {
         let range = range.start..acquisition.end_within(&range);
         if acquisition.request.is_limit_strict {
@@ -255,9 +322,20 @@ impl SharePartition {
                 kept.push(one);
                 continue;
             }
-            self.runs.cut(&taken).for_each(|(_, run)| run.phase = Phase::Archived);
+            self.runs
+                .cut(&taken)
+                .for_each(|(_, run)| run.phase = Phase::Archived);
             self.runs.join(&taken);
-            let sides = [Acquired { last: taken.start - 1, ..one }, Acquired { first: taken.end, ..one }];
+            let sides = [
+                Acquired {
+                    last: taken.start - 1,
+                    ..one
+                },
+                Acquired {
+                    first: taken.end,
+                    ..one
+                },
+            ];
             kept.extend(sides.into_iter().filter(|side| side.first <= side.last));
         }
         kept

@@ -75,20 +75,31 @@ pub(super) fn merge_adjacent(batches: impl IntoIterator<Item = StateBatch>) -> V
     joined
 }
 
-/// Replaces parts of `batches` by `newer` and drops everything below `start`. Each list is sorted and has no
-/// overlapping batches.
+/// Replaces parts of `batches` by `newer` and drops everything below `start`. Each list is sorted
+/// and has no overlapping batches.
 pub(super) fn overlay(batches: &[StateBatch], newer: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut kept: Vec<StateBatch> = batches.to_vec();
     for new in newer {
         let cut = kept.into_iter().flat_map(|old| {
-            let before = StateBatch { last: old.last.min(new.first - 1), ..old };
-            let after = StateBatch { first: old.first.max(new.last + 1), ..old };
-            [before, after].into_iter().filter(|part| part.first <= part.last)
+            let before = StateBatch {
+                last: old.last.min(new.first - 1),
+                ..old
+            };
+            let after = StateBatch {
+                first: old.first.max(new.last + 1),
+                ..old
+            };
+            [before, after]
+                .into_iter()
+                .filter(|part| part.first <= part.last)
         });
         kept = cut.collect();
         let at = kept.partition_point(|old| old.first < new.first);
         kept.insert(at, *new);
     }
     let above = kept.into_iter().filter(|batch| batch.last >= start);
-    merge_adjacent(above.map(|batch| StateBatch { first: batch.first.max(start), ..batch }))
+    merge_adjacent(above.map(|batch| StateBatch {
+        first: batch.first.max(start),
+        ..batch
+    }))
 }

@@ -1,5 +1,6 @@
-//! Ranges of records that were first delivered together. While a range has records in flight, its released records are
-//! redelivered together. After repeated failures, the size of the range determines how many records are delivered at once.
+//! Ranges of records that were first delivered together. While a range has records in flight, its
+//! released records are redelivered together. After repeated failures, the size of the range
+//! determines how many records are delivered at once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,9 +20,16 @@ impl DeliveryRanges {
         if range.start >= range.end {
             return Vec::new();
         }
-        let before = self.0.range(..=range.start).next_back().filter(|(_, end)| **end > range.start);
+        let before = self
+            .0
+            .range(..=range.start)
+            .next_back()
+            .filter(|(_, end)| **end > range.start);
         let from = before.map_or(range.start, |(first, _)| *first);
-        self.0.range(from..range.end).map(|(first, end)| *first..*end).collect()
+        self.0
+            .range(from..range.end)
+            .map(|(first, end)| *first..*end)
+            .collect()
     }
 
     /// Removes ranges below `start`.

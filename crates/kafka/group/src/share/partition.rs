@@ -28,12 +28,18 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { in_flight_max: 2_000, deliveries_max: 5, lock_ms: 30_000, has_dead_letter_queue: false }
+        Self {
+            in_flight_max: 2_000,
+            deliveries_max: 5,
+            lock_ms: 30_000,
+            has_dead_letter_queue: false,
+        }
     }
 }
 
 impl Limits {
-    /// Delivery count from which fewer records are delivered together, so that a poison record does not affect others.
+    /// Delivery count from which fewer records are delivered together, so that a poison record does
+    /// not affect others.
     pub(super) fn throttle_threshold(&self) -> i16 {
         (self.deliveries_max / 2 + self.deliveries_max % 2).max(2)
     }
@@ -83,11 +89,21 @@ impl SharePartition {
             if batch.first < partition.end || batch.last < batch.first || batch.last == i64::MAX {
                 let field = "state batch";
                 let why = "its offsets are not in order";
-                return Err(Error::CorruptRecord { field, timestamp: TimestampMs(-1), why });
+                return Err(Error::CorruptRecord {
+                    field,
+                    timestamp: TimestampMs(-1),
+                    why,
+                });
             }
             let end = batch.last + 1;
-            partition.runs.push(partition.end..batch.first, 0, Phase::Available);
-            partition.runs.push(batch.first..end, batch.count, Phase::settled(batch.delivery));
+            partition
+                .runs
+                .push(partition.end..batch.first, 0, Phase::Available);
+            partition.runs.push(
+                batch.first..end,
+                batch.count,
+                Phase::settled(batch.delivery),
+            );
             partition.delivery_ranges.add(&(batch.first..end));
             partition.end = end;
         }
@@ -115,7 +131,9 @@ impl SharePartition {
     /// Next offset to read: the first record that is available again, or the first unread one.
     pub fn next_fetch_offset(&mut self) -> i64 {
         let mut runs = self.runs.from(self.search_from);
-        let available = runs.find(|(_, run)| run.phase == Phase::Available).map(|(first, _)| first);
+        let available = runs
+            .find(|(_, run)| run.phase == Phase::Available)
+            .map(|(first, _)| first);
         self.search_from = available.unwrap_or(self.end).max(self.start);
         self.search_from
     }
@@ -125,10 +143,14 @@ impl SharePartition {
         self.end - self.start < self.limits.in_flight_max || self.next_fetch_offset() < self.end
     }
 
-    /// Returns whether no record is locked and no write is in progress, so that the stored state is complete.
+    /// Returns whether no record is locked and no write is in progress, so that the stored state is
+    /// complete.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        !self.runs.iter().any(|(_, run)| matches!(run.phase, Phase::Acquired(_) | Phase::Settling { .. }))
+        !self
+            .runs
+            .iter()
+            .any(|(_, run)| matches!(run.phase, Phase::Acquired(_) | Phase::Settling { .. }))
     }
 
     /// Time of the next [`Self::expire`], in elapsed milliseconds.
@@ -149,8 +171,8 @@ impl SharePartition {
         self.advance_start();
     }
 
-    /// Number of completed offsets from the start on, including those that are being written. Like Kafka, do not count
-    /// missing records.
+    /// Number of completed offsets from the start on, including those that are being written. Like
+    /// Kafka, do not count missing records.
     pub(super) fn complete(&self) -> i64 {
         let settled = self.runs.iter().filter(|(_, run)| match &run.phase {
             Phase::Settling { to, .. } => to.is_final(),

@@ -1,4 +1,5 @@
-//! Runs: adjacent offsets of a share partition in the same state. They cover the records in flight without a gap.
+//! Runs: adjacent offsets of a share partition in the same state. They cover the records in flight
+//! without a gap.
 
 use super::batch::Delivery;
 use millstream_types::Ticket;
@@ -84,20 +85,34 @@ impl Runs {
     /// Removes the first run if `is_done` returns true for it.
     pub(super) fn pop_first_if(&mut self, is_done: impl FnOnce(i64, &Run) -> bool) -> Option<Run> {
         let entry = self.0.first_entry()?;
-        if is_done(*entry.key(), entry.get()) { Some(entry.remove()) } else { None }
+        if is_done(*entry.key(), entry.get()) {
+            Some(entry.remove())
+        } else {
+            None
+        }
     }
 
     /// Appends a run.
     pub(super) fn push(&mut self, range: Range<i64>, count: i16, phase: Phase) {
         if range.start < range.end {
-            self.0.insert(range.start, Run { end: range.end, count, phase });
+            self.0.insert(
+                range.start,
+                Run {
+                    end: range.end,
+                    count,
+                    phase,
+                },
+            );
             self.join_at(range.start);
         }
     }
 
-    /// Splits runs at the ends of `range` and returns those within it. The caller changes them and then calls
-    /// [`Self::join`].
-    pub(super) fn cut(&mut self, range: &Range<i64>) -> impl Iterator<Item = (i64, &mut Run)> + use<'_> {
+    /// Splits runs at the ends of `range` and returns those within it. The caller changes them and
+    /// then calls [`Self::join`].
+    pub(super) fn cut(
+        &mut self,
+        range: &Range<i64>,
+    ) -> impl Iterator<Item = (i64, &mut Run)> + use<'_> {
         self.split_at(range.start);
         self.split_at(range.end);
         // BTreeMap::range panics if the start is above the end.
@@ -113,7 +128,9 @@ impl Runs {
     }
 
     fn split_at(&mut self, offset: i64) {
-        let Some((first, run)) = self.0.range_mut(..offset).next_back() else { return };
+        let Some((first, run)) = self.0.range_mut(..offset).next_back() else {
+            return;
+        };
         if *first < offset && offset < run.end {
             let rest = run.clone();
             run.end = offset;
@@ -123,11 +140,19 @@ impl Runs {
 
     /// Merges the run that starts at `first` with the previous one if they are equal.
     fn join_at(&mut self, first: i64) {
-        let Some(run) = self.0.get(&first) else { return };
-        let (end, count, phase) = (run.end, run.count, &run.phase);
+        let Some(run) = self.0.get(&first) else {
+            return;
+        };
+        let end = run.end;
+        let count = run.count;
+        let phase = &run.phase;
         let before = self.0.range(..first).next_back();
-        let alike = before.filter(|(_, before)| before.end == first && before.count == count && before.phase == *phase);
-        let Some(before) = alike.map(|(before, _)| *before) else { return };
+        let alike = before.filter(|(_, before)| {
+            before.end == first && before.count == count && before.phase == *phase
+        });
+        let Some(before) = alike.map(|(before, _)| *before) else {
+            return;
+        };
         if let Some(run) = self.0.get_mut(&before) {
             run.end = end;
             self.0.remove(&first);

@@ -1,4 +1,5 @@
-//! Completion of acquired records by acknowledgement, release or an expired lock. It takes effect after it is written.
+//! Completion of acquired records by acknowledgement, release or an expired lock. It takes effect
+//! after it is written.
 
 use super::acknowledgement::{Acknowledgement, Kind};
 use super::batch::{Delivery, StateBatch, merge_adjacent};
@@ -65,9 +66,11 @@ impl Verdict {
             Self::Accepted => (Delivery::Acknowledged, count, None),
             Self::Rejected => (Delivery::Archived, count, Some(Cause::Rejected)),
             Self::Missing => (Delivery::Archived, count, None),
-            Self::Released if count >= limits.deliveries_max => {
-                (Delivery::Archived, count, Some(Cause::DeliveryCountExceeded))
-            }
+            Self::Released if count >= limits.deliveries_max => (
+                Delivery::Archived,
+                count,
+                Some(Cause::DeliveryCountExceeded),
+            ),
             Self::Released => (Delivery::Available, count, None),
         }
     }
@@ -85,8 +88,8 @@ impl SharePartition {
     /// Acknowledges records of `member`, all or none. Returns `None` if only locks are renewed.
     ///
     /// # Errors
-    /// `InvalidAcknowledgement` for offsets that were never delivered, `InvalidRecordState` for records that the member
-    /// does not hold (any more).
+    /// `InvalidAcknowledgement` for offsets that were never delivered, `InvalidRecordState` for
+    /// records that the member does not hold (any more).
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -106,8 +109,9 @@ impl SharePartition {
         Ok(self.write(settling))
     }
 
-    /// Releases all records of a member whose session ended. As in Kafka, the records keep their increased delivery
-    /// count, so that a record that crashes its consumers is archived eventually.
+    /// Releases all records of a member whose session ended. As in Kafka, the records keep their
+    /// increased delivery count, so that a record that crashes its consumers is archived
+    /// eventually.
     pub fn release(&mut self, member: &str) -> Option<StateWrite> {
         self.release_matching(|lock| &*lock.member == member)
     }
@@ -128,20 +132,30 @@ impl SharePartition {
 
     /// Handles the outcome of a write. Returns whether records may have become available.
     pub fn written(&mut self, ticket: Ticket, is_stored: bool, now_ms: u64) -> bool {
-        let Some(ranges) = self.pending.remove(&ticket) else { return false };
+        let Some(ranges) = self.pending.remove(&ticket) else {
+            return false;
+        };
         let start_before = self.start;
-        let is_available = self.complete_write(ticket, &ranges, is_stored, now_ms.saturating_add(RETRY_MS));
+        let is_available =
+            self.complete_write(ticket, &ranges, is_stored, now_ms.saturating_add(RETRY_MS));
         is_available || self.start > start_before
     }
 
     fn begin(&mut self) -> Settling {
         self.tickets += 1;
-        Settling { ticket: Ticket(self.tickets), ranges: Vec::new(), dead_letters: Vec::new(), renewed: Vec::new() }
+        Settling {
+            ticket: Ticket(self.tickets),
+            ranges: Vec::new(),
+            dead_letters: Vec::new(),
+            renewed: Vec::new(),
+        }
     }
 
     fn release_matching(&mut self, is_selected: impl Fn(&Lock) -> bool) -> Option<StateWrite> {
-        let selected =
-            self.runs.iter().filter(|(_, run)| matches!(&run.phase, Phase::Acquired(lock) if is_selected(lock)));
+        let selected = self
+            .runs
+            .iter()
+            .filter(|(_, run)| matches!(&run.phase, Phase::Acquired(lock) if is_selected(lock)));
         let selected: Vec<Range<i64>> = selected.map(|(first, run)| first..run.end).collect();
         let mut settling = self.begin();
         for range in selected {
@@ -150,7 +164,8 @@ impl SharePartition {
         self.write(settling)
     }
 
-    /// Applies an acknowledgement of adjacent records. Offsets below the start are already completed.
+    /// Applies an acknowledgement of adjacent records. Offsets below the start are already
+    /// completed.
     fn apply_acknowledgement(
         &mut self,
         member: &str,
@@ -164,7 +179,9 @@ impl SharePartition {
         let mut at = acknowledgement.first.max(self.start);
         while at <= acknowledgement.last {
             let run_end = self.check_holder(member, at)?;
-            let part = at..run_end.min(acknowledgement.kind_until(at)).min(acknowledgement.last + 1);
+            let part = at..run_end
+                .min(acknowledgement.kind_until(at))
+                .min(acknowledgement.last + 1);
             at = part.end;
             let verdict = match acknowledgement.kind_at(part.start) {
                 Kind::Renew => {
@@ -182,34 +199,46 @@ impl SharePartition {
     }
 
     fn check_known(&self, acknowledgement: &Acknowledgement) -> Result<(), Error> {
-        let (first, last) = (acknowledgement.first, acknowledgement.last);
+        let first = acknowledgement.first;
+        let last = acknowledgement.last;
         if self.runs.is_empty() {
-            return Err(invalid_state(format!("records {first} to {last} are not in flight")));
+            return Err(invalid_state(format!(
+                "records {first} to {last} are not in flight"
+            )));
         }
-        if self.runs.at(last).is_some_and(|(_, run)| run.phase != Phase::Missing) {
+        if self
+            .runs
+            .at(last)
+            .is_some_and(|(_, run)| run.phase != Phase::Missing)
+        {
             return Ok(());
         }
         Err(Error::InvalidAcknowledgement {
-            why: format!("records {first} to {last} are acknowledged, but record {last} was not delivered"),
+            why: format!(
+                "records {first} to {last} are acknowledged, but record {last} was not delivered"
+            ),
         })
     }
 
     /// Checks that `member` holds the record at `offset`, if it exists. Returns the end of its run.
     fn check_holder(&self, member: &str, offset: i64) -> Result<i64, Error> {
-        let (_, run) =
-            self.runs.at(offset).ok_or_else(|| invalid_state(format!("record {offset} is not in flight")))?;
+        let (_, run) = self
+            .runs
+            .at(offset)
+            .ok_or_else(|| invalid_state(format!("record {offset} is not in flight")))?;
         match &run.phase {
             Phase::Missing => Ok(run.end),
             Phase::Acquired(lock) if *lock.member == *member => Ok(run.end),
-            Phase::Acquired(lock) => {
-                Err(invalid_state(format!("record {offset} is locked by member {:?}, not by {member:?}", lock.member)))
-            }
-            Phase::Settling { .. } => {
-                Err(invalid_state(format!("an earlier acknowledgement of record {offset} is still being written")))
-            }
-            Phase::Available | Phase::Acknowledged | Phase::Archived => {
-                Err(invalid_state(format!("the lock of member {member:?} on record {offset} has expired")))
-            }
+            Phase::Acquired(lock) => Err(invalid_state(format!(
+                "record {offset} is locked by member {:?}, not by {member:?}",
+                lock.member
+            ))),
+            Phase::Settling { .. } => Err(invalid_state(format!(
+                "an earlier acknowledgement of record {offset} is still being written"
+            ))),
+            Phase::Available | Phase::Acknowledged | Phase::Archived => Err(invalid_state(
+                format!("the lock of member {member:?} on record {offset} has expired"),
+            )),
         }
     }
 
@@ -227,47 +256,97 @@ impl SharePartition {
     fn settle(&mut self, range: Range<i64>, verdict: Verdict, settling: &mut Settling) {
         let limits = self.limits;
         for (first, run) in self.runs.cut(&range) {
-            let Phase::Acquired(lock) = &run.phase else { continue };
+            let Phase::Acquired(lock) = &run.phase else {
+                continue;
+            };
             let (to, count, cause) = verdict.of(run.count, &limits);
             if let Some(cause) = cause.filter(|_| limits.has_dead_letter_queue) {
-                settling.dead_letters.push(DeadLetterRange { first, last: run.end - 1, count: run.count, cause });
+                settling.dead_letters.push(DeadLetterRange {
+                    first,
+                    last: run.end - 1,
+                    count: run.count,
+                    cause,
+                });
             }
-            run.phase = Phase::Settling { ticket: settling.ticket, to, count, lock: lock.clone() };
+            run.phase = Phase::Settling {
+                ticket: settling.ticket,
+                to,
+                count,
+                lock: lock.clone(),
+            };
         }
         self.runs.join(&range);
         settling.ranges.push(range);
     }
 
     fn write(&mut self, settling: Settling) -> Option<StateWrite> {
-        let Settling { ticket, mut ranges, dead_letters, .. } = settling;
+        let Settling {
+            ticket,
+            mut ranges,
+            dead_letters,
+            ..
+        } = settling;
         if ranges.is_empty() {
             return None;
         }
         ranges.sort_unstable_by_key(|range| range.start);
         let parts = ranges.iter().flat_map(|range| {
-            self.runs.from(range.start).take_while(|(first, _)| *first < range.end).filter_map(|(first, run)| {
-                let Phase::Settling { to, count, .. } = run.phase else { return None };
-                let (first, last) = (first.max(range.start), run.end.min(range.end) - 1);
-                Some(StateBatch { first, last, delivery: to, count })
-            })
+            self.runs
+                .from(range.start)
+                .take_while(|(first, _)| *first < range.end)
+                .filter_map(|(first, run)| {
+                    let Phase::Settling { to, count, .. } = run.phase else {
+                        return None;
+                    };
+                    let first = first.max(range.start);
+                    let last = run.end.min(range.end) - 1;
+                    Some(StateBatch {
+                        first,
+                        last,
+                        delivery: to,
+                        count,
+                    })
+                })
         });
         let batches = merge_adjacent(parts);
-        let (start, complete) = (self.start, self.complete());
+        let start = self.start;
+        let complete = self.complete();
         self.pending.insert(ticket, ranges);
-        Some(StateWrite { ticket, start, complete, batches, dead_letters })
+        Some(StateWrite {
+            ticket,
+            start,
+            complete,
+            batches,
+            dead_letters,
+        })
     }
 
-    /// Ends a write. After a failure the member holds the records until at least `locked_until`. Returns whether a record
-    /// is available.
-    fn complete_write(&mut self, ticket: Ticket, ranges: &[Range<i64>], is_stored: bool, locked_until: u64) -> bool {
+    /// Ends a write. After a failure the member holds the records until at least `locked_until`.
+    /// Returns whether a record is available.
+    fn complete_write(
+        &mut self,
+        ticket: Ticket,
+        ranges: &[Range<i64>],
+        is_stored: bool,
+        locked_until: u64,
+    ) -> bool {
         let mut is_available = false;
         for range in ranges {
             for (first, run) in self.runs.cut(range) {
-                let Phase::Settling { ticket: of, to, count, lock } = &run.phase else { continue };
+                let Phase::Settling {
+                    ticket: of,
+                    to,
+                    count,
+                    lock,
+                } = &run.phase
+                else {
+                    continue;
+                };
                 if *of != ticket {
                     continue;
                 }
-                let (to, count) = (*to, *count);
+                let to = *to;
+                let count = *count;
                 if is_stored {
                     if !to.is_final() {
                         is_available = true;
@@ -277,7 +356,10 @@ impl SharePartition {
                 } else {
                     let until = lock.until.max(locked_until);
                     self.next_lock_expiry = self.next_lock_expiry.min(until);
-                    run.phase = Phase::Acquired(Lock { member: Arc::clone(&lock.member), until });
+                    run.phase = Phase::Acquired(Lock {
+                        member: Arc::clone(&lock.member),
+                        until,
+                    });
                 }
             }
             self.runs.join(range);

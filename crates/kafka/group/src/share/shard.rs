@@ -1,7 +1,9 @@
-//! Share coordinator for one partition of `__share_group_state`: requests in, records and responses out.
+//! Share coordinator for one partition of `__share_group_state`: requests in, records and responses
+//! out.
 //!
-//! Only one record per share partition is written at a time; further requests wait. So every decision builds on stored state.
-//! Otherwise a record could include the changes of an earlier write that was already reported to its client as failed.
+//! Only one record per share partition is written at a time; further requests wait. So every
+//! decision builds on stored state. Otherwise a record could include the changes of an earlier
+//! write that was already reported to its client as failed.
 
 use super::stored::{ShareKey, ShareState, ShareStates, StateChange, Summary, WriteState};
 use crate::config::PARKED_MAX;
@@ -22,7 +24,10 @@ pub struct StateConfig {
 
 impl Default for StateConfig {
     fn default() -> Self {
-        Self { updates_per_snapshot: 500, prune_interval_ms: 300_000 }
+        Self {
+            updates_per_snapshot: 500,
+            prune_interval_ms: 300_000,
+        }
     }
 }
 
@@ -42,7 +47,8 @@ pub struct StateEffects {
     pub writes: Vec<Write>,
     /// Requests to answer now.
     pub replies: Vec<(Waiter, StateReply)>,
-    /// Set if the current log should be replaced by snapshots ([`StateShard::snapshot_all`]) and deleted.
+    /// Set if the current log should be replaced by snapshots ([`StateShard::snapshot_all`]) and
+    /// deleted.
     pub prunes: bool,
 }
 
@@ -102,8 +108,18 @@ impl StateShard {
     #[must_use]
     pub fn new(config: StateConfig) -> Self {
         let states = ShareStates::new(config.updates_per_snapshot);
-        let (pending, busy) = (BTreeMap::new(), BTreeMap::new());
-        Self { config, states, pending, busy, round: None, tickets: 0, records: 0, prune_at: 0 }
+        let pending = BTreeMap::new();
+        let busy = BTreeMap::new();
+        Self {
+            config,
+            states,
+            pending,
+            busy,
+            round: None,
+            tickets: 0,
+            records: 0,
+            prune_at: 0,
+        }
     }
 
     /// Applies one record during loading, in log order.
@@ -115,7 +131,11 @@ impl StateShard {
     /// Ends loading.
     pub const fn loaded(&mut self, now: Now) -> StateEffects {
         self.prune_at = now.elapsed_ms.saturating_add(self.config.prune_interval_ms);
-        StateEffects { writes: Vec::new(), replies: Vec::new(), prunes: false }
+        StateEffects {
+            writes: Vec::new(),
+            replies: Vec::new(),
+            prunes: false,
+        }
     }
 
     /// Number of share partitions.
@@ -152,23 +172,60 @@ impl StateShard {
     ) -> StateEffects {
         self.submit(
             key,
-            PendingRequest { operation: StateRequest::Initialize { state_epoch, start }, waiter, at: now.wall },
+            PendingRequest {
+                operation: StateRequest::Initialize { state_epoch, start },
+                waiter,
+                at: now.wall,
+            },
         )
     }
 
     /// WriteShareGroupState: stores completed records of a partition leader.
-    pub fn write(&mut self, key: &ShareKey, write: WriteState, waiter: Waiter, now: Now) -> StateEffects {
-        self.submit(key, PendingRequest { operation: StateRequest::Write(write), waiter, at: now.wall })
+    pub fn write(
+        &mut self,
+        key: &ShareKey,
+        write: WriteState,
+        waiter: Waiter,
+        now: Now,
+    ) -> StateEffects {
+        self.submit(
+            key,
+            PendingRequest {
+                operation: StateRequest::Write(write),
+                waiter,
+                at: now.wall,
+            },
+        )
     }
 
     /// DeleteShareGroupState.
     pub fn delete(&mut self, key: &ShareKey, waiter: Waiter, now: Now) -> StateEffects {
-        self.submit(key, PendingRequest { operation: StateRequest::Delete, waiter, at: now.wall })
+        self.submit(
+            key,
+            PendingRequest {
+                operation: StateRequest::Delete,
+                waiter,
+                at: now.wall,
+            },
+        )
     }
 
     /// ReadShareGroupState. It fences leaders with an epoch below `leader_epoch`.
-    pub fn read(&mut self, key: &ShareKey, leader_epoch: i32, waiter: Waiter, now: Now) -> StateEffects {
-        self.submit(key, PendingRequest { operation: StateRequest::Read { leader_epoch }, waiter, at: now.wall })
+    pub fn read(
+        &mut self,
+        key: &ShareKey,
+        leader_epoch: i32,
+        waiter: Waiter,
+        now: Now,
+    ) -> StateEffects {
+        self.submit(
+            key,
+            PendingRequest {
+                operation: StateRequest::Read { leader_epoch },
+                waiter,
+                at: now.wall,
+            },
+        )
     }
 
     /// ReadShareGroupStateSummary.
@@ -177,20 +234,33 @@ impl StateShard {
         self.states.summary(key)
     }
 
-    /// Writes a snapshot of every share partition. When the request is answered, all earlier records in the log are
-    /// redundant.
+    /// Writes a snapshot of every share partition. When the request is answered, all earlier
+    /// records in the log are redundant.
     pub fn snapshot_all(&mut self, waiter: Waiter, now: Now) -> StateEffects {
         let mut effects = StateEffects::default();
         if self.round.is_some() {
-            let error = Error::CoordinatorNotAvailable { group: String::new() };
-            effects.replies.push((waiter, StateReply::Stored(Err(error))));
+            let error = Error::CoordinatorNotAvailable {
+                group: String::new(),
+            };
+            effects
+                .replies
+                .push((waiter, StateReply::Stored(Err(error))));
             return effects;
         }
         self.records = 0;
-        let (busy, free): (Vec<&ShareKey>, Vec<&ShareKey>) =
-            self.states.keys().partition(|key| self.busy.contains_key(key));
-        let changes: Vec<StateChange> = free.iter().filter_map(|key| self.states.snapshot(key, now.wall)).collect();
-        let request = || PendingRequest { operation: StateRequest::Snapshot, waiter, at: now.wall };
+        let (busy, free): (Vec<&ShareKey>, Vec<&ShareKey>) = self
+            .states
+            .keys()
+            .partition(|key| self.busy.contains_key(key));
+        let changes: Vec<StateChange> = free
+            .iter()
+            .filter_map(|key| self.states.snapshot(key, now.wall))
+            .collect();
+        let request = || PendingRequest {
+            operation: StateRequest::Snapshot,
+            waiter,
+            at: now.wall,
+        };
         let left = busy.len() + usize::from(!changes.is_empty());
         for key in busy {
             if let Some(waiting) = self.busy.get_mut(key) {
@@ -201,7 +271,11 @@ impl StateShard {
             effects.replies.push((waiter, StateReply::Stored(Ok(()))));
             return effects;
         }
-        self.round = Some(Round { waiter, left, outcome: Ok(()) });
+        self.round = Some(Round {
+            waiter,
+            left,
+            outcome: Ok(()),
+        });
         if !changes.is_empty() {
             self.push(changes, request(), &mut effects);
         }
@@ -211,12 +285,22 @@ impl StateShard {
     /// Handles the outcome of a write.
     pub fn written(&mut self, ticket: Ticket, outcome: Result<(), WriteError>) -> StateEffects {
         let mut effects = StateEffects::default();
-        let Some(Pending { changes, request }) = self.pending.remove(&ticket) else { return effects };
-        let keys: Vec<ShareKey> = changes.iter().filter_map(StateChange::key).cloned().collect();
-        let Some(first) = keys.first() else { return effects };
+        let Some(Pending { changes, request }) = self.pending.remove(&ticket) else {
+            return effects;
+        };
+        let keys: Vec<ShareKey> = changes
+            .iter()
+            .filter_map(StateChange::key)
+            .cloned()
+            .collect();
+        let Some(first) = keys.first() else {
+            return effects;
+        };
         let outcome = match outcome {
             Ok(()) => {
-                changes.into_iter().for_each(|change| self.states.replay(change));
+                changes
+                    .into_iter()
+                    .for_each(|change| self.states.replay(change));
                 Ok(())
             }
             Err(cause) => Err(write_error(&first.group, cause)),
@@ -231,7 +315,11 @@ impl StateShard {
     /// Stops coordinating the partition. Waiting requests get NOT_COORDINATOR.
     pub fn unload(&mut self) -> StateEffects {
         let mut effects = StateEffects::default();
-        let gone = |key: &ShareKey| Err(Error::NotCoordinator { group: key.group.to_string() });
+        let gone = |key: &ShareKey| {
+            Err(Error::NotCoordinator {
+                group: key.group.to_string(),
+            })
+        };
         for (_, Pending { changes, request }) in std::mem::take(&mut self.pending) {
             if let Some(key) = changes.first().and_then(StateChange::key) {
                 self.answer(key, gone(key), request, &mut effects);
@@ -249,7 +337,9 @@ impl StateShard {
         let mut effects = StateEffects::default();
         match self.busy.get_mut(key) {
             Some(waiting) if waiting.len() >= PARKED_MAX => {
-                let error = Error::CoordinatorNotAvailable { group: key.group.to_string() };
+                let error = Error::CoordinatorNotAvailable {
+                    group: key.group.to_string(),
+                };
                 self.answer(key, Err(error), request, &mut effects);
             }
             Some(waiting) => waiting.push_back(request),
@@ -272,9 +362,10 @@ impl StateShard {
 
     fn decide(&mut self, key: &ShareKey, request: PendingRequest, effects: &mut StateEffects) {
         let decided = match &request.operation {
-            StateRequest::Initialize { state_epoch, start } => {
-                self.states.initialize(key, *state_epoch, *start, request.at).map(Some)
-            }
+            StateRequest::Initialize { state_epoch, start } => self
+                .states
+                .initialize(key, *state_epoch, *start, request.at)
+                .map(Some),
             StateRequest::Write(write) => self.states.write(key, write, request.at).map(Some),
             StateRequest::Delete => Ok(self.states.delete(key)),
             StateRequest::Read { leader_epoch } => self.states.read(key, *leader_epoch),
@@ -288,9 +379,22 @@ impl StateShard {
     }
 
     /// Requests a write of `changes`.
-    fn push(&mut self, changes: Vec<StateChange>, request: PendingRequest, effects: &mut StateEffects) {
-        let keys: Vec<ShareKey> = changes.iter().filter_map(StateChange::key).cloned().collect();
-        let Some(records) = changes.iter().map(StateChange::encode).collect::<Option<Vec<_>>>() else {
+    fn push(
+        &mut self,
+        changes: Vec<StateChange>,
+        request: PendingRequest,
+        effects: &mut StateEffects,
+    ) {
+        let keys: Vec<ShareKey> = changes
+            .iter()
+            .filter_map(StateChange::key)
+            .cloned()
+            .collect();
+        let Some(records) = changes
+            .iter()
+            .map(StateChange::encode)
+            .collect::<Option<Vec<_>>>()
+        else {
             // The group name is too long for the layout.
             if let Some(first) = keys.first() {
                 self.answer(first, Err(Error::InvalidGroupId), request, effects);
@@ -300,9 +404,14 @@ impl StateShard {
         let ticket = Ticket(self.tickets);
         self.tickets += 1;
         self.records += u64::try_from(records.len()).unwrap_or(0);
-        self.busy.extend(keys.into_iter().map(|key| (key, VecDeque::new())));
+        self.busy
+            .extend(keys.into_iter().map(|key| (key, VecDeque::new())));
         self.pending.insert(ticket, Pending { changes, request });
-        effects.writes.push(Write { ticket, records, transaction: None });
+        effects.writes.push(Write {
+            ticket,
+            records,
+            transaction: None,
+        });
     }
 
     /// Answers the request for `key`.
@@ -315,9 +424,9 @@ impl StateShard {
     ) {
         let reply = match request.operation {
             StateRequest::Snapshot => return self.count_round(outcome, effects),
-            StateRequest::Read { .. } => {
-                StateReply::Read(outcome.and_then(|()| self.states.require(key).cloned().map(Box::new)))
-            }
+            StateRequest::Read { .. } => StateReply::Read(
+                outcome.and_then(|()| self.states.require(key).cloned().map(Box::new)),
+            ),
             StateRequest::Initialize { .. } | StateRequest::Write(_) | StateRequest::Delete => {
                 StateReply::Stored(outcome)
             }
@@ -332,7 +441,10 @@ impl StateShard {
         if outcome.is_err() {
             round.outcome = outcome;
         }
-        if let Some(Round { waiter, outcome, .. }) = self.round.take_if(|round| round.left == 0) {
+        if let Some(Round {
+            waiter, outcome, ..
+        }) = self.round.take_if(|round| round.left == 0)
+        {
             effects.replies.push((waiter, StateReply::Stored(outcome)));
         }
     }

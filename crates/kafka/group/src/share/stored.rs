@@ -1,6 +1,7 @@
 //! Share-partition state of the share coordinator: snapshots and updates (`__share_group_state`).
 //!
-//! The leader of a share partition writes completed records. A newer leader epoch or state epoch fences older writers.
+//! The leader of a share partition writes completed records. A newer leader epoch or state epoch
+//! fences older writers.
 
 use super::batch::{StateBatch, overlay};
 use crate::Error;
@@ -24,7 +25,11 @@ pub struct ShareKey {
 impl Display for ShareKey {
     /// Kafka's format of the coordinator key.
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let Self { group, topic, partition } = self;
+        let Self {
+            group,
+            topic,
+            partition,
+        } = self;
         write!(out, "{group}:{topic}:{partition}")
     }
 }
@@ -40,7 +45,9 @@ impl FromStr for ShareKey {
     /// The group name can contain colons.
     fn from_str(name: &str) -> Result<Self, InvalidShareKey> {
         let mut parts = name.rsplitn(3, ':');
-        let (partition, topic, group) = (parts.next(), parts.next(), parts.next());
+        let partition = parts.next();
+        let topic = parts.next();
+        let group = parts.next();
         let (Some(partition), Some(topic), Some(group)) = (partition, topic, group) else {
             return Err(InvalidShareKey);
         };
@@ -48,7 +55,11 @@ impl FromStr for ShareKey {
             return Err(InvalidShareKey);
         }
         let topic = topic.parse().map_err(|_| InvalidShareKey)?;
-        Ok(Self { group: Arc::from(group), topic, partition: partition.parse().map_err(|_| InvalidShareKey)? })
+        Ok(Self {
+            group: Arc::from(group),
+            topic,
+            partition: partition.parse().map_err(|_| InvalidShareKey)?,
+        })
     }
 }
 
@@ -140,15 +151,15 @@ pub struct Summary {
 #[derive(Debug, Clone)]
 struct StoredShareState {
     state: ShareState,
-    /// Newest epochs in all records of the share partition, also from before the last initialization. They fence older
-    /// requests.
+    /// Newest epochs in all records of the share partition, also from before the last
+    /// initialization. They fence older requests.
     newest_leader_epoch: i32,
     newest_state_epoch: i32,
     updates: u32,
 }
 
-/// State of the share partitions in one partition of the state topic. Decisions return the record to write, and written
-/// records are replayed.
+/// State of the share partitions in one partition of the state topic. Decisions return the record
+/// to write, and written records are replayed.
 #[derive(Debug, Clone)]
 pub struct ShareStates {
     states: BTreeMap<ShareKey, StoredShareState>,
@@ -156,10 +167,14 @@ pub struct ShareStates {
 }
 
 impl ShareStates {
-    /// Creates an empty state. A snapshot follows after `updates_per_snapshot` updates of a share partition.
+    /// Creates an empty state. A snapshot follows after `updates_per_snapshot` updates of a share
+    /// partition.
     #[must_use]
     pub const fn new(updates_per_snapshot: u32) -> Self {
-        Self { states: BTreeMap::new(), updates_per_snapshot }
+        Self {
+            states: BTreeMap::new(),
+            updates_per_snapshot,
+        }
     }
 
     #[must_use]
@@ -181,7 +196,12 @@ impl ShareStates {
     /// Summary of `key`, also for an unknown share partition.
     #[must_use]
     pub fn summary(&self, key: &ShareKey) -> Summary {
-        let nothing = Summary { state_epoch: 0, leader_epoch: 0, start: UNKNOWN, complete: -1 };
+        let nothing = Summary {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start: UNKNOWN,
+            complete: -1,
+        };
         self.get(key).map_or(nothing, |state| Summary {
             state_epoch: state.state_epoch,
             leader_epoch: state.leader_epoch,
@@ -206,7 +226,8 @@ impl ShareStates {
             check_state_epoch(state_epoch, stored.newest_state_epoch)?;
         }
         let state = ShareState {
-            snapshot_epoch: before.map_or(0, |stored| stored.state.snapshot_epoch.saturating_add(1)),
+            snapshot_epoch: before
+                .map_or(0, |stored| stored.state.snapshot_epoch.saturating_add(1)),
             state_epoch,
             leader_epoch: 0,
             start,
@@ -219,16 +240,23 @@ impl ShareStates {
         Ok(StateChange::Snapshot(key.clone(), Some(state)))
     }
 
-    /// Reads the state for a leader. The first read by a new leader writes a record, which fences older leaders.
+    /// Reads the state for a leader. The first read by a new leader writes a record, which fences
+    /// older leaders.
     ///
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`.
     pub fn read(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<StateChange>, Error> {
-        let StoredShareState { state, newest_leader_epoch, .. } =
-            self.states.get(key).ok_or_else(|| no_share_state(key))?;
+        let StoredShareState {
+            state,
+            newest_leader_epoch,
+            ..
+        } = self.states.get(key).ok_or_else(|| no_share_state(key))?;
         let current = *newest_leader_epoch;
         if leader_epoch < current {
-            return Err(Error::FencedShareLeader { sent: leader_epoch, current });
+            return Err(Error::FencedShareLeader {
+                sent: leader_epoch,
+                current,
+            });
         }
         if leader_epoch == current {
             return Ok(None);
@@ -247,9 +275,18 @@ impl ShareStates {
     ///
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`, `FencedStateEpoch`.
-    pub fn write(&self, key: &ShareKey, write: &WriteState, now: TimestampMs) -> Result<StateChange, Error> {
-        let StoredShareState { state, newest_leader_epoch, newest_state_epoch, updates } =
-            self.states.get(key).ok_or_else(|| no_share_state(key))?;
+    pub fn write(
+        &self,
+        key: &ShareKey,
+        write: &WriteState,
+        now: TimestampMs,
+    ) -> Result<StateChange, Error> {
+        let StoredShareState {
+            state,
+            newest_leader_epoch,
+            newest_state_epoch,
+            updates,
+        } = self.states.get(key).ok_or_else(|| no_share_state(key))?;
         check_leader_epoch(write.leader_epoch, *newest_leader_epoch)?;
         check_state_epoch(write.state_epoch, *newest_state_epoch)?;
         let update = StateUpdate {
@@ -273,7 +310,8 @@ impl ShareStates {
     /// Deletes the state. Returns `None` if there is none.
     #[must_use]
     pub fn delete(&self, key: &ShareKey) -> Option<StateChange> {
-        self.get(key).map(|_| StateChange::Snapshot(key.clone(), None))
+        self.get(key)
+            .map(|_| StateChange::Snapshot(key.clone(), None))
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &ShareKey> {
@@ -284,7 +322,11 @@ impl ShareStates {
     pub(super) fn snapshot(&self, key: &ShareKey, now: TimestampMs) -> Option<StateChange> {
         let state = self.get(key)?;
         let snapshot_epoch = state.snapshot_epoch.saturating_add(1);
-        let next = ShareState { snapshot_epoch, written_at: now, ..state.clone() };
+        let next = ShareState {
+            snapshot_epoch,
+            written_at: now,
+            ..state.clone()
+        };
         Some(StateChange::Snapshot(key.clone(), Some(next)))
     }
 
@@ -300,18 +342,30 @@ impl ShareStates {
     pub fn replay(&mut self, change: StateChange) {
         match change {
             StateChange::Snapshot(key, Some(state)) => {
-                let before = |newest: fn(&StoredShareState) -> i32| self.states.get(&key).map_or(i32::MIN, newest);
-                let newest_leader_epoch = before(|stored| stored.newest_leader_epoch).max(state.leader_epoch);
-                let newest_state_epoch = before(|stored| stored.newest_state_epoch).max(state.state_epoch);
-                self.states
-                    .insert(key, StoredShareState { state, newest_leader_epoch, newest_state_epoch, updates: 0 });
+                let before = |newest: fn(&StoredShareState) -> i32| {
+                    self.states.get(&key).map_or(i32::MIN, newest)
+                };
+                let newest_leader_epoch =
+                    before(|stored| stored.newest_leader_epoch).max(state.leader_epoch);
+                let newest_state_epoch =
+                    before(|stored| stored.newest_state_epoch).max(state.state_epoch);
+                self.states.insert(
+                    key,
+                    StoredShareState {
+                        state,
+                        newest_leader_epoch,
+                        newest_state_epoch,
+                        updates: 0,
+                    },
+                );
             }
             StateChange::Snapshot(key, None) => {
                 self.states.remove(&key);
             }
             StateChange::Update(key, Some(update)) => {
                 if let Some(stored) = self.states.get_mut(&key) {
-                    stored.newest_leader_epoch = stored.newest_leader_epoch.max(update.leader_epoch);
+                    stored.newest_leader_epoch =
+                        stored.newest_leader_epoch.max(update.leader_epoch);
                     stored.state = stored.state.with(&update);
                     stored.updates = stored.updates.saturating_add(1);
                 }
@@ -323,7 +377,11 @@ impl ShareStates {
 
 impl ShareState {
     fn with(&self, update: &StateUpdate) -> Self {
-        let start = if update.start == UNKNOWN { self.start } else { update.start };
+        let start = if update.start == UNKNOWN {
+            self.start
+        } else {
+            update.start
+        };
         Self {
             leader_epoch: update.leader_epoch.max(self.leader_epoch),
             start,
@@ -350,5 +408,9 @@ const fn check_state_epoch(sent: i32, current: i32) -> Result<(), Error> {
 }
 
 fn no_share_state(key: &ShareKey) -> Error {
-    Error::NoShareState { group: key.group.to_string(), topic: key.topic, partition: key.partition }
+    Error::NoShareState {
+        group: key.group.to_string(),
+        topic: key.topic,
+        partition: key.partition,
+    }
 }

@@ -5,7 +5,10 @@ use millstream_group::{Now, StoredRecord, Ticket, Waiter, WriteError};
 use millstream_types::TimestampMs;
 use std::collections::{BTreeMap, VecDeque};
 
-const CONFIG: StateConfig = StateConfig { updates_per_snapshot: 6, prune_interval_ms: 20_000 };
+const CONFIG: StateConfig = StateConfig {
+    updates_per_snapshot: 6,
+    prune_interval_ms: 20_000,
+};
 
 pub struct ShareCoordinator {
     shard: StateShard,
@@ -23,11 +26,25 @@ impl ShareCoordinator {
     pub fn new(now: Now) -> Self {
         let mut shard = StateShard::new(CONFIG);
         shard.loaded(now);
-        let (log, held, replies) = (Vec::new(), VecDeque::new(), BTreeMap::new());
-        Self { shard, log, held, replies, waiters: 0, pruning: None, prunes: 0 }
+        let log = Vec::new();
+        let held = VecDeque::new();
+        let replies = BTreeMap::new();
+        Self {
+            shard,
+            log,
+            held,
+            replies,
+            waiters: 0,
+            pruning: None,
+            prunes: 0,
+        }
     }
 
-    pub fn ask(&mut self, now: Now, decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects) -> Waiter {
+    pub fn ask(
+        &mut self,
+        now: Now,
+        decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
+    ) -> Waiter {
         self.waiters += 1;
         let waiter = Waiter(self.waiters);
         let effects = decide(&mut self.shard, waiter, now);
@@ -36,9 +53,17 @@ impl ShareCoordinator {
     }
 
     fn absorb(&mut self, effects: StateEffects) {
-        self.held.extend(effects.writes.into_iter().map(|write| (write.ticket, write.records)));
+        self.held.extend(
+            effects
+                .writes
+                .into_iter()
+                .map(|write| (write.ticket, write.records)),
+        );
         for (waiter, reply) in effects.replies {
-            assert!(self.replies.insert(waiter, reply).is_none(), "{waiter:?} is answered twice");
+            assert!(
+                self.replies.insert(waiter, reply).is_none(),
+                "{waiter:?} is answered twice"
+            );
         }
     }
 
@@ -58,7 +83,9 @@ impl ShareCoordinator {
 
     /// Completes the oldest pending write with this outcome. Returns the stored changes.
     pub fn settle(&mut self, outcome: Result<(), WriteError>) -> Vec<StateChange> {
-        let Some((ticket, records)) = self.held.pop_front() else { return Vec::new() };
+        let Some((ticket, records)) = self.held.pop_front() else {
+            return Vec::new();
+        };
         let is_stored = outcome.is_ok();
         let effects = self.shard.written(ticket, outcome);
         self.absorb(effects);

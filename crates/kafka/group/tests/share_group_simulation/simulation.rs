@@ -7,8 +7,8 @@ use crate::share_group_simulation::partition::{LOCK_MS, PartitionModel};
 use crate::share_group_simulation::state::{Job, Opening, Writing};
 use millstream_group::share::AcquireRequest;
 use millstream_group::{
-    ClusterWatch, Config, Error, GroupState, HeartbeatResponse, Partitions, ShareConfig, ShareHeartbeatRequest, Waiter,
-    WriteError,
+    ClusterWatch, Config, Error, GroupState, HeartbeatResponse, Partitions, ShareConfig,
+    ShareHeartbeatRequest, Waiter, WriteError,
 };
 use millstream_types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +50,8 @@ struct Client {
     topics: BTreeSet<String>,
     epoch: i32,
     assigned: Partitions,
-    /// Set if the member joins or if a response was lost. The next heartbeat then contains all fields.
+    /// Set if the member joins or if a response was lost. The next heartbeat then contains all
+    /// fields.
     sends_full_heartbeat: bool,
     pending_heartbeat: Option<Waiter>,
     loses_answer: bool,
@@ -82,11 +83,19 @@ impl Simulation {
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
         let members_max = if rng.below(5) == 0 { 3 } else { 100 };
-        let share = ShareConfig { members_max, ..ShareConfig::default() };
-        let mut harness = Harness::new(Config { share, ..Config::default() });
+        let share = ShareConfig {
+            members_max,
+            ..ShareConfig::default()
+        };
+        let mut harness = Harness::new(Config {
+            share,
+            ..Config::default()
+        });
         harness.writes_at_once = false;
         for name in TOPICS {
-            harness.test_cluster.create_topic(name, i32::try_from(1 + rng.below(3)).unwrap());
+            harness
+                .test_cluster
+                .create_topic(name, i32::try_from(1 + rng.below(3)).unwrap());
         }
         let coordinator = ShareCoordinator::new(harness.now());
         let mut simulation = Self {
@@ -119,7 +128,11 @@ impl Simulation {
     /// Starts a new process.
     fn new_client(&mut self) -> Client {
         self.names += 1;
-        let names = if self.rng.below(4) == 0 { &TOPICS[..1] } else { &TOPICS[..] };
+        let names = if self.rng.below(4) == 0 {
+            &TOPICS[..1]
+        } else {
+            &TOPICS[..]
+        };
         Client {
             id: format!("m{}", self.names),
             topics: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -164,7 +177,11 @@ impl Simulation {
 
     fn fail(&mut self) {
         let outcome = Err(WriteError::NotAvailable);
-        if self.rng.below(3) == 0 { self.settle_group(outcome) } else { self.settle_states(outcome) }
+        if self.rng.below(3) == 0 {
+            self.settle_group(outcome)
+        } else {
+            self.settle_states(outcome)
+        }
     }
 
     pub fn settle_group(&mut self, outcome: Result<(), WriteError>) {
@@ -175,10 +192,14 @@ impl Simulation {
     }
 
     pub fn settle_states(&mut self, outcome: Result<(), WriteError>) {
-        self.seen.failed_writes += usize::from(outcome.is_err() && !self.coordinator.held.is_empty());
+        self.seen.failed_writes +=
+            usize::from(outcome.is_err() && !self.coordinator.held.is_empty());
         for change in self.coordinator.settle(outcome) {
             let key = change.key().unwrap();
-            self.shared.get_mut(&(key.topic, key.partition)).unwrap().stored(&change);
+            self.shared
+                .get_mut(&(key.topic, key.partition))
+                .unwrap()
+                .stored(&change);
         }
         self.seen.prunes += std::mem::take(&mut self.coordinator.prunes);
     }
@@ -194,13 +215,18 @@ impl Simulation {
     }
 
     fn members(&self) -> usize {
-        self.harness.shard.describe_share(GROUP).map_or(0, |group| group.members.len())
+        self.harness
+            .shard
+            .describe_share(GROUP)
+            .map_or(0, |group| group.members.len())
     }
 
     fn change_logs(&mut self) {
         let partition_keys: Vec<PartitionKey> = self.shared.keys().copied().collect();
         let partition_key = partition_keys[self.pick(partition_keys.len())];
-        let (what, count, is_aborted) = (self.rng.below(20), self.rng.below(12), self.rng.below(8) == 0);
+        let what = self.rng.below(20);
+        let count = self.rng.below(12);
+        let is_aborted = self.rng.below(8) == 0;
         let records = &mut self.shared.get_mut(&partition_key).unwrap().records;
         match what {
             0 => {
@@ -211,7 +237,8 @@ impl Simulation {
                     self.make_partitions();
                 }
             }
-            // Compaction removes a batch, even if members hold its records. The last batch always stays.
+            // Compaction removes a batch, even if members hold its records. The last batch always
+            // stays.
             1..=3 if records.batches.len() > 1 => {
                 let at = usize::try_from(count).unwrap() % (records.batches.len() - 1);
                 records.batches.remove(at);
@@ -246,17 +273,24 @@ impl Simulation {
         }
     }
 
-    /// Ends a process, with or without a final heartbeat. The node may notice the closed connection late.
+    /// Ends a process, with or without a final heartbeat. The node may notice the closed connection
+    /// late.
     fn die(&mut self, index: usize, leaves: bool) {
         if leaves && self.clients[index].epoch > 0 {
             self.seen.left += 1;
-            let request = ShareHeartbeatRequest { epoch: -1, topics: None, ..self.request(index) };
+            let request = ShareHeartbeatRequest {
+                epoch: -1,
+                topics: None,
+                ..self.request(index)
+            };
             self.harness.begin_share_heartbeat(request);
         }
         self.seen.died += usize::from(!leaves);
         if leaves || self.rng.below(2) == 0 {
             let id = self.clients[index].id.clone();
-            self.shared.values_mut().for_each(|shared| shared.release(&id));
+            self.shared
+                .values_mut()
+                .for_each(|shared| shared.release(&id));
         }
         self.clients[index].is_alive = false;
     }
@@ -303,7 +337,9 @@ impl Simulation {
 
     pub fn collect_heartbeats(&mut self) {
         for index in 0..self.clients.len() {
-            let answered = self.clients[index].pending_heartbeat.filter(|waiter| !self.harness.is_waiting(*waiter));
+            let answered = self.clients[index]
+                .pending_heartbeat
+                .filter(|waiter| !self.harness.is_waiting(*waiter));
             let Some(waiter) = answered else { continue };
             let answer = self.harness.heartbeat_response(waiter);
             self.clients[index].pending_heartbeat = None;
@@ -320,7 +356,12 @@ impl Simulation {
         let client = &mut self.clients[index];
         match answer {
             Ok(response) => {
-                assert!(response.epoch >= client.epoch, "{}'s epoch goes back from {}", client.id, client.epoch);
+                assert!(
+                    response.epoch >= client.epoch,
+                    "{}'s epoch goes back from {}",
+                    client.id,
+                    client.epoch
+                );
                 client.epoch = response.epoch;
                 client.sends_full_heartbeat = false;
                 if let Some(assigned) = response.assignment {
@@ -328,7 +369,11 @@ impl Simulation {
                     client.assigned = assigned;
                 }
             }
-            Err(Error::FencedMemberEpoch { .. } | Error::UnknownMemberId { .. } | Error::GroupIdNotFound { .. }) => {
+            Err(
+                Error::FencedMemberEpoch { .. }
+                | Error::UnknownMemberId { .. }
+                | Error::GroupIdNotFound { .. },
+            ) => {
                 self.seen.fenced += 1;
                 client.epoch = 0;
                 client.assigned.clear();
@@ -340,7 +385,9 @@ impl Simulation {
 
     fn partitions_of_client(&self, index: usize) -> Vec<PartitionKey> {
         let assigned = self.clients[index].assigned.iter();
-        assigned.flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition))).collect()
+        assigned
+            .flat_map(|(topic, of)| of.iter().map(|partition| (*topic, *partition)))
+            .collect()
     }
 
     fn fetch(&mut self, index: usize) {
@@ -360,16 +407,30 @@ impl Simulation {
     }
 
     /// Fetches records. Returns whether there were any.
-    fn take(&mut self, index: usize, partition_key: PartitionKey, request: &AcquireRequest, is_lost: bool) -> bool {
+    fn take(
+        &mut self,
+        index: usize,
+        partition_key: PartitionKey,
+        request: &AcquireRequest,
+        is_lost: bool,
+    ) -> bool {
         self.open(partition_key);
-        let given = self.shared.get_mut(&partition_key).unwrap().acquire(request, self.harness.now_ms);
+        let given = self
+            .shared
+            .get_mut(&partition_key)
+            .unwrap()
+            .acquire(request, self.harness.now_ms);
         self.seen.limited += usize::from(request.is_limit_strict && !given.is_empty());
         for one in &given {
             self.seen.acquired += 1;
             self.seen.again += usize::from(one.count > 1);
             // If the response is lost, its records stay acquired until their locks expire.
             if !is_lost {
-                self.clients[index].held.entry(partition_key).or_default().extend(one.first..=one.last);
+                self.clients[index]
+                    .held
+                    .entry(partition_key)
+                    .or_default()
+                    .extend(one.first..=one.last);
             }
         }
         !given.is_empty()
@@ -382,20 +443,29 @@ impl Simulation {
             return;
         }
         let partition_key = partition_keys[self.pick(partition_keys.len())];
-        let held: Vec<i64> = self.clients[index].held[&partition_key].iter().copied().collect();
+        let held: Vec<i64> = self.clients[index].held[&partition_key]
+            .iter()
+            .copied()
+            .collect();
         let at = self.pick(held.len());
-        let longest = held[at..].windows(2).take_while(|pair| pair[0] + 1 == pair[1]).count();
+        let longest = held[at..]
+            .windows(2)
+            .take_while(|pair| pair[0] + 1 == pair[1])
+            .count();
         let length = self.pick(longest + 1);
-        let (first, last) = (held[at], held[at + length]);
+        let first = held[at];
+        let last = held[at + length];
         let one_for_all = [1, 1, 1, 2, 3, 4][self.pick(6)];
         let differ = self.rng.below(3) == 0;
         let records = &self.shared[&partition_key].records;
         let is_whole = (first..=last).all(|offset| records.has(offset));
         let kinds: Vec<i8> = if differ || !is_whole {
-            let kinds = (first..=last).map(|offset| match self.shared[&partition_key].records.has(offset) {
-                true => [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()],
-                // The record was compacted away.
-                false => 0,
+            let kinds = (first..=last).map(|offset| {
+                match self.shared[&partition_key].records.has(offset) {
+                    true => [1, 1, 2, 3, 4][usize::try_from(self.rng.below(5)).unwrap()],
+                    // The record was compacted away.
+                    false => 0,
+                }
             });
             kinds.collect()
         } else {
@@ -404,7 +474,12 @@ impl Simulation {
         self.send_acknowledgement(index, partition_key, (first, last, kinds));
     }
 
-    fn send_acknowledgement(&mut self, index: usize, partition_key: PartitionKey, acks: (i64, i64, Vec<i8>)) {
+    fn send_acknowledgement(
+        &mut self,
+        index: usize,
+        partition_key: PartitionKey,
+        acks: (i64, i64, Vec<i8>),
+    ) {
         let (first, last, kinds) = acks.clone();
         if self.rng.below(20) == 0 {
             // The request is lost, but the member believes that it arrived.
@@ -450,15 +525,18 @@ impl Simulation {
     pub fn stop_faults(&mut self) {
         self.late.clear();
         for round in 0..40 {
-            // A delayed heartbeat may have consumed an assignment that the member never received. Like Kafka, the
-            // coordinator does not repeat it, so the member sends a full heartbeat.
-            self.clients.iter_mut().for_each(|client| client.sends_full_heartbeat |= round < 2);
+            // A delayed heartbeat may have consumed an assignment that the member never received.
+            // Like Kafka, the coordinator does not repeat it, so the member sends a full heartbeat.
+            self.clients
+                .iter_mut()
+                .for_each(|client| client.sends_full_heartbeat |= round < 2);
             for index in 0..self.clients.len() {
                 if self.clients[index].is_alive {
                     self.clients[index].pending_heartbeat = None;
                     self.clients[index].loses_answer = false;
                     let request = self.request(index);
-                    self.clients[index].pending_heartbeat = Some(self.harness.begin_share_heartbeat(request));
+                    self.clients[index].pending_heartbeat =
+                        Some(self.harness.begin_share_heartbeat(request));
                     self.settle_all();
                     self.accept_all(index);
                 }
@@ -481,8 +559,12 @@ impl Simulation {
     fn accept_all(&mut self, index: usize) {
         let member: Arc<str> = Arc::from(self.clients[index].id.as_str());
         for partition_key in self.partitions_of_client(index) {
-            let request =
-                AcquireRequest { member: member.clone(), records_max: 500, is_limit_strict: false, batch_records: 1 };
+            let request = AcquireRequest {
+                member: member.clone(),
+                records_max: 500,
+                is_limit_strict: false,
+                batch_records: 1,
+            };
             self.open(partition_key);
             self.settle_all();
             while self.take(index, partition_key, &request, false) {}
@@ -506,25 +588,55 @@ impl Simulation {
             assert_eq!(alive, 0, "somebody lives, and there is no group");
             return;
         };
-        assert_eq!(group.members.len(), alive.min(self.harness.config.share.members_max));
-        assert_eq!(group.state, if alive == 0 { GroupState::Empty } else { GroupState::Stable });
+        assert_eq!(
+            group.members.len(),
+            alive.min(self.harness.config.share.members_max)
+        );
+        assert_eq!(
+            group.state,
+            if alive == 0 {
+                GroupState::Empty
+            } else {
+                GroupState::Stable
+            }
+        );
         let mut read: BTreeMap<PartitionKey, usize> = BTreeMap::new();
         let mut wanted = BTreeSet::new();
         for member in &group.members {
-            let client = self.clients.iter().find(|client| client.id == member.member && client.is_alive).unwrap();
-            assert_eq!((client.epoch, &client.assigned), (member.epoch, &member.assignment), "{}", client.id);
+            let client = self
+                .clients
+                .iter()
+                .find(|client| client.id == member.member && client.is_alive)
+                .unwrap();
+            assert_eq!(
+                (client.epoch, &client.assigned),
+                (member.epoch, &member.assignment),
+                "{}",
+                client.id
+            );
             for name in &client.topics {
                 let topic = self.harness.test_cluster.latest().topic(name).unwrap();
                 wanted.extend((0..topic.partitions).map(|partition| (topic.id, partition)));
             }
-            assert!(!client.assigned.is_empty(), "{} has nothing to read", client.id);
+            assert!(
+                !client.assigned.is_empty(),
+                "{} has nothing to read",
+                client.id
+            );
             for (topic, partitions) in &client.assigned {
-                partitions.iter().for_each(|one| *read.entry((*topic, *one)).or_default() += 1);
+                partitions
+                    .iter()
+                    .for_each(|one| *read.entry((*topic, *one)).or_default() += 1);
             }
         }
-        assert_eq!(read.keys().copied().collect::<BTreeSet<PartitionKey>>(), wanted, "every partition is read");
+        assert_eq!(
+            read.keys().copied().collect::<BTreeSet<PartitionKey>>(),
+            wanted,
+            "every partition is read"
+        );
         let longest = u64::try_from(40 * 4_000).unwrap();
         assert!(longest > LOCK_MS, "locks of the dead have ended");
-        read.keys().for_each(|partition_key| self.shared[partition_key].check_nothing_is_lost());
+        read.keys()
+            .for_each(|partition_key| self.shared[partition_key].check_nothing_is_lost());
     }
 }

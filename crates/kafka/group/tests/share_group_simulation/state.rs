@@ -1,5 +1,5 @@
-//! Interaction of the group, the share coordinator and the partition leaders: requested work, reads and writes of
-//! state, and crashes in between.
+//! Interaction of the group, the share coordinator and the partition leaders: requested work, reads
+//! and writes of state, and crashes in between.
 
 use crate::harness::GROUP;
 use crate::share_group_simulation::partition::PartitionModel;
@@ -29,8 +29,14 @@ impl Simulation {
         for name in self.harness.test_cluster.latest().names() {
             let topic = self.harness.test_cluster.latest().topic(&name).unwrap();
             for partition in 0..topic.partitions {
-                let key = ShareKey { group: Arc::from(GROUP), topic: topic.id, partition };
-                self.shared.entry((topic.id, partition)).or_insert_with(|| PartitionModel::new(key));
+                let key = ShareKey {
+                    group: Arc::from(GROUP),
+                    topic: topic.id,
+                    partition,
+                };
+                self.shared
+                    .entry((topic.id, partition))
+                    .or_insert_with(|| PartitionModel::new(key));
             }
         }
     }
@@ -39,20 +45,31 @@ impl Simulation {
     pub fn collect(&mut self) {
         loop {
             self.collect_heartbeats();
-            let before = (self.jobs.len(), self.openings.len(), self.writings.len(), self.harness.shares.len());
+            let before = (
+                self.jobs.len(),
+                self.openings.len(),
+                self.writings.len(),
+                self.harness.shares.len(),
+            );
             self.start_jobs();
             self.finish_jobs();
             self.finish_openings();
             self.finish_writes();
             self.start_writes();
-            self.stale_waiters.retain(|waiter| match self.coordinator.answer(*waiter) {
-                Some(StateReply::Stored(Err(Error::FencedShareLeader { .. }))) => {
-                    self.seen.fenced_leaders += 1;
-                    false
-                }
-                answer => answer.is_none(),
-            });
-            let after = (self.jobs.len(), self.openings.len(), self.writings.len(), self.harness.shares.len());
+            self.stale_waiters
+                .retain(|waiter| match self.coordinator.answer(*waiter) {
+                    Some(StateReply::Stored(Err(Error::FencedShareLeader { .. }))) => {
+                        self.seen.fenced_leaders += 1;
+                        false
+                    }
+                    answer => answer.is_none(),
+                });
+            let after = (
+                self.jobs.len(),
+                self.openings.len(),
+                self.writings.len(),
+                self.harness.shares.len(),
+            );
             if before == after && self.harness.shares.is_empty() {
                 break;
             }
@@ -62,15 +79,29 @@ impl Simulation {
     fn start_jobs(&mut self) {
         let now = self.harness.now();
         for work in std::mem::take(&mut self.harness.shares) {
-            let PersisterRequest::Initialize { group, state_epoch, starts } = work else {
+            let PersisterRequest::Initialize {
+                group,
+                state_epoch,
+                starts,
+            } = work
+            else {
                 panic!("{work:?}: nothing is deleted here");
             };
-            let mut job = Job { waiting: BTreeMap::new(), response: PersisterResponse::default() };
+            let mut job = Job {
+                waiting: BTreeMap::new(),
+                response: PersisterResponse::default(),
+            };
             for one in starts {
                 let partition_key = (one.topic, one.partition);
-                let key = ShareKey { group: group.clone(), topic: one.topic, partition: one.partition };
+                let key = ShareKey {
+                    group: group.clone(),
+                    topic: one.topic,
+                    partition: one.partition,
+                };
                 let begin = (state_epoch, one.start);
-                let waiter = self.coordinator.ask(now, |shard, waiter, now| shard.initialize(&key, begin, waiter, now));
+                let waiter = self.coordinator.ask(now, |shard, waiter, now| {
+                    shard.initialize(&key, begin, waiter, now)
+                });
                 job.waiting.insert(waiter, partition_key);
             }
             self.jobs.push(job);
@@ -79,18 +110,26 @@ impl Simulation {
 
     fn finish_jobs(&mut self) {
         for mut job in std::mem::take(&mut self.jobs) {
-            let waiting: Vec<(Waiter, PartitionKey)> =
-                job.waiting.iter().map(|(waiter, partition_key)| (*waiter, *partition_key)).collect();
+            let waiting: Vec<(Waiter, PartitionKey)> = job
+                .waiting
+                .iter()
+                .map(|(waiter, partition_key)| (*waiter, *partition_key))
+                .collect();
             for (waiter, partition_key) in waiting {
                 if let Some(answer) = self.coordinator.answer(waiter) {
                     job.waiting.remove(&waiter);
-                    let StateReply::Stored(stored) = answer else { panic!("{answer:?}: nothing is read here") };
+                    let StateReply::Stored(stored) = answer else {
+                        panic!("{answer:?}: nothing is read here")
+                    };
                     job.note(partition_key, stored);
                 }
             }
             if job.waiting.is_empty() {
-                let effects =
-                    self.harness.shard.persister_completed(&Arc::from(GROUP), job.response, self.harness.now());
+                let effects = self.harness.shard.persister_completed(
+                    &Arc::from(GROUP),
+                    job.response,
+                    self.harness.now(),
+                );
                 self.harness.absorb(effects);
             } else {
                 self.jobs.push(job);
@@ -104,18 +143,27 @@ impl Simulation {
         if shared.open.is_some() || self.openings.contains_key(&partition_key) {
             return;
         }
-        let (key, epoch) = (shared.key.clone(), shared.leader_epoch);
-        let waiter =
-            self.coordinator.ask(self.harness.now(), |shard, waiter, now| shard.read(&key, epoch, waiter, now));
+        let key = shared.key.clone();
+        let epoch = shared.leader_epoch;
+        let waiter = self
+            .coordinator
+            .ask(self.harness.now(), |shard, waiter, now| {
+                shard.read(&key, epoch, waiter, now)
+            });
         self.openings.insert(partition_key, Opening(waiter));
         self.finish_openings();
     }
 
     fn finish_openings(&mut self) {
-        let waiting: Vec<(PartitionKey, Waiter)> =
-            self.openings.iter().map(|(partition_key, opening)| (*partition_key, opening.0)).collect();
+        let waiting: Vec<(PartitionKey, Waiter)> = self
+            .openings
+            .iter()
+            .map(|(partition_key, opening)| (*partition_key, opening.0))
+            .collect();
         for (partition_key, waiter) in waiting {
-            let Some(answer) = self.coordinator.answer(waiter) else { continue };
+            let Some(answer) = self.coordinator.answer(waiter) else {
+                continue;
+            };
             self.openings.remove(&partition_key);
             if let StateReply::Read(Ok(state)) = answer {
                 self.shared.get_mut(&partition_key).unwrap().begin(&state);
@@ -131,9 +179,13 @@ impl Simulation {
             .collect::<Vec<_>>()
         {
             let shared = self.shared.get_mut(&partition_key).unwrap();
-            let Some(open) = &mut shared.open else { continue };
+            let Some(open) = &mut shared.open else {
+                continue;
+            };
             let mut writes: Vec<StateWrite> = open.queue.drain(..).collect();
-            for write in writes.extract_if(.., |write| !write.dead_letters.is_empty() && self.rng.below(10) == 0) {
+            for write in writes.extract_if(.., |write| {
+                !write.dead_letters.is_empty() && self.rng.below(10) == 0
+            }) {
                 // The write to the dead-letter queue has failed.
                 shared.written(&[write], false, self.harness.now_ms);
             }
@@ -141,29 +193,45 @@ impl Simulation {
                 shared.write_dead_letters(write);
                 self.seen.dead_letters += write.dead_letters.len();
             }
-            let Some(pending_heartbeat) = shared.open.as_ref().and_then(|open| open.merge_writes(&writes)) else {
+            let Some(pending_heartbeat) = shared
+                .open
+                .as_ref()
+                .and_then(|open| open.merge_writes(&writes))
+            else {
                 continue;
             };
             let key = shared.key.clone();
             let waiter = self
                 .coordinator
-                .ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
-            self.writings.insert(partition_key, Writing { waiter, writes });
+                .ask(self.harness.now(), |shard, waiter, now| {
+                    shard.write(&key, pending_heartbeat, waiter, now)
+                });
+            self.writings
+                .insert(partition_key, Writing { waiter, writes });
         }
     }
 
     fn finish_writes(&mut self) {
-        let waiting: Vec<(PartitionKey, Waiter)> =
-            self.writings.iter().map(|(partition_key, one)| (*partition_key, one.waiter)).collect();
+        let waiting: Vec<(PartitionKey, Waiter)> = self
+            .writings
+            .iter()
+            .map(|(partition_key, one)| (*partition_key, one.waiter))
+            .collect();
         for (partition_key, waiter) in waiting {
-            let Some(answer) = self.coordinator.answer(waiter) else { continue };
+            let Some(answer) = self.coordinator.answer(waiter) else {
+                continue;
+            };
             let is_stored = match answer {
                 StateReply::Stored(Ok(())) => true,
                 StateReply::Stored(Err(Error::CoordinatorNotAvailable { .. })) => false,
                 other => panic!("{partition_key:?}: who leads is answered {other:?}"),
             };
             let writing = self.writings.remove(&partition_key).unwrap();
-            self.shared.get_mut(&partition_key).unwrap().written(&writing.writes, is_stored, self.harness.now_ms);
+            self.shared.get_mut(&partition_key).unwrap().written(
+                &writing.writes,
+                is_stored,
+                self.harness.now_ms,
+            );
         }
     }
 
@@ -175,7 +243,9 @@ impl Simulation {
                 self.crash_group();
                 self.crash_states();
                 let partition_keys: Vec<PartitionKey> = self.shared.keys().copied().collect();
-                partition_keys.into_iter().for_each(|partition_key| self.change_leader(partition_key));
+                partition_keys
+                    .into_iter()
+                    .for_each(|partition_key| self.change_leader(partition_key));
             }
             _ => {
                 let partition_keys: Vec<PartitionKey> = self.shared.keys().copied().collect();
@@ -191,7 +261,11 @@ impl Simulation {
         let before = self.harness.shard.describe_share(GROUP).ok();
         self.harness.reload();
         if is_settled {
-            assert_eq!(self.harness.shard.describe_share(GROUP).ok(), before, "what is read back is what was");
+            assert_eq!(
+                self.harness.shard.describe_share(GROUP).ok(),
+                before,
+                "what is read back is what was"
+            );
         }
         self.jobs.clear();
         self.disconnect();
@@ -204,16 +278,21 @@ impl Simulation {
         self.openings.clear();
         self.stale_waiters.clear();
         for (partition_key, writing) in std::mem::take(&mut self.writings) {
-            self.shared.get_mut(&partition_key).unwrap().written(&writing.writes, false, self.harness.now_ms);
+            self.shared.get_mut(&partition_key).unwrap().written(
+                &writing.writes,
+                false,
+                self.harness.now_ms,
+            );
         }
         for job in &mut self.jobs {
             let lost = std::mem::take(&mut job.waiting);
-            lost.into_values().for_each(|partition_key| job.note(partition_key, Err(not_available())));
+            lost.into_values()
+                .for_each(|partition_key| job.note(partition_key, Err(not_available())));
         }
     }
 
-    /// Changes the leader of the partition. Writes that the old leader has requested may still succeed before the new
-    /// leader reads the state.
+    /// Changes the leader of the partition. Writes that the old leader has requested may still
+    /// succeed before the new leader reads the state.
     fn change_leader(&mut self, partition_key: PartitionKey) {
         self.seen.leader_changes += 1;
         self.openings.remove(&partition_key);
@@ -221,21 +300,40 @@ impl Simulation {
         let shared = self.shared.get_mut(&partition_key).unwrap();
         shared.leader_epoch += 1;
         if let Some(open) = shared.open.take() {
-            let (start, complete, nothing) = (open.partition.start(), 0, Vec::new());
-            let idle = StateWrite { ticket: Ticket(0), start, complete, batches: nothing, dead_letters: Vec::new() };
-            let writes: Vec<StateWrite> = std::iter::once(idle).chain(open.queue.iter().cloned()).collect();
-            writes.iter().for_each(|write| shared.write_dead_letters(write));
-            self.stale.extend(open.merge_writes(&writes).map(|pending_heartbeat| (partition_key, pending_heartbeat)));
+            let start = open.partition.start();
+            let complete = 0;
+            let nothing = Vec::new();
+            let idle = StateWrite {
+                ticket: Ticket(0),
+                start,
+                complete,
+                batches: nothing,
+                dead_letters: Vec::new(),
+            };
+            let writes: Vec<StateWrite> = std::iter::once(idle)
+                .chain(open.queue.iter().cloned())
+                .collect();
+            writes
+                .iter()
+                .for_each(|write| shared.write_dead_letters(write));
+            self.stale.extend(
+                open.merge_writes(&writes)
+                    .map(|pending_heartbeat| (partition_key, pending_heartbeat)),
+            );
         }
     }
 
     /// Sends a write from an old leader that does not know about its successor.
     pub fn send_stale(&mut self) {
-        let Some((partition_key, pending_heartbeat)) = self.stale.pop() else { return };
+        let Some((partition_key, pending_heartbeat)) = self.stale.pop() else {
+            return;
+        };
         let key = self.shared[&partition_key].key.clone();
         let waiter = self
             .coordinator
-            .ask(self.harness.now(), |shard, waiter, now| shard.write(&key, pending_heartbeat, waiter, now));
+            .ask(self.harness.now(), |shard, waiter, now| {
+                shard.write(&key, pending_heartbeat, waiter, now)
+            });
         self.stale_waiters.push(waiter);
     }
 }
@@ -244,15 +342,25 @@ impl Job {
     fn note(&mut self, (topic, partition): PartitionKey, stored: Result<(), Error>) {
         match stored {
             Ok(()) => {
-                self.response.done.entry(topic).or_default().insert(partition);
+                self.response
+                    .done
+                    .entry(topic)
+                    .or_default()
+                    .insert(partition);
             }
             Err(error) => {
-                self.response.failed.entry(topic).or_default().insert(partition, error);
+                self.response
+                    .failed
+                    .entry(topic)
+                    .or_default()
+                    .insert(partition, error);
             }
         }
     }
 }
 
 fn not_available() -> Error {
-    Error::CoordinatorNotAvailable { group: GROUP.into() }
+    Error::CoordinatorNotAvailable {
+        group: GROUP.into(),
+    }
 }

@@ -1,4 +1,5 @@
-//! Tests responses with file ranges: the bytes arrive unchanged for every storage, range and reader.
+//! Tests responses with file ranges: the bytes arrive unchanged for every storage, range and
+//! reader.
 
 use crate::harness::{Node, frame, read_frame};
 use bytes::Bytes;
@@ -9,18 +10,31 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 fn pattern(len: usize) -> Bytes {
-    (0..len).map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8).collect::<Vec<u8>>().into()
+    (0..len)
+        .map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8)
+        .collect::<Vec<u8>>()
+        .into()
 }
 
 async fn file(disk: &dyn Disk, folder: &std::path::Path, content: &Bytes) -> Arc<dyn DiskFile> {
     disk.create_dir_all(folder).await.unwrap();
-    let file = disk.open(&folder.join("00000000000000000000.log"), OpenMode::CreateNew).await.unwrap();
+    let file = disk
+        .open(
+            &folder.join("00000000000000000000.log"),
+            OpenMode::CreateNew,
+        )
+        .await
+        .unwrap();
     file.append(std::slice::from_ref(content)).await.unwrap();
     file
 }
 
 fn range(file: &Arc<dyn DiskFile>, position: usize, len: usize) -> Part {
-    Part::File(FileRange { file: file.clone(), position: position as u64, len })
+    Part::File(FileRange {
+        file: file.clone(),
+        position: position as u64,
+        len,
+    })
 }
 
 /// Starts a node that answers every request with `parts` as one frame.
@@ -38,11 +52,21 @@ async fn serving(parts: Vec<Part>) -> Node {
 async fn arrives_as_stored(disk: &dyn Disk, folder: &std::path::Path) -> Node {
     let content = pattern((5 << 20) + 12_345);
     let file = file(disk, folder, &content).await;
-    let cuts = [(0, 100), (4_095, 8_193), (1, (5 << 20) + 1), (100, 0), (5 << 20, 12_345), (77, 8_192)];
+    let cuts = [
+        (0, 100),
+        (4_095, 8_193),
+        (1, (5 << 20) + 1),
+        (100, 0),
+        (5 << 20, 12_345),
+        (77, 8_192),
+    ];
     let mut expected = Vec::new();
     let mut parts = Vec::new();
     for (position, len) in cuts {
-        parts.extend([Part::Bytes(Bytes::from_static(b"head")), range(&file, position, len)]);
+        parts.extend([
+            Part::Bytes(Bytes::from_static(b"head")),
+            range(&file, position, len),
+        ]);
         expected.extend_from_slice(b"head");
         expected.extend_from_slice(&content[position..position + len]);
     }
@@ -61,14 +85,22 @@ async fn arrives_as_stored(disk: &dyn Disk, folder: &std::path::Path) -> Node {
 async fn ranges_of_real_files_arrive_as_stored_by_sendfile() {
     let folder = tempfile::tempdir().unwrap();
     let node = arrives_as_stored(&RealDisk::new(), folder.path()).await;
-    let sent = node.metric("net_file_bytes_total{listener=\"TEST\",way=\"sendfile\"}").unwrap();
-    assert!(sent >= 3 * (5 << 20), "{sent} bytes by sendfile: the file has just been written, so it is cached");
+    let sent = node
+        .metric("net_file_bytes_total{listener=\"TEST\",way=\"sendfile\"}")
+        .unwrap();
+    assert!(
+        sent >= 3 * (5 << 20),
+        "{sent} bytes by sendfile: the file has just been written, so it is cached"
+    );
 }
 
 #[tokio::test]
 async fn ranges_of_simulated_files_arrive_as_stored() {
     let node = arrives_as_stored(&SimDisk::new(), std::path::Path::new("topic-0")).await;
-    assert_eq!(node.metric("net_file_bytes_total{listener=\"TEST\",way=\"sendfile\"}"), Some(0));
+    assert_eq!(
+        node.metric("net_file_bytes_total{listener=\"TEST\",way=\"sendfile\"}"),
+        Some(0)
+    );
 }
 
 #[tokio::test]
@@ -91,7 +123,11 @@ async fn slow_reader_does_not_block_others() {
     let folder = tempfile::tempdir().unwrap();
     let content = pattern(24 << 20);
     let file = file(&RealDisk::new(), folder.path(), &content).await;
-    let node = serving(vec![range(&file, 0, content.len()), Part::Bytes(content.slice(..1 << 20))]).await;
+    let node = serving(vec![
+        range(&file, 0, content.len()),
+        Part::Bytes(content.slice(..1 << 20)),
+    ])
+    .await;
     let mut slow = node.connect().await;
     slow.write_all(&frame(b"fetch")).await.unwrap();
     slow.readable().await.unwrap();
@@ -138,12 +174,16 @@ async fn file_truncated_during_a_send_closes_the_connection() {
     assert_eq!(client.read_i32().await.unwrap(), 64 << 20);
     file.truncate(1 << 20).await.unwrap();
     let mut rest = Vec::new();
-    // A connection reset is as good as an end of stream. The client must not receive other bytes in place of the
-    // missing ones.
+    // A connection reset is as good as an end of stream. The client must not receive other bytes in
+    // place of the missing ones.
     let _ = client.read_to_end(&mut rest).await;
     assert!(rest.len() < content.len(), "{} bytes", rest.len());
-    // The kernel may clear pages while they are sent. The reader sees zeros then, which fail the CRC check of the
-    // batch.
-    assert!(rest.iter().zip(&content).all(|(read, stored)| read == stored || *read == 0));
+    // The kernel may clear pages while they are sent. The reader sees zeros then, which fail the
+    // CRC check of the batch.
+    assert!(
+        rest.iter()
+            .zip(&content)
+            .all(|(read, stored)| read == stored || *read == 0)
+    );
     crate::harness::until(|| node.metric("reason=\"truncated\"") == Some(1)).await;
 }

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use millstream_net::{Answer, ConnectionContext, Frame, Handler, Listener, ListenerConfig, Serving, serve};
+use millstream_net::{
+    Answer, ConnectionContext, Frame, Handler, Listener, ListenerConfig, Serving, serve,
+};
 use millstream_runtime::Runtime;
 use millstream_telemetry::Metrics;
 use std::io;
@@ -58,7 +60,10 @@ impl Handler for Closure {
 pub fn handler(
     answer: impl Fn(Arc<State>, Bytes) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
 ) -> Arc<dyn Handler> {
-    Arc::new(Closure { state: Arc::default(), answer: Box::new(answer) })
+    Arc::new(Closure {
+        state: Arc::default(),
+        answer: Box::new(answer),
+    })
 }
 
 pub struct Node {
@@ -80,14 +85,24 @@ impl Node {
     ) -> Self {
         let mut config = ListenerConfig::new("TEST", "127.0.0.1:0");
         change(&mut config);
-        let (state, metrics) = (Arc::new(State::default()), Metrics::new());
-        let handler = Closure { state: state.clone(), answer: Box::new(answer) };
+        let state = Arc::new(State::default());
+        let metrics = Metrics::new();
+        let handler = Closure {
+            state: state.clone(),
+            answer: Box::new(answer),
+        };
         let listener = Listener::bind(config).await.expect("port 0 is free");
-        Self { serving: serve(listener, &Runtime::real(), &metrics, Arc::new(handler)), state, metrics }
+        Self {
+            serving: serve(listener, &Runtime::real(), &metrics, Arc::new(handler)),
+            state,
+            metrics,
+        }
     }
 
     pub async fn connect(&self) -> TcpStream {
-        TcpStream::connect(self.serving.address()).await.expect("it listens")
+        TcpStream::connect(self.serving.address())
+            .await
+            .expect("it listens")
     }
 
     pub fn closed(&self) -> usize {
@@ -96,7 +111,14 @@ impl Node {
 
     /// Returns the value of the only time series whose name and labels contain `series`.
     pub fn metric(&self, series: &str) -> Option<u64> {
-        self.metrics.export().lines().find(|line| line.contains(series))?.rsplit(' ').next()?.parse().ok()
+        self.metrics
+            .export()
+            .lines()
+            .find(|line| line.contains(series))?
+            .rsplit(' ')
+            .next()?
+            .parse()
+            .ok()
     }
 }
 

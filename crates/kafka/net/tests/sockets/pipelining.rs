@@ -22,12 +22,22 @@ async fn coalesced_requests_are_all_answered_in_order() {
         |config| config.budget = of_node,
         |_, content| {
             let number = content[OVERLAPS.len()..][..4].last().copied();
-            assert!(content[OVERLAPS.len() + 4..].iter().all(|byte| Some(*byte) == number), "it came whole");
+            assert!(
+                content[OVERLAPS.len() + 4..]
+                    .iter()
+                    .all(|byte| Some(*byte) == number),
+                "it came whole"
+            );
             Box::pin(async move { echo(content.slice(..OVERLAPS.len() + 4)) })
         },
     )
     .await;
-    for lens in [&[180][..], &[60_000], &[180, 20_000, 90_000], &[10, 300_000, 1_000, 1_000_000]] {
+    for lens in [
+        &[180][..],
+        &[60_000],
+        &[180, 20_000, 90_000],
+        &[10, 300_000, 1_000, 1_000_000],
+    ] {
         let (mut reading, mut writing) = node.connect().await.into_split();
         let window = Semaphore::new(IN_FLIGHT);
         let send = async {
@@ -38,7 +48,10 @@ async fn coalesced_requests_are_all_answered_in_order() {
                 permits.forget();
                 window.add_permits(wanted - 1);
                 let len = lens[number as usize % lens.len()];
-                writing.write_all(&frame(&request(number, len))).await.unwrap();
+                writing
+                    .write_all(&frame(&request(number, len)))
+                    .await
+                    .unwrap();
             }
         };
         let receive = async {
@@ -48,7 +61,9 @@ async fn coalesced_requests_are_all_answered_in_order() {
             }
         };
         let both = async { tokio::join!(send, receive) };
-        tokio::time::timeout(Duration::from_secs(60), both).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), both)
+            .await
+            .unwrap();
     }
     until(|| budget.used() == 0).await;
 }

@@ -1,8 +1,8 @@
 //! DescribeLogDirs version 5: reports whether a log directory is cordoned (KIP-1066).
 
 use super::{
-    get_array, get_bool, get_string, get_structs, put_bool, put_count, put_no_tags, put_string, put_structs, size_of,
-    skip_tags, upstream, wrapper,
+    get_array, get_bool, get_string, get_structs, put_bool, put_count, put_no_tags, put_string,
+    put_structs, size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -46,7 +46,10 @@ impl Decodable for DescribeLogDirsResponse {
         })?;
         skip_tags(buf)?;
         let (results, cordoned) = results.unwrap_or_default().into_iter().unzip();
-        Ok(Self { message: message.with_results(results), cordoned })
+        Ok(Self {
+            message: message.with_results(results),
+            cordoned,
+        })
     }
 }
 
@@ -58,7 +61,11 @@ impl Encodable for DescribeLogDirsResponse {
         buf.put_i32(self.throttle_time_ms);
         buf.put_i16(self.error_code);
         put_count(buf, Some(self.results.len()))?;
-        let cordoned = self.cordoned.iter().copied().chain(std::iter::repeat(false));
+        let cordoned = self
+            .cordoned
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(false));
         for (result, is_cordoned) in self.results.iter().zip(cordoned) {
             buf.put_i16(result.error_code);
             put_string(buf, Some(&result.log_dir))?;

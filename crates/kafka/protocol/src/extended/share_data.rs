@@ -1,8 +1,8 @@
 //! ShareFetch and ShareAcknowledge version 2: acquire mode (KIP-1206) and lock renewal (KIP-1222).
 
 use super::{
-    get_bool, get_nullable_string, get_structs, put_bool, put_no_tags, put_string, put_structs, size_of, skip_tags,
-    upstream, wrapper,
+    get_bool, get_nullable_string, get_structs, put_bool, put_no_tags, put_string, put_structs,
+    size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
@@ -40,12 +40,17 @@ impl Decodable for ShareFetchRequest {
             .with_max_bytes(buf.try_get_i32()?)
             .with_max_records(buf.try_get_i32()?)
             .with_batch_size(buf.try_get_i32()?);
-        let (share_acquire_mode, is_renew_ack) = (buf.try_get_i8()?, get_bool(buf)?);
+        let share_acquire_mode = buf.try_get_i8()?;
+        let is_renew_ack = get_bool(buf)?;
         let message = message
             .with_topics(get_structs(buf, NESTED_VERSION)?)
             .with_forgotten_topics_data(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
-        Ok(Self { message, share_acquire_mode, is_renew_ack })
+        Ok(Self {
+            message,
+            share_acquire_mode,
+            is_renew_ack,
+        })
     }
 }
 
@@ -98,7 +103,10 @@ impl Decodable for ShareAcknowledgeRequest {
         let is_renew_ack = get_bool(buf)?;
         let message = message.with_topics(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
-        Ok(Self { message, is_renew_ack })
+        Ok(Self {
+            message,
+            is_renew_ack,
+        })
     }
 }
 
@@ -146,7 +154,10 @@ impl Decodable for ShareAcknowledgeResponse {
             .with_responses(get_structs(buf, NESTED_VERSION)?)
             .with_node_endpoints(get_structs(buf, NESTED_VERSION)?);
         skip_tags(buf)?;
-        Ok(Self { message, acquisition_lock_timeout_ms })
+        Ok(Self {
+            message,
+            acquisition_lock_timeout_ms,
+        })
     }
 }
 

@@ -1,12 +1,13 @@
 //! DescribeShareGroupOffsets version 1: reports the lag of a share group (KIP-1226).
 
 use super::{
-    get_array, get_nullable_string, get_string, get_uuid, put_count, put_no_tags, put_string, put_uuid, size_of,
-    skip_tags, upstream, wrapper,
+    get_array, get_nullable_string, get_string, get_uuid, put_count, put_no_tags, put_string,
+    put_uuid, size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::describe_share_group_offsets_response::{
-    DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Partition,
+    DescribeShareGroupOffsetsResponseGroup as Group,
+    DescribeShareGroupOffsetsResponsePartition as Partition,
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
@@ -22,7 +23,8 @@ const UNKNOWN: i64 = -1;
 pub struct DescribeShareGroupOffsetsResponse {
     /// Fields of earlier versions.
     pub message: upstream::DescribeShareGroupOffsetsResponse,
-    /// Lag of each partition, in the order of all partitions of the response. Missing entries are unknown.
+    /// Lag of each partition, in the order of all partitions of the response. Missing entries are
+    /// unknown.
     pub lags: Vec<i64>,
 }
 
@@ -31,9 +33,11 @@ wrapper!(DescribeShareGroupOffsetsResponse, 1);
 impl Decodable for DescribeShareGroupOffsetsResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         if version < LAG_SINCE {
-            return upstream::DescribeShareGroupOffsetsResponse::decode(buf, version).map(Self::from);
+            return upstream::DescribeShareGroupOffsetsResponse::decode(buf, version)
+                .map(Self::from);
         }
-        let message = upstream::DescribeShareGroupOffsetsResponse::default().with_throttle_time_ms(buf.try_get_i32()?);
+        let message = upstream::DescribeShareGroupOffsetsResponse::default()
+            .with_throttle_time_ms(buf.try_get_i32()?);
         let mut lags = Vec::new();
         let groups = get_array(buf, |buf| {
             let id = get_string(buf)?;
@@ -47,19 +51,26 @@ impl Decodable for DescribeShareGroupOffsetsResponse {
             Ok(group)
         })?;
         skip_tags(buf)?;
-        Ok(Self { message: message.with_groups(groups.unwrap_or_default()), lags })
+        Ok(Self {
+            message: message.with_groups(groups.unwrap_or_default()),
+            lags,
+        })
     }
 }
 
 fn get_topic<B: ByteBuf>(buf: &mut B, lags: &mut Vec<i64>) -> Result<Topic> {
-    let topic = Topic::default().with_topic_name(get_string(buf)?.into()).with_topic_id(get_uuid(buf)?);
+    let topic = Topic::default()
+        .with_topic_name(get_string(buf)?.into())
+        .with_topic_id(get_uuid(buf)?);
     let partitions = get_array(buf, |buf| {
         let partition = Partition::default()
             .with_partition_index(buf.try_get_i32()?)
             .with_start_offset(buf.try_get_i64()?)
             .with_leader_epoch(buf.try_get_i32()?);
         lags.push(buf.try_get_i64()?);
-        let partition = partition.with_error_code(buf.try_get_i16()?).with_error_message(get_nullable_string(buf)?);
+        let partition = partition
+            .with_error_code(buf.try_get_i16()?)
+            .with_error_message(get_nullable_string(buf)?);
         skip_tags(buf)?;
         Ok(partition)
     })?;
@@ -94,7 +105,11 @@ impl Encodable for DescribeShareGroupOffsetsResponse {
     }
 }
 
-fn put_topic<B: ByteBufMut>(buf: &mut B, topic: &Topic, lags: &mut impl Iterator<Item = i64>) -> Result<()> {
+fn put_topic<B: ByteBufMut>(
+    buf: &mut B,
+    topic: &Topic,
+    lags: &mut impl Iterator<Item = i64>,
+) -> Result<()> {
     put_string(buf, Some(&topic.topic_name))?;
     put_uuid(buf, topic.topic_id);
     put_count(buf, Some(topic.partitions.len()))?;

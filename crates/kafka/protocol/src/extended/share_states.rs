@@ -1,14 +1,17 @@
-//! WriteShareGroupState and ReadShareGroupStateSummary version 1: the number of completed deliveries (KIP-1226).
+//! WriteShareGroupState and ReadShareGroupStateSummary version 1: the number of completed
+//! deliveries (KIP-1226).
 
 use super::{
-    get_array, get_nullable_string, get_string, get_structs, get_uuid, put_count, put_no_tags, put_string, put_structs,
-    put_uuid, size_of, skip_tags, upstream, wrapper,
+    get_array, get_nullable_string, get_string, get_structs, get_uuid, put_count, put_no_tags,
+    put_string, put_structs, put_uuid, size_of, skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::read_share_group_state_summary_response::{
     PartitionResult, ReadStateSummaryResult as Summaries,
 };
-use kafka_protocol::messages::write_share_group_state_request::{PartitionData, WriteStateData as Topic};
+use kafka_protocol::messages::write_share_group_state_request::{
+    PartitionData, WriteStateData as Topic,
+};
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
@@ -24,7 +27,8 @@ const UNKNOWN: i32 = -1;
 pub struct WriteShareGroupStateRequest {
     /// Fields of earlier versions.
     pub message: upstream::WriteShareGroupStateRequest,
-    /// Number of completed deliveries of each partition, in the order of all partitions. Missing entries are unknown.
+    /// Number of completed deliveries of each partition, in the order of all partitions. Missing
+    /// entries are unknown.
     pub complete: Vec<i32>,
 }
 
@@ -35,7 +39,8 @@ impl Decodable for WriteShareGroupStateRequest {
         if version < COMPLETE_COUNT_SINCE {
             return upstream::WriteShareGroupStateRequest::decode(buf, version).map(Self::from);
         }
-        let message = upstream::WriteShareGroupStateRequest::default().with_group_id(get_string(buf)?);
+        let message =
+            upstream::WriteShareGroupStateRequest::default().with_group_id(get_string(buf)?);
         let mut complete = Vec::new();
         let topics = get_array(buf, |buf| {
             let topic = Topic::default().with_topic_id(get_uuid(buf)?);
@@ -54,7 +59,10 @@ impl Decodable for WriteShareGroupStateRequest {
             Ok(topic.with_partitions(partitions.unwrap_or_default()))
         })?;
         skip_tags(buf)?;
-        Ok(Self { message: message.with_topics(topics.unwrap_or_default()), complete })
+        Ok(Self {
+            message: message.with_topics(topics.unwrap_or_default()),
+            complete,
+        })
     }
 }
 
@@ -63,7 +71,11 @@ impl Encodable for WriteShareGroupStateRequest {
         if version < COMPLETE_COUNT_SINCE {
             return self.message.encode(buf, version);
         }
-        let mut complete = self.complete.iter().copied().chain(std::iter::repeat(UNKNOWN));
+        let mut complete = self
+            .complete
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(UNKNOWN));
         put_string(buf, Some(&self.group_id))?;
         put_count(buf, Some(self.topics.len()))?;
         for topic in &self.topics {
@@ -94,7 +106,8 @@ impl Encodable for WriteShareGroupStateRequest {
 pub struct ReadShareGroupStateSummaryResponse {
     /// Fields of earlier versions.
     pub message: upstream::ReadShareGroupStateSummaryResponse,
-    /// Number of completed deliveries of each partition, in the order of all partitions. Missing entries are unknown.
+    /// Number of completed deliveries of each partition, in the order of all partitions. Missing
+    /// entries are unknown.
     pub complete: Vec<i32>,
 }
 
@@ -103,7 +116,8 @@ wrapper!(ReadShareGroupStateSummaryResponse, 1);
 impl Decodable for ReadShareGroupStateSummaryResponse {
     fn decode<B: ByteBuf>(buf: &mut B, version: i16) -> Result<Self> {
         if version < COMPLETE_COUNT_SINCE {
-            return upstream::ReadShareGroupStateSummaryResponse::decode(buf, version).map(Self::from);
+            return upstream::ReadShareGroupStateSummaryResponse::decode(buf, version)
+                .map(Self::from);
         }
         let mut complete = Vec::new();
         let results = get_array(buf, |buf| {
@@ -124,7 +138,8 @@ impl Decodable for ReadShareGroupStateSummaryResponse {
             Ok(topic.with_partitions(partitions.unwrap_or_default()))
         })?;
         skip_tags(buf)?;
-        let message = upstream::ReadShareGroupStateSummaryResponse::default().with_results(results.unwrap_or_default());
+        let message = upstream::ReadShareGroupStateSummaryResponse::default()
+            .with_results(results.unwrap_or_default());
         Ok(Self { message, complete })
     }
 }
@@ -134,7 +149,11 @@ impl Encodable for ReadShareGroupStateSummaryResponse {
         if version < COMPLETE_COUNT_SINCE {
             return self.message.encode(buf, version);
         }
-        let mut complete = self.complete.iter().copied().chain(std::iter::repeat(UNKNOWN));
+        let mut complete = self
+            .complete
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(UNKNOWN));
         put_count(buf, Some(self.results.len()))?;
         for topic in &self.results {
             put_uuid(buf, topic.topic_id);

@@ -1,12 +1,15 @@
 //! OffsetCommit and OffsetFetch version 10: topics are identified by id (KIP-848).
 
 use super::{
-    get_array, get_bool, get_nullable_string, get_string, get_structs, get_uuid, put_bool, put_count, put_no_tags,
-    put_string, put_structs, put_uuid, size_of, skip_tags, upstream, wrapper,
+    get_array, get_bool, get_nullable_string, get_string, get_structs, get_uuid, put_bool,
+    put_count, put_no_tags, put_string, put_structs, put_uuid, size_of, skip_tags, upstream,
+    wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use uuid::Uuid;
@@ -41,11 +44,17 @@ impl Decodable for OffsetCommitRequest {
             let id = get_uuid(buf)?;
             let partitions = get_structs(buf, NESTED_VERSION)?;
             skip_tags(buf)?;
-            Ok((OffsetCommitRequestTopic::default().with_partitions(partitions), id))
+            Ok((
+                OffsetCommitRequestTopic::default().with_partitions(partitions),
+                id,
+            ))
         })?;
         skip_tags(buf)?;
         let (topics, topic_ids) = topics.unwrap_or_default().into_iter().unzip();
-        Ok(Self { message: message.with_topics(topics), topic_ids })
+        Ok(Self {
+            message: message.with_topics(topics),
+            topic_ids,
+        })
     }
 }
 
@@ -59,7 +68,11 @@ impl Encodable for OffsetCommitRequest {
         put_string(buf, Some(&self.member_id))?;
         put_string(buf, self.group_instance_id.as_ref())?;
         put_count(buf, Some(self.topics.len()))?;
-        let ids = self.topic_ids.iter().copied().chain(std::iter::repeat(Uuid::nil()));
+        let ids = self
+            .topic_ids
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(Uuid::nil()));
         for (topic, id) in self.topics.iter().zip(ids) {
             put_uuid(buf, id);
             put_structs(buf, &topic.partitions, NESTED_VERSION)?;
@@ -95,15 +108,24 @@ fn get_group<B: ByteBuf>(buf: &mut B) -> Result<(OffsetFetchRequestGroup, Vec<Uu
         let id = get_uuid(buf)?;
         let partitions = get_array(buf, |buf| Ok(buf.try_get_i32()?))?.unwrap_or_default();
         skip_tags(buf)?;
-        Ok((OffsetFetchRequestTopics::default().with_partition_indexes(partitions), id))
+        Ok((
+            OffsetFetchRequestTopics::default().with_partition_indexes(partitions),
+            id,
+        ))
     })?;
     skip_tags(buf)?;
-    let Some(topics) = topics else { return Ok((group.with_topics(None), Vec::new())) };
+    let Some(topics) = topics else {
+        return Ok((group.with_topics(None), Vec::new()));
+    };
     let (topics, ids) = topics.into_iter().unzip();
     Ok((group.with_topics(Some(topics)), ids))
 }
 
-fn put_group<B: ByteBufMut>(buf: &mut B, group: &OffsetFetchRequestGroup, ids: &[Uuid]) -> Result<()> {
+fn put_group<B: ByteBufMut>(
+    buf: &mut B,
+    group: &OffsetFetchRequestGroup,
+    ids: &[Uuid],
+) -> Result<()> {
     put_string(buf, Some(&group.group_id))?;
     put_string(buf, group.member_id.as_ref())?;
     buf.put_i32(group.member_epoch);
@@ -112,7 +134,10 @@ fn put_group<B: ByteBufMut>(buf: &mut B, group: &OffsetFetchRequestGroup, ids: &
     for (topic, id) in group.topics.iter().flatten().zip(ids) {
         put_uuid(buf, id);
         put_count(buf, Some(topic.partition_indexes.len()))?;
-        topic.partition_indexes.iter().for_each(|index| buf.put_i32(*index));
+        topic
+            .partition_indexes
+            .iter()
+            .for_each(|index| buf.put_i32(*index));
         put_no_tags(buf);
     }
     put_no_tags(buf);
@@ -128,7 +153,9 @@ impl Decodable for OffsetFetchRequest {
         let require_stable = get_bool(buf)?;
         skip_tags(buf)?;
         let (groups, topic_ids) = groups.unwrap_or_default().into_iter().unzip();
-        let message = upstream::OffsetFetchRequest::default().with_groups(groups).with_require_stable(require_stable);
+        let message = upstream::OffsetFetchRequest::default()
+            .with_groups(groups)
+            .with_require_stable(require_stable);
         Ok(Self { message, topic_ids })
     }
 }
@@ -140,7 +167,11 @@ impl Encodable for OffsetFetchRequest {
         }
         put_count(buf, Some(self.groups.len()))?;
         for (index, group) in self.groups.iter().enumerate() {
-            put_group(buf, group, self.topic_ids.get(index).map_or(&[], Vec::as_slice))?;
+            put_group(
+                buf,
+                group,
+                self.topic_ids.get(index).map_or(&[], Vec::as_slice),
+            )?;
         }
         put_bool(buf, self.require_stable);
         put_no_tags(buf);

@@ -1,8 +1,9 @@
-//! WriteTxnMarkers version 2: each marker has the transaction version of its transaction (KIP-1228).
+//! WriteTxnMarkers version 2: each marker has the transaction version of its transaction
+//! (KIP-1228).
 
 use super::{
-    get_array, get_bool, get_structs, put_bool, put_count, put_no_tags, put_structs, size_of, skip_tags, upstream,
-    wrapper,
+    get_array, get_bool, get_structs, put_bool, put_count, put_no_tags, put_structs, size_of,
+    skip_tags, upstream, wrapper,
 };
 use anyhow::Result;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -44,7 +45,10 @@ impl Decodable for WriteTxnMarkersRequest {
         skip_tags(buf)?;
         let (markers, transaction_versions) = markers.unwrap_or_default().into_iter().unzip();
         let message = upstream::WriteTxnMarkersRequest::default().with_markers(markers);
-        Ok(Self { message, transaction_versions })
+        Ok(Self {
+            message,
+            transaction_versions,
+        })
     }
 }
 
@@ -54,7 +58,11 @@ impl Encodable for WriteTxnMarkersRequest {
             return self.message.encode(buf, version);
         }
         put_count(buf, Some(self.markers.len()))?;
-        let versions = self.transaction_versions.iter().copied().chain(std::iter::repeat(0));
+        let versions = self
+            .transaction_versions
+            .iter()
+            .copied()
+            .chain(std::iter::repeat(0));
         for (marker, transaction_version) in self.markers.iter().zip(versions) {
             buf.put_i64(marker.producer_id.0);
             buf.put_i16(marker.producer_epoch);

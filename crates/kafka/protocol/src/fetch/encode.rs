@@ -13,7 +13,8 @@ use crate::{ApiKey, Error, supported};
 use bytes::BufMut;
 
 const MESSAGE: &str = "FetchResponse";
-/// Capacity reserved for the header and for each partition. It fits most of them, so the buffer rarely grows.
+/// Capacity reserved for the header and for each partition. It fits most of them, so the buffer
+/// rarely grows.
 const FIXED_BYTES: usize = 64;
 const TOPIC_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 64;
@@ -23,15 +24,31 @@ const FLEXIBLE_SINCE: i16 = 12;
 /// Encodes a response with a slot for each partition that has records.
 ///
 /// # Errors
-/// Returns [`Error::Encode`] if the version is not served or cannot represent a string, and [`Error::TooLarge`] if the
-/// response exceeds the maximum frame length.
-pub fn encode_fetch(answer: &FetchAnswer, version: i16, correlation_id: i32) -> Result<FetchFrame, Error> {
+/// Returns [`Error::Encode`] if the version is not served or cannot represent a string, and
+/// [`Error::TooLarge`] if the response exceeds the maximum frame length.
+pub fn encode_fetch(
+    answer: &FetchAnswer,
+    version: i16,
+    correlation_id: i32,
+) -> Result<FetchFrame, Error> {
     if !supported(ApiKey::Fetch).is_some_and(|range| range.contains(&version)) {
-        return Err(Error::Encode { message: MESSAGE, version, reason: "the version is not served".to_owned() });
+        return Err(Error::Encode {
+            message: MESSAGE,
+            version,
+            reason: "the version is not served".to_owned(),
+        });
     }
-    let partitions: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let partitions: usize = answer
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len())
+        .sum();
     let capacity = FIXED_BYTES + answer.topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES;
-    let message = Message { name: MESSAGE, version, is_flexible: version >= FLEXIBLE_SINCE };
+    let message = Message {
+        name: MESSAGE,
+        version,
+        is_flexible: version >= FLEXIBLE_SINCE,
+    };
     let mut writer = Writer::new(message, capacity, partitions);
     writer.answer(answer, correlation_id)?;
     writer.finish()
@@ -101,7 +118,9 @@ impl Writer {
     }
 
     fn partition_tags(&mut self, answer: &PartitionAnswer) -> Result<(), Error> {
-        if !self.message.is_flexible || (answer.diverging_epoch.is_none() && answer.current_leader.is_none()) {
+        if !self.message.is_flexible
+            || (answer.diverging_epoch.is_none() && answer.current_leader.is_none())
+        {
             self.no_tags();
             return Ok(());
         }

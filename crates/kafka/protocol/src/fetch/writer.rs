@@ -1,7 +1,7 @@
 //! Writer for a frame with slots for records.
 //!
-//! The bytes between two slots are slices of one buffer, so a response costs one allocation for its bytes and one for
-//! its parts.
+//! The bytes between two slots are slices of one buffer, so a response costs one allocation for its
+//! bytes and one for its parts.
 
 use super::{FetchFrame, PartitionSlot, Piece};
 use crate::Error;
@@ -37,7 +37,12 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates a writer with capacity for `capacity` bytes and `slots` slots.
     pub(super) fn new(message: Message, capacity: usize, slots: usize) -> Self {
-        Self { buffer: BytesMut::with_capacity(capacity), message, slots: Vec::with_capacity(slots), payload: 0 }
+        Self {
+            buffer: BytesMut::with_capacity(capacity),
+            message,
+            slots: Vec::with_capacity(slots),
+            payload: 0,
+        }
     }
 
     /// Writes the header, with a placeholder for the frame length that [`Self::finish`] fills in.
@@ -47,20 +52,37 @@ impl Writer {
         self.no_tags();
     }
 
-    /// Writes the length of the records and adds their slot. Missing records are encoded as empty, never as null,
-    /// because older clients fail on null.
-    pub(super) fn records(&mut self, (topic, partition): PartitionSlot, len: usize) -> Result<(), Error> {
+    /// Writes the length of the records and adds their slot. Missing records are encoded as empty,
+    /// never as null, because older clients fail on null.
+    pub(super) fn records(
+        &mut self,
+        (topic, partition): PartitionSlot,
+        len: usize,
+    ) -> Result<(), Error> {
         self.count(len)?;
         if len > 0 {
-            self.slots.push(Slot { at: self.buffer.len(), topic, partition });
-            self.payload = self.payload.checked_add(len).ok_or(Error::TooLarge { message: self.message.name, len })?;
+            self.slots.push(Slot {
+                at: self.buffer.len(),
+                topic,
+                partition,
+            });
+            self.payload = self.payload.checked_add(len).ok_or(Error::TooLarge {
+                message: self.message.name,
+                len,
+            })?;
         }
         Ok(())
     }
 
-    /// Creates a writer of the same version for the content of a tagged field, which is prefixed by its length.
+    /// Creates a writer of the same version for the content of a tagged field, which is prefixed by
+    /// its length.
     pub(super) fn nested(&self) -> Self {
-        Self { buffer: BytesMut::new(), message: self.message, slots: Vec::new(), payload: 0 }
+        Self {
+            buffer: BytesMut::new(),
+            message: self.message,
+            slots: Vec::new(),
+            payload: 0,
+        }
     }
 
     pub(super) fn tags(&mut self, fields: &[(u32, BytesMut)]) -> Result<(), Error> {
@@ -126,7 +148,10 @@ impl Writer {
 
     /// Checks that a length fits Kafka's signed 32-bit lengths.
     pub(super) fn checked_len(&self, len: usize) -> Result<u32, Error> {
-        let signed = i32::try_from(len).map_err(|_| Error::TooLarge { message: self.message.name, len })?;
+        let signed = i32::try_from(len).map_err(|_| Error::TooLarge {
+            message: self.message.name,
+            len,
+        })?;
         Ok(signed.unsigned_abs())
     }
 
@@ -147,7 +172,12 @@ impl Writer {
         let whole: Bytes = self.buffer.freeze();
         let mut pieces = Vec::with_capacity(2 * self.slots.len() + 1);
         let mut from = 0;
-        for Slot { at, topic, partition } in self.slots {
+        for Slot {
+            at,
+            topic,
+            partition,
+        } in self.slots
+        {
             pieces.push(Piece::Bytes(whole.slice(from..at)));
             pieces.push(Piece::Payload { topic, partition });
             from = at;

@@ -5,8 +5,8 @@
 //!  <field> <type> <versions> [null=<versions>] [tag=<number>@<versions>]
 //!   <field> ...                                         one more space of indentation: the fields of a struct
 //! ```
-//! A type is `int8` .. `uuid`, `string`, `bytes`, `records` or `struct`, with the prefix `[]` for an array. Versions are
-//! `4`, `4-7`, `4+` or `none`.
+//! A type is `int8` .. `uuid`, `string`, `bytes`, `records` or `struct`, with the prefix `[]` for
+//! an array. Versions are `4`, `4-7`, `4+` or `none`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -82,10 +82,16 @@ impl Versions {
             return Some(Self::NONE);
         }
         if let Some(min) = text.strip_suffix('+') {
-            return Some(Self { min: min.parse().ok()?, max: i16::MAX });
+            return Some(Self {
+                min: min.parse().ok()?,
+                max: i16::MAX,
+            });
         }
         let (min, max) = text.split_once('-').unwrap_or((text, text));
-        Some(Self { min: min.parse().ok()?, max: max.parse().ok()? })
+        Some(Self {
+            min: min.parse().ok()?,
+            max: max.parse().ok()?,
+        })
     }
 }
 
@@ -103,7 +109,11 @@ impl Table {
     /// Parses a table. The error is the malformed line.
     fn parse(text: &'static str) -> Result<Self, &'static str> {
         let mut table = Self::default();
-        let mut lines = Lines(text.lines().filter(|line| !line.starts_with('#')).peekable());
+        let mut lines = Lines(
+            text.lines()
+                .filter(|line| !line.starts_with('#'))
+                .peekable(),
+        );
         while let Some(line) = lines.0.next() {
             table.message(line, &mut lines).ok_or(line)??;
         }
@@ -117,14 +127,22 @@ impl Table {
     ) -> Option<Result<(), &'static str>> {
         let mut words = line.split(' ');
         let kind = words.next()?;
-        let key = if kind == "request" { Some(words.next()?.parse().ok()?) } else { None };
+        let key = if kind == "request" {
+            Some(words.next()?.parse().ok()?)
+        } else {
+            None
+        };
         let name = words.next()?;
         let flexible = Versions::parse(words.next()?)?;
         let fields = match lines.fields(1) {
             Ok(fields) => fields,
             Err(line) => return Some(Err(line)),
         };
-        let message = Message { name, flexible, fields };
+        let message = Message {
+            name,
+            flexible,
+            fields,
+        };
         let twice = match key {
             Some(key) => self.requests.insert(key, message).is_some(),
             None => self.blobs.insert(name, message).is_some(),
@@ -139,7 +157,10 @@ impl<I: Iterator<Item = &'static str>> Lines<I> {
     /// Parses the fields at this `depth`, starting with the current line.
     fn fields(&mut self, depth: usize) -> Result<Vec<Field>, &'static str> {
         let mut fields = Vec::new();
-        while let Some(line) = self.0.next_if(|line| line.len() - line.trim_start().len() == depth) {
+        while let Some(line) = self
+            .0
+            .next_if(|line| line.len() - line.trim_start().len() == depth)
+        {
             let inner = self.fields(depth + 1)?;
             fields.push(field(line.trim_start(), inner).ok_or(line)?);
         }
@@ -152,7 +173,14 @@ fn field(line: &'static str, inner: Vec<Field>) -> Option<Field> {
     let name = words.next()?;
     let kind = kind(words.next()?, inner)?;
     let versions = Versions::parse(words.next()?)?;
-    let mut field = Field { name, kind, versions, nullable: Versions::NONE, tagged: Versions::NONE, tag: 0 };
+    let mut field = Field {
+        name,
+        kind,
+        versions,
+        nullable: Versions::NONE,
+        tagged: Versions::NONE,
+        tag: 0,
+    };
     for word in words {
         match word.split_once('=')? {
             ("null", versions) => field.nullable = Versions::parse(versions)?,
@@ -216,8 +244,17 @@ mod tests {
 
     #[test]
     fn error_names_the_malformed_line() {
-        assert_eq!(Table::parse("request 0 P none\n A int7 0+").err(), Some(" A int7 0+"));
-        assert_eq!(Table::parse("request 0 P none\n A struct 0+").err(), Some(" A struct 0+"));
-        assert_eq!(Table::parse("request x P none").err(), Some("request x P none"));
+        assert_eq!(
+            Table::parse("request 0 P none\n A int7 0+").err(),
+            Some(" A int7 0+")
+        );
+        assert_eq!(
+            Table::parse("request 0 P none\n A struct 0+").err(),
+            Some(" A struct 0+")
+        );
+        assert_eq!(
+            Table::parse("request x P none").err(),
+            Some("request x P none")
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! Checks every length, count and marker of a message against the remaining bytes. Only an error allocates memory.
+//! Checks every length, count and marker of a message against the remaining bytes. Only an error
+//! allocates memory.
 //!
-//! The recursion depth is that of the table, which is not recursive. The number of steps is bounded by the input, since
-//! every element takes at least one byte.
+//! The recursion depth is that of the table, which is not recursive. The number of steps is bounded
+//! by the input, since every element takes at least one byte.
 
 use super::table::{Field, Kind, Message};
 use super::{ELEMENTS_MAX, UNKNOWN_TAGS_MAX};
@@ -90,7 +91,10 @@ enum Step {
 
 impl From<Fault> for LocatedFault {
     fn from(fault: Fault) -> Self {
-        Self { fault, path: Vec::new() }
+        Self {
+            fault,
+            path: Vec::new(),
+        }
     }
 }
 
@@ -111,7 +115,12 @@ impl LocatedFault {
                 Step::Tag(tag) => write!(path, ".tag {tag}"),
             };
         }
-        Malformed::Field { message, version, path, fault: self.fault }
+        Malformed::Field {
+            message,
+            version,
+            path,
+            fault: self.fault,
+        }
     }
 }
 
@@ -126,16 +135,28 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(bytes: &'a [u8], version: i16, flexible: bool) -> Self {
-        Self { bytes, at: 0, version, flexible, elements: 0, unknown_tags: 0 }
+        Self {
+            bytes,
+            at: 0,
+            version,
+            flexible,
+            elements: 0,
+            unknown_tags: 0,
+        }
     }
 
     fn fields(&mut self, fields: &'static [Field]) -> Result<(), LocatedFault> {
         for field in fields {
             if field.versions.has(self.version) && !field.tagged.has(self.version) {
-                self.field(field).map_err(|located| located.within(Step::Field(field.name)))?;
+                self.field(field)
+                    .map_err(|located| located.within(Step::Field(field.name)))?;
             }
         }
-        if self.flexible { self.tags(fields) } else { Ok(()) }
+        if self.flexible {
+            self.tags(fields)
+        } else {
+            Ok(())
+        }
     }
 
     fn field(&mut self, field: &'static Field) -> Result<(), LocatedFault> {
@@ -156,7 +177,11 @@ impl<'a> Walk<'a> {
             Kind::Fixed(size) => Ok(self.skip(*size)?),
             Kind::Struct(inner) => self.fields(inner),
             Kind::Text => {
-                let len = if self.flexible { self.compact_len()? } else { self.short_len()? };
+                let len = if self.flexible {
+                    self.compact_len()?
+                } else {
+                    self.short_len()?
+                };
                 Ok(self.skip(check_null(len, nullable)?)?)
             }
             Kind::Bytes => {
@@ -183,7 +208,8 @@ impl<'a> Walk<'a> {
             return Ok(self.skip(count * size)?);
         }
         for index in 0..count {
-            self.kind(element, false).map_err(|located| located.within(Step::Index(index)))?;
+            self.kind(element, false)
+                .map_err(|located| located.within(Step::Index(index)))?;
         }
         Ok(())
     }
@@ -193,27 +219,42 @@ impl<'a> Walk<'a> {
         let count = self.varint()?;
         let remaining = self.remaining();
         if count > remaining / BYTES_MIN {
-            return Err(LocatedFault::from(Fault::Count { count, remaining }).within(Step::Field("tagged fields")));
+            return Err(LocatedFault::from(Fault::Count { count, remaining })
+                .within(Step::Field("tagged fields")));
         }
         for _ in 0..count {
             let tag = self.varint()? as u32;
             let size = self.varint()?;
-            let known = fields.iter().find(|field| field.tag == tag && field.tagged.has(self.version));
+            let known = fields
+                .iter()
+                .find(|field| field.tag == tag && field.tagged.has(self.version));
             match known {
-                Some(field) => self.tagged(field, size).map_err(|located| located.within(Step::Field(field.name)))?,
-                None => self.unknown(size).map_err(|fault| LocatedFault::from(fault).within(Step::Tag(tag)))?,
+                Some(field) => self
+                    .tagged(field, size)
+                    .map_err(|located| located.within(Step::Field(field.name)))?,
+                None => self
+                    .unknown(size)
+                    .map_err(|fault| LocatedFault::from(fault).within(Step::Tag(tag)))?,
             }
         }
         Ok(())
     }
 
-    /// A known tagged field must have exactly its announced size, so that decoders that rely on the size and decoders
-    /// that rely on the fields agree.
+    /// A known tagged field must have exactly its announced size, so that decoders that rely on the
+    /// size and decoders that rely on the fields agree.
     fn tagged(&mut self, field: &'static Field, size: usize) -> Result<(), LocatedFault> {
         let start = self.at;
         self.field(field)?;
         let found = self.at - start;
-        if found == size { Ok(()) } else { Err(Fault::TagSize { announced: size, found }.into()) }
+        if found == size {
+            Ok(())
+        } else {
+            Err(Fault::TagSize {
+                announced: size,
+                found,
+            }
+            .into())
+        }
     }
 
     fn unknown(&mut self, size: usize) -> Result<(), Fault> {
@@ -231,7 +272,10 @@ impl<'a> Walk<'a> {
     fn skip(&mut self, size: usize) -> Result<(), Fault> {
         let remaining = self.remaining();
         if size > remaining {
-            return Err(Fault::Truncated { needed: size, remaining });
+            return Err(Fault::Truncated {
+                needed: size,
+                remaining,
+            });
         }
         self.at += size;
         Ok(())
@@ -239,7 +283,12 @@ impl<'a> Walk<'a> {
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
         let remaining = self.remaining();
-        let taken = self.bytes[self.at..].first_chunk().ok_or(Fault::Truncated { needed: N, remaining })?;
+        let taken = self.bytes[self.at..]
+            .first_chunk()
+            .ok_or(Fault::Truncated {
+                needed: N,
+                remaining,
+            })?;
         self.at += N;
         Ok(*taken)
     }
@@ -255,7 +304,11 @@ impl<'a> Walk<'a> {
 
     /// Reads the length of bytes or the count of an array in a version that is not flexible.
     fn long_len(&mut self) -> Result<Option<usize>, Fault> {
-        if self.flexible { self.compact_len() } else { nullable_len(i64::from(i32::from_be_bytes(self.take()?))) }
+        if self.flexible {
+            self.compact_len()
+        } else {
+            nullable_len(i64::from(i32::from_be_bytes(self.take()?)))
+        }
     }
 
     /// Reads a compact length, encoded as length + 1. 0 means null.
@@ -281,7 +334,9 @@ impl<'a> Walk<'a> {
 fn nullable_len(value: i64) -> Result<Option<usize>, Fault> {
     match value {
         -1 => Ok(None),
-        _ => usize::try_from(value).map(Some).map_err(|_| Fault::Negative { value }),
+        _ => usize::try_from(value)
+            .map(Some)
+            .map_err(|_| Fault::Negative { value }),
     }
 }
 

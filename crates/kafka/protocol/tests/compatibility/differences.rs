@@ -1,4 +1,5 @@
-//! Differences from Apache Kafka 4.3 with their reasons, the source of `docs/reference/kafka-compatibility.md`.
+//! Differences from Apache Kafka 4.3 with their reasons, the source of
+//! `docs/reference/kafka-compatibility.md`.
 
 use super::served::{STREAMS, THROTTLES};
 
@@ -14,14 +15,15 @@ pub struct Difference {
     pub reason: &'static str,
 }
 
-pub const DEAD_LETTER_QUEUES: &str = "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
+pub const DEAD_LETTER_QUEUES: &str =
+    "dead-letter queues of share groups (KIP-1191), which a later Kafka version has";
 const CLASSIC_GROUP_STORED_LATER: &str = "a classic group is stored once its members have their partitions; Kafka also stores it when the first member joins";
 const NOT_AUTHENTICATED: &str = "requests are not decoded before the client is authenticated";
 const ALWAYS_ON: &str = "eligible leader replicas and changes of voters are always on";
-pub const ELR: &str =
-    "Kafka sets it for the cluster when it turns eligible leader replicas on; here they are always on";
+pub const ELR: &str = "Kafka sets it for the cluster when it turns eligible leader replicas on; here they are always on";
 const UNKNOWN_ENUM_VALUE: &str = "Kafka closes the connection if an enum value is unknown";
-const TOPIC_NOT_CREATED_YET: &str = "Kafka responds before the topic exists, and the client has to repeat the request";
+const TOPIC_NOT_CREATED_YET: &str =
+    "Kafka responds before the topic exists, and the client has to repeat the request";
 
 /// Differences in APIs that both serve, except for configuration options.
 pub const DIFFERENCES: &[Difference] = &[

@@ -1,5 +1,5 @@
-//! ApiVersions response of a single default Apache Kafka 4.3.0 node without an authorizer. The differential test
-//! harness compares it with a running node.
+//! ApiVersions response of a single default Apache Kafka 4.3.0 node without an authorizer. The
+//! differential test harness compares it with a running node.
 
 /// All advertised APIs: API key, name, minimum and maximum version.
 pub const KAFKA: &[(i16, &str, i16, i16)] = &[

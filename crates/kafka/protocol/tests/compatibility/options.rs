@@ -4,8 +4,7 @@ use super::differences::{DEAD_LETTER_QUEUES, Difference, ELR};
 use super::served::{STREAMS, THROTTLES};
 
 const INTERVALS: &str = "a new member gets its partitions immediately instead of with its next heartbeat; set the option if many members join at the same time";
-const OTHER_PROGRAM: &str =
-    "the node has Kafka's names for its options; the missing ones configure threads, files and plugins of Kafka";
+const OTHER_PROGRAM: &str = "the node has Kafka's names for its options; the missing ones configure threads, files and plugins of Kafka";
 const LOGGERS: &str = "loggers are the modules of the program";
 
 /// Differences in the configuration APIs.

@@ -12,9 +12,9 @@ pub const NOT_SERVED: &[(&str, &str)] = &[
     ("StreamsGroupDescribe", STREAMS),
 ];
 
-const ACLS: &str = "as with Kafka's StandardAuthorizer once [permissions](security.md#permissions) are enforced";
-const TOKENS: &str =
-    "refused, as by a Kafka cluster without `delegation.token.secret.key`; a later issue adds delegation tokens";
+const ACLS: &str =
+    "as with Kafka's StandardAuthorizer once [permissions](security.md#permissions) are enforced";
+const TOKENS: &str = "refused, as by a Kafka cluster without `delegation.token.secret.key`; a later issue adds delegation tokens";
 
 /// APIs that respond like a Kafka node on which their feature is not configured.
 pub const REFUSED: &[(&str, &str)] = &[
@@ -30,5 +30,7 @@ pub const REFUSED: &[(&str, &str)] = &[
 const TELEMETRY: &str = "advertised once a client metrics subscription exists (`kafka-client-metrics`), while Kafka needs a plugin that receives the metrics; the node exports them at `/metrics` and rejects data that is not OTLP";
 
 /// APIs that Kafka does not advertise by default.
-pub const NOT_ADVERTISED_BY_KAFKA: &[(&str, &str)] =
-    &[("GetTelemetrySubscriptions", TELEMETRY), ("PushTelemetry", TELEMETRY)];
+pub const NOT_ADVERTISED_BY_KAFKA: &[(&str, &str)] = &[
+    ("GetTelemetrySubscriptions", TELEMETRY),
+    ("PushTelemetry", TELEMETRY),
+];

@@ -25,14 +25,18 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 const BOOT_ID: &str = "boot-id";
 /// Minimum time between two log messages about a disk that rejects writes.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Duration of a test write after which the disk counts as hanging. It is below the default of `replica.lag.time.max.ms`.
+/// Duration of a test write after which the disk counts as hanging. It is below the default of
+/// `replica.lag.time.max.ms`.
 const PROBE_LIMIT: Duration = Duration::from_secs(20);
 
 /// Returns the boot id of this machine if the operating system provides one.
 #[must_use]
 pub fn boot_id() -> Option<String> {
-    // This bypasses the disk port: a file in /proc has no length, and it describes the machine, not a disk.
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
+    // This bypasses the disk port: a file in /proc has no length, and it describes the machine, not
+    // a disk.
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+        .ok()
+        .map(|id| id.trim().to_owned())
 }
 
 pub(crate) struct Folder {
@@ -97,16 +101,19 @@ impl Folder {
         }
     }
 
-    /// Opens the first data folder and creates it if it is missing. The quorum has already checked its identity and
-    /// locked it.
+    /// Opens the first data folder and creates it if it is missing. The quorum has already checked
+    /// its identity and locked it.
     pub(crate) async fn open_first(&self, boot: Option<&str>) -> Result<(), Error> {
-        self.disk.create_dir_durable(&self.path).await.map_err(|error| Error::io(&self.path, error))?;
+        self.disk
+            .create_dir_durable(&self.path)
+            .await
+            .map_err(|error| Error::io(&self.path, error))?;
         self.note_opened(boot).await
     }
 
-    /// Opens another data folder: locks it, checks that it belongs to `owner`, and reads how the last process left it.
-    /// Initializes a missing or empty folder. If the folder should hold replicas (`are_present`), its disk is missing, and
-    /// the call fails instead.
+    /// Opens another data folder: locks it, checks that it belongs to `owner`, and reads how the
+    /// last process left it. Initializes a missing or empty folder. If the folder should hold
+    /// replicas (`are_present`), its disk is missing, and the call fails instead.
     pub(crate) async fn open(
         &self,
         runtime: &Runtime,
@@ -117,25 +124,49 @@ impl Folder {
         let failed = |error| Error::io(&meta, error);
         let is_new = !self.disk.exists(&meta).await.map_err(failed)?;
         if is_new && are_present {
-            return Err(Error::FolderEmpty { path: self.path.clone() });
+            return Err(Error::FolderEmpty {
+                path: self.path.clone(),
+            });
         }
-        self.disk.create_dir_durable(&self.path).await.map_err(|error| Error::io(&self.path, error))?;
+        self.disk
+            .create_dir_durable(&self.path)
+            .await
+            .map_err(|error| Error::io(&self.path, error))?;
         self.unlock();
-        let locked = lock_folder(&*self.disk, &self.path).await.map_err(|error| Error::io(&self.path, error))?;
-        let lock = locked.ok_or_else(|| Error::FolderInUse { path: self.path.clone() })?;
+        let locked = lock_folder(&*self.disk, &self.path)
+            .await
+            .map_err(|error| Error::io(&self.path, error))?;
+        let lock = locked.ok_or_else(|| Error::FolderInUse {
+            path: self.path.clone(),
+        })?;
         let found = match is_new {
             true => {
-                let directory =
-                    DirectoryId(Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid());
-                let own = FolderIdentity { directory, ..*owner };
-                self.disk.write_atomic(&meta, Bytes::from(own.text())).await.map_err(failed)?;
+                let directory = DirectoryId(
+                    Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes())
+                        .into_uuid(),
+                );
+                let own = FolderIdentity {
+                    directory,
+                    ..*owner
+                };
+                self.disk
+                    .write_atomic(&meta, Bytes::from(own.text()))
+                    .await
+                    .map_err(failed)?;
                 own
             }
             false => self.read_identity().await?,
         };
         check(&self.path, &found, owner)?;
-        if let Some(expected) = self.id().filter(|expected| are_present && *expected != found.directory) {
-            return Err(Error::FolderReplaced { path: self.path.clone(), expected, found: found.directory });
+        if let Some(expected) = self
+            .id()
+            .filter(|expected| are_present && *expected != found.directory)
+        {
+            return Err(Error::FolderReplaced {
+                path: self.path.clone(),
+                expected,
+                found: found.directory,
+            });
         }
         {
             let mut state = self.state.lock();
@@ -147,13 +178,24 @@ impl Folder {
 
     async fn read_identity(&self) -> Result<FolderIdentity, Error> {
         let meta = self.path.join(FolderIdentity::FILE);
-        let content = self.disk.read(&meta).await.map_err(|error| Error::io(&meta, error))?;
-        FolderIdentity::parse(&content).map_err(|error| Error::FolderIdentity { path: meta, source: error })
+        let content = self
+            .disk
+            .read(&meta)
+            .await
+            .map_err(|error| Error::io(&meta, error))?;
+        FolderIdentity::parse(&content).map_err(|error| Error::FolderIdentity {
+            path: meta,
+            source: error,
+        })
     }
 
     async fn note_opened(&self, boot: Option<&str>) -> Result<(), Error> {
         let clean = self.path.join(CLEAN_SHUTDOWN);
-        let clean = self.disk.exists(&clean).await.map_err(|error| Error::io(&clean, error))?;
+        let clean = self
+            .disk
+            .exists(&clean)
+            .await
+            .map_err(|error| Error::io(&clean, error))?;
         let last_boot = read_small(&*self.disk, &self.path.join(BOOT_ID)).await?;
         let same_boot = boot.is_some() && last_boot.as_deref() == boot;
         if let Some(boot) = boot.filter(|_| !same_boot) {
@@ -165,8 +207,8 @@ impl Folder {
         Ok(())
     }
 
-    /// Checks that the path still leads to the folder that was opened. After a deletion or an unmount, writes would be
-    /// lost.
+    /// Checks that the path still leads to the folder that was opened. After a deletion or an
+    /// unmount, writes would be lost.
     pub(crate) async fn check_present(&self) -> Result<(), String> {
         let Some(expected) = self.id() else {
             return match self.disk.exists(&self.path).await {
@@ -177,14 +219,18 @@ impl Folder {
         };
         match self.read_identity().await {
             Ok(found) if found.directory == expected => Ok(()),
-            Ok(found) => {
-                Err(Error::FolderReplaced { path: self.path.clone(), expected, found: found.directory }.to_string())
+            Ok(found) => Err(Error::FolderReplaced {
+                path: self.path.clone(),
+                expected,
+                found: found.directory,
             }
+            .to_string()),
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// Directory id (KIP-858), or `None` if the folder was never read. The quorum knows the id of the first folder.
+    /// Directory id (KIP-858), or `None` if the folder was never read. The quorum knows the id of
+    /// the first folder.
     pub(crate) fn id(&self) -> Option<DirectoryId> {
         self.state.lock().id
     }
@@ -194,8 +240,8 @@ impl Folder {
         self.state.lock().id.get_or_insert(id);
     }
 
-    /// Recovery that the logs need: whether the last shutdown was clean, and whether its writes are still in the page
-    /// cache.
+    /// Recovery that the logs need: whether the last shutdown was clean, and whether its writes are
+    /// still in the page cache.
     pub(crate) fn recovery(&self) -> Recovery {
         self.state.lock().recovery
     }
@@ -254,7 +300,9 @@ impl Folder {
         self.is_suspect.store(true, Ordering::Release);
         let mut state = self.state.lock();
         state.refusal = Some(cause);
-        let is_due = state.refusal_logged.is_none_or(|logged| now.saturating_sub(logged) >= REFUSAL_LOG_INTERVAL);
+        let is_due = state
+            .refusal_logged
+            .is_none_or(|logged| now.saturating_sub(logged) >= REFUSAL_LOG_INTERVAL);
         if is_due {
             state.refusal_logged = Some(now);
         }
@@ -266,14 +314,17 @@ impl Folder {
         self.refused_bytes.fetch_max(bytes as u64, Ordering::AcqRel);
     }
 
-    /// Returns why the disk still has no room for the largest rejected write, although it accepts smaller ones. After any
-    /// rejected write, it must also have `margin` free bytes.
+    /// Returns why the disk still has no room for the largest rejected write, although it accepts
+    /// smaller ones. After any rejected write, it must also have `margin` free bytes.
     pub(crate) async fn lacks_room(&self, margin: u64) -> Option<String> {
         self.refusal()?;
         let bytes = self.refused_bytes.load(Ordering::Acquire);
         let (free, _) = self.disk.space(&self.path).await.ok()?;
         if free < margin {
-            return Some(format!("the disk is nearly full: {free} bytes are free; {} MiB are needed", margin >> 20));
+            return Some(format!(
+                "the disk is nearly full: {free} bytes are free; {} MiB are needed",
+                margin >> 20
+            ));
         }
         (free < bytes).then(|| {
             format!("the disk is nearly full: a batch of {bytes} bytes was rejected, {free} bytes are free; make room")
@@ -292,8 +343,8 @@ impl Folder {
         self.state.lock().lock = None;
     }
 
-    /// Removes the marker of a clean shutdown before the first write. From here on, every exit counts as a crash until
-    /// [`Folder::mark_clean`].
+    /// Removes the marker of a clean shutdown before the first write. From here on, every exit
+    /// counts as a crash until [`Folder::mark_clean`].
     pub(crate) async fn clear_clean(&self) -> Result<(), Error> {
         let marker = self.path.join(CLEAN_SHUTDOWN);
         let failed = |error| Error::io(&marker, error);
@@ -304,20 +355,35 @@ impl Folder {
         Ok(())
     }
 
-    /// Writes the marker of a clean shutdown. All logs must be synced, and nothing may be written afterwards.
+    /// Writes the marker of a clean shutdown. All logs must be synced, and nothing may be written
+    /// afterwards.
     pub(crate) async fn mark_clean(&self) -> Result<(), Error> {
         // Kafka stores the broker epoch of the shutdown here, or -1 if it is unknown.
         let content = r#"{"version":0,"brokerEpoch":-1}"#;
-        write_small(&*self.disk, &self.path.join(CLEAN_SHUTDOWN), content.to_owned()).await
+        write_small(
+            &*self.disk,
+            &self.path.join(CLEAN_SHUTDOWN),
+            content.to_owned(),
+        )
+        .await
     }
 }
 
 fn check(path: &Path, found: &FolderIdentity, owner: &FolderIdentity) -> Result<(), Error> {
     let wrong = |what: &'static str, stored: String, given: String| {
-        Err(Error::WrongFolder { path: path.to_owned(), what, stored, given })
+        Err(Error::WrongFolder {
+            path: path.to_owned(),
+            what,
+            stored,
+            given,
+        })
     };
     if found.cluster_id != owner.cluster_id {
-        return wrong("cluster", found.cluster_id.to_string(), owner.cluster_id.to_string());
+        return wrong(
+            "cluster",
+            found.cluster_id.to_string(),
+            owner.cluster_id.to_string(),
+        );
     }
     if found.node_id != owner.node_id {
         return wrong("node", found.node_id.to_string(), owner.node_id.to_string());
@@ -326,15 +392,24 @@ fn check(path: &Path, found: &FolderIdentity, owner: &FolderIdentity) -> Result<
 }
 
 async fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {
-    if !disk.exists(path).await.map_err(|error| Error::io(path, error))? {
+    if !disk
+        .exists(path)
+        .await
+        .map_err(|error| Error::io(path, error))?
+    {
         return Ok(None);
     }
-    let content = disk.read(path).await.map_err(|error| Error::io(path, error))?;
+    let content = disk
+        .read(path)
+        .await
+        .map_err(|error| Error::io(path, error))?;
     Ok(Some(String::from_utf8_lossy(&content).into_owned()))
 }
 
 async fn write_small(disk: &dyn Disk, path: &Path, content: String) -> Result<(), Error> {
-    disk.write_atomic(path, Bytes::from(content)).await.map_err(|error| Error::io(path, error))
+    disk.write_atomic(path, Bytes::from(content))
+        .await
+        .map_err(|error| Error::io(path, error))
 }
 
 #[cfg(test)]
@@ -352,13 +427,23 @@ mod tests {
     async fn the_kind_of_the_last_shutdown_is_detected() {
         let runtime = Runtime::simulated(1, Arc::new(SimDisk::new()));
         let first = open(&runtime, Some("boot-1")).await;
-        assert_eq!(first.recovery(), Recovery::POWER_LOST, "nothing is known of a new folder");
+        assert_eq!(
+            first.recovery(),
+            Recovery::POWER_LOST,
+            "nothing is known of a new folder"
+        );
         first.mark_clean().await.unwrap();
         let second = open(&runtime, Some("boot-1")).await;
         assert_eq!(second.recovery(), Recovery::CLEAN);
         second.clear_clean().await.unwrap();
-        assert_eq!(open(&runtime, Some("boot-1")).await.recovery(), Recovery::KILLED);
-        assert_eq!(open(&runtime, Some("boot-2")).await.recovery(), Recovery::POWER_LOST);
+        assert_eq!(
+            open(&runtime, Some("boot-1")).await.recovery(),
+            Recovery::KILLED
+        );
+        assert_eq!(
+            open(&runtime, Some("boot-2")).await.recovery(),
+            Recovery::POWER_LOST
+        );
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
-//! Health checks of data folders. Periodically tests whether each folder still exists and, after a failed write,
-//! whether it accepts writes. If not, all of its partitions are offline until it does. In a cluster every check writes, so that
-//! another node can take over from a disk that hangs.
+//! Health checks of data folders. Periodically tests whether each folder still exists and, after a
+//! failed write, whether it accepts writes. If not, all of its partitions are offline until it
+//! does. In a cluster every check writes, so that another node can take over from a disk that
+//! hangs.
 
 use crate::folders::ReplicaLocation;
 use crate::folders::folder::Folder;
@@ -28,8 +29,13 @@ pub(crate) enum HealthCheck {
     Offline,
 }
 
-/// Checks an online folder and marks it as offline if it is unusable. `is_suspect` is set after a failed write.
-pub(crate) async fn check_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_suspect: bool) -> HealthCheck {
+/// Checks an online folder and marks it as offline if it is unusable. `is_suspect` is set after a
+/// failed write.
+pub(crate) async fn check_folder(
+    shared: &Arc<Shared>,
+    folder: &Arc<Folder>,
+    is_suspect: bool,
+) -> HealthCheck {
     if let Err(cause) = folder.check_present().await {
         take_offline(shared, folder, cause);
         return HealthCheck::Offline;
@@ -40,8 +46,16 @@ pub(crate) async fn check_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_
     }
     match folder.probe(shared.runtime.clock.elapsed()).await {
         Ok(()) => {
-            // Without a margin, replicas would return and fail again and again, and each change takes reserved space.
-            if let Some(cause) = folder.lacks_room(if is_in_cluster { RESERVE_FREE_BYTES_MIN } else { 0 }).await {
+            // Without a margin, replicas would return and fail again and again, and each change
+            // takes reserved space.
+            if let Some(cause) = folder
+                .lacks_room(if is_in_cluster {
+                    RESERVE_FREE_BYTES_MIN
+                } else {
+                    0
+                })
+                .await
+            {
                 folder.note_full();
                 // Logs are reopened, because smaller writes succeed.
                 note_refusal(&shared.runtime, folder, cause);
@@ -68,13 +82,21 @@ pub(crate) async fn check_folder(shared: &Arc<Shared>, folder: &Arc<Folder>, is_
 }
 
 fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// Records an error of an append of `bytes` if it came from the disk.
 pub(crate) fn note_failed_write(partition: &Partition, error: &LogError, bytes: usize) {
     if let LogError::Io { .. } | LogError::Failed { .. } = error {
-        let Partition { runtime, folder, last_write, .. } = partition;
+        let Partition {
+            runtime,
+            folder,
+            last_write,
+            ..
+        } = partition;
         last_write.failed(error, runtime.clock.elapsed());
         folder.note_refused_bytes(bytes);
         note_refusal(runtime, folder, error.to_string());
@@ -86,34 +108,47 @@ pub(crate) fn note_refusal(runtime: &Runtime, folder: &Arc<Folder>, cause: Strin
     if !folder.note_refusal(cause.clone(), runtime.clock.elapsed()) {
         return;
     }
-    let (disk, folder) = (runtime.disk.clone(), folder.clone());
+    let disk = runtime.disk.clone();
+    let folder = folder.clone();
     runtime.tasks.spawn("refused write", async move {
         let free_bytes = disk.space(&folder.path).await.map(|(free, _)| free).unwrap_or_default();
         tracing::error!(folder = %folder.path.display(), free_bytes, cause, "the disk rejects writes: unless another node takes over, producers get KAFKA_STORAGE_ERROR and retry; free some space, or lower retention.ms or retention.bytes; writes resume automatically");
     });
 }
 
-/// Checks that the folders other than the first still exist, before new partitions are created in them.
+/// Checks that the folders other than the first still exist, before new partitions are created in
+/// them.
 pub(crate) async fn check_others(shared: &Arc<Shared>) {
-    for folder in shared.folders.all().iter().skip(1).filter(|folder| folder.is_online()) {
+    for folder in shared
+        .folders
+        .all()
+        .iter()
+        .skip(1)
+        .filter(|folder| folder.is_online())
+    {
         if let Err(cause) = folder.check_present().await {
             take_offline(shared, folder, cause);
         }
     }
 }
 
-/// Marks the folder as offline. Its partitions accept no more writes. Records that can still be read remain available.
+/// Marks the folder as offline. Its partitions accept no more writes. Records that can still be
+/// read remain available.
 fn take_offline(shared: &Arc<Shared>, folder: &Arc<Folder>, cause: String) {
     let open = shared.open_in(folder);
-    let text = format!("the data folder {} is offline: {cause}", folder.path.display());
-    open.iter().for_each(|handle| handle.0.log.take_offline(&text));
+    let text = format!(
+        "the data folder {} is offline: {cause}",
+        folder.path.display()
+    );
+    open.iter()
+        .for_each(|handle| handle.0.log.take_offline(&text));
     tracing::error!(folder = %folder.path.display(), partitions = open.len(), cause, "a data folder is offline, and the partitions in it");
     folder.fail(cause);
     maintenance::update_gauges(shared);
 }
 
-/// Reopens an offline folder and its partitions. Returns the number of reopened partitions, or `None` while the folder
-/// is unusable.
+/// Reopens an offline folder and its partitions. Returns the number of reopened partitions, or
+/// `None` while the folder is unusable.
 pub(crate) async fn bring_online(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Option<usize> {
     // The lock prevents concurrent opening and assignment of partitions.
     let _open_guard = shared.open_lock.lock().await;
@@ -138,14 +173,21 @@ pub(crate) async fn bring_online(shared: &Arc<Shared>, folder: &Arc<Folder>) -> 
     replicas.extend(shared.folders.replicas_in(folder));
     let mut work = Vec::new();
     for id in replicas {
-        let topic = image.topic(id.topic).filter(|topic| is_local(&shared.config, topic, id.partition));
+        let topic = image
+            .topic(id.topic)
+            .filter(|topic| is_local(&shared.config, topic, id.partition));
         if let Some(topic) = topic {
             retire(shared, folder, id).await;
             work.push((topic.clone(), id.partition));
         }
     }
     // The disk may have been disconnected, so only synced data is trusted.
-    let back = open::run_in_batches(shared, work, PartitionOperation::Reopen(Recovery::POWER_LOST)).await;
+    let back = open::run_in_batches(
+        shared,
+        work,
+        PartitionOperation::Reopen(Recovery::POWER_LOST),
+    )
+    .await;
     if let Err(error) = shared.folders.store().await {
         tracing::warn!(%error, "could not write the list of partitions per data folder; trying again");
     }

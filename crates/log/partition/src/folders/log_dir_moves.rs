@@ -1,4 +1,5 @@
-//! Log-directory moves (KIP-113): requests and progress. A replica stays online while it moves to another data folder.
+//! Log-directory moves (KIP-113): requests and progress. A replica stays online while it moves to
+//! another data folder.
 //!
 //! ```text
 //!   from/<t-p>/                            to/<t-p>.<id of to>-future/    copy, closed segments first
@@ -59,16 +60,23 @@ struct Move {
     /// Target folder. `None` if the replica is to stay.
     target: watch::Sender<Option<Arc<Folder>>>,
     progress: Mutex<CopyProgress>,
-    /// Index of the data folder that holds a copy, complete or not. Only the move's task changes it, and it starts no
-    /// copy while `settling` is locked.
+    /// Index of the data folder that holds a copy, complete or not. Only the move's task changes
+    /// it, and it starts no copy while `settling` is locked.
     copy_in: Mutex<Option<usize>>,
 }
 
 impl Partitions {
-    /// Moves a replica to the data folder at that path, in the background. This replaces the target of an earlier move.
-    /// Does nothing if the replica is already there or if no such data folder exists.
+    /// Moves a replica to the data folder at that path, in the background. This replaces the target
+    /// of an earlier move. Does nothing if the replica is already there or if no such data folder
+    /// exists.
     pub fn move_replica(&self, replica: &PartitionHandle, folder: &Path) {
-        if let Some(folder) = self.0.folders.all().iter().find(|known| known.path == folder) {
+        if let Some(folder) = self
+            .0
+            .folders
+            .all()
+            .iter()
+            .find(|known| known.path == folder)
+        {
             set_target(&self.0, replica.id(), folder);
         }
     }
@@ -76,14 +84,28 @@ impl Partitions {
     /// Replicas that are moving to another data folder, in order.
     #[must_use]
     pub fn moving(&self) -> Vec<MovingReplica> {
-        let all: Vec<(TopicPartition, Arc<Move>)> =
-            self.0.moves.all.lock().iter().map(|(id, this_move)| (*id, this_move.clone())).collect();
+        let all: Vec<(TopicPartition, Arc<Move>)> = self
+            .0
+            .moves
+            .all
+            .lock()
+            .iter()
+            .map(|(id, this_move)| (*id, this_move.clone()))
+            .collect();
         let moving = all.into_iter().filter_map(|(id, this_move)| {
             let folder = this_move.target.borrow().as_ref()?.path.clone();
-            let replica = self.get(id).ok().filter(|replica| replica.data_folder() != folder)?;
+            let replica = self
+                .get(id)
+                .ok()
+                .filter(|replica| replica.data_folder() != folder)?;
             let CopyProgress { size, next } = *this_move.progress.lock();
             let bounds = replica.bounds();
-            Some(MovingReplica { replica, folder, size, lag: (bounds.log_end - next.max(bounds.local_start)).max(0) })
+            Some(MovingReplica {
+                replica,
+                folder,
+                size,
+                lag: (bounds.log_end - next.max(bounds.local_start)).max(0),
+            })
         });
         moving.collect()
     }
@@ -104,7 +126,10 @@ fn set_target(shared: &Arc<Shared>, id: TopicPartition, folder: &Arc<Folder>) {
                 copy_in: Mutex::default(),
             });
             all.insert(id, this_move.clone());
-            shared.tasks.spawn("move of a replica", execution::run(shared.clone(), id, this_move));
+            shared.tasks.spawn(
+                "move of a replica",
+                execution::run(shared.clone(), id, this_move),
+            );
         }
     }
 }
@@ -142,12 +167,25 @@ impl Moves {
         folder: &Folder,
         (topic, index, id): (&str, PartitionIndex, TopicPartition),
     ) -> Result<(), Error> {
-        let Some(unique) = shared.folders.id_of(folder).filter(|_| self.unpromoted.lock().contains(&id)) else {
+        let Some(unique) = shared
+            .folders
+            .id_of(folder)
+            .filter(|_| self.unpromoted.lock().contains(&id))
+        else {
             return Ok(());
         };
-        let placed = promote_copy(&*shared.runtime.disk, &folder.path, (topic, index), unique.0.as_u128()).await;
+        let placed = promote_copy(
+            &*shared.runtime.disk,
+            &folder.path,
+            (topic, index),
+            unique.0.as_u128(),
+        )
+        .await;
         let name = || millstream_storage::folder_name(topic, index).into();
-        placed.map_err(|error| Error::Storage { name: name(), source: Arc::new(error) })?;
+        placed.map_err(|error| Error::Storage {
+            name: name(),
+            source: Arc::new(error),
+        })?;
         self.unpromoted.lock().remove(&id);
         Ok(())
     }
@@ -155,13 +193,18 @@ impl Moves {
 
 impl Move {
     fn has_target(&self, folder: &Arc<Folder>) -> bool {
-        self.target.borrow().as_ref().is_some_and(|target| Arc::ptr_eq(target, folder))
+        self.target
+            .borrow()
+            .as_ref()
+            .is_some_and(|target| Arc::ptr_eq(target, folder))
     }
 
     /// Clears the target after an attempt, unless a new target was set.
     fn end(&self, folder: &Arc<Folder>) {
         self.target.send_if_modified(|target| {
-            let ends = target.as_ref().is_some_and(|target| Arc::ptr_eq(target, folder));
+            let ends = target
+                .as_ref()
+                .is_some_and(|target| Arc::ptr_eq(target, folder));
             if ends {
                 *target = None;
             }

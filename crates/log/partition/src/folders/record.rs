@@ -1,5 +1,6 @@
-//! The first data folder's record of the other data folders and the replicas in them. Without it, a replica whose
-//! folder is missing at startup would look new and would be created empty in another folder.
+//! The first data folder's record of the other data folders and the replicas in them. Without it, a
+//! replica whose folder is missing at startup would look new and would be created empty in another
+//! folder.
 //!
 //! ```text
 //! 0                                                                      version (stored: never renumber)
@@ -46,11 +47,17 @@ impl Record {
         match lines.next() {
             None => return Ok(Self::default()),
             Some(VERSION) => {}
-            Some(version) => return Err(format!("its version is {version:?}; this Millstream knows {VERSION}")),
+            Some(version) => {
+                return Err(format!(
+                    "its version is {version:?}; this Millstream knows {VERSION}"
+                ));
+            }
         }
         let mut record = Self::default();
         for line in lines {
-            record.read(line).ok_or_else(|| format!("{line:?} names neither a directory nor a replica"))?;
+            record
+                .read(line)
+                .ok_or_else(|| format!("{line:?} names neither a directory nor a replica"))?;
         }
         Ok(record)
     }
@@ -59,11 +66,14 @@ impl Record {
         let (kind, rest) = line.split_once(' ')?;
         if kind == "directory" {
             let (id, path) = rest.split_once(' ')?;
-            self.directories.insert(id.parse().ok()?, PathBuf::from(path));
+            self.directories
+                .insert(id.parse().ok()?, PathBuf::from(path));
             return Some(());
         }
         let mut words = rest.split(' ');
-        let (topic, partition, id) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?, words.next()?);
+        let topic = words.next()?.parse().ok()?;
+        let partition = words.next()?.parse().ok()?;
+        let id = words.next()?;
         let replica = TopicPartition::new(topic, PartitionIndex(partition));
         (kind == "replica" && words.next().is_none()).then_some(())?;
         self.replicas.insert(replica, id.parse().ok()?);
@@ -81,7 +91,10 @@ mod tests {
     fn the_encoding_round_trips() {
         let id = DirectoryId(Uuid::from_u128(3));
         let replica = TopicPartition::new(TopicId(Uuid::from_u128(5)), PartitionIndex(7));
-        let record = Record { directories: [(id, "/a b/c".into())].into(), replicas: [(replica, id)].into() };
+        let record = Record {
+            directories: [(id, "/a b/c".into())].into(),
+            replicas: [(replica, id)].into(),
+        };
         assert_eq!(Record::parse(record.text().as_bytes()), Ok(record));
         assert_eq!(Record::parse(b""), Ok(Record::default()));
         assert_eq!(Record::default().text(), "");
@@ -89,7 +102,11 @@ mod tests {
 
     #[test]
     fn damage_is_distinguished_from_a_newer_format() {
-        assert!(Record::parse(b"1\n").unwrap_err().contains("this Millstream knows 0"));
+        assert!(
+            Record::parse(b"1\n")
+                .unwrap_err()
+                .contains("this Millstream knows 0")
+        );
         for line in ["replica x", "directory x", "replica a 1 b", "elsewhere"] {
             let problem = Record::parse(format!("0\n{line}\n").as_bytes()).unwrap_err();
             assert!(problem.contains(line), "{problem}");

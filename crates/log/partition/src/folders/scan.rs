@@ -1,5 +1,6 @@
-//! Scan of a data folder at startup: finishes interrupted deletions, sets aside folders that belong to no partition of
-//! this broker, reads the checkpoints, and records which replicas the folder holds.
+//! Scan of a data folder at startup: finishes interrupted deletions, sets aside folders that belong
+//! to no partition of this broker, reads the checkpoints, and records which replicas the folder
+//! holds.
 
 use crate::Error;
 use crate::folders::ReplicaLocation;
@@ -11,7 +12,9 @@ use crate::roles::is_local;
 use crate::service::{Shared, Slot};
 use millstream_metadata::Image;
 use millstream_runtime::EntryKind;
-use millstream_storage::{folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of};
+use millstream_storage::{
+    folder_name, parse_folder_name, parse_future_folder_name, remove_deleted, topic_of,
+};
 use millstream_types::{ErrorKind, TopicId, TopicPartition};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,14 +23,21 @@ use std::sync::Arc;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Scans a data folder. Its logs may be opened afterwards.
-pub(crate) async fn run(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
+pub(crate) async fn run(
+    shared: &Arc<Shared>,
+    image: &Image,
+    folder: &Arc<Folder>,
+) -> Result<(), Error> {
     folder.clear_clean().await?;
-    let (disk, path) = (&*shared.runtime.disk, &folder.path);
+    let disk = &*shared.runtime.disk;
+    let path = &folder.path;
     let consequence = "high watermarks start at the log start offset";
-    let stored = checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS), consequence).await;
+    let stored =
+        checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS), consequence).await;
     shared.high_watermarks.lock().extend(stored);
     let consequence = "partitions whose folder is missing are created again, empty";
-    let mut by_id = checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
+    let mut by_id =
+        checkpoint_file::read_if_usable(disk, &path.join(HIGH_WATERMARKS_BY_ID), consequence).await;
     by_id.extend(high_watermarks::read(shared, folder).await?);
     for (replica, offset) in by_id {
         let mut known = shared.committed_ends.lock();
@@ -40,68 +50,119 @@ pub(crate) async fn run(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder
     scan_entries(shared, image, folder).await
 }
 
-async fn scan_entries(shared: &Arc<Shared>, image: &Image, folder: &Arc<Folder>) -> Result<(), Error> {
+async fn scan_entries(
+    shared: &Arc<Shared>,
+    image: &Image,
+    folder: &Arc<Folder>,
+) -> Result<(), Error> {
     let path = &folder.path;
-    let entries = shared.runtime.disk.read_dir(path).await.map_err(|error| Error::io(path, error))?;
+    let entries = shared
+        .runtime
+        .disk
+        .read_dir(path)
+        .await
+        .map_err(|error| Error::io(path, error))?;
     let spared = log_dir_moves::collect(shared, image, (folder, &entries)).await?;
     remove_deleted(&shared.runtime, path, &spared)
         .await
-        .map_err(|error| Error::Storage { name: path.display().to_string().into(), source: Arc::new(error) })?;
+        .map_err(|error| Error::Storage {
+            name: path.display().to_string().into(),
+            source: Arc::new(error),
+        })?;
     for (name, kind) in entries {
-        let Some((topic, partition)) = parse_folder_name(&name).filter(|_| kind == EntryKind::Directory) else {
+        let Some((topic, partition)) =
+            parse_folder_name(&name).filter(|_| kind == EntryKind::Directory)
+        else {
             continue;
         };
-        match image.topic_named(topic).filter(|topic| is_local(&shared.config, topic, partition)) {
-            Some(topic) => register_replica(shared, TopicPartition::new(topic.id, partition), (&name, folder)).await?,
+        match image
+            .topic_named(topic)
+            .filter(|topic| is_local(&shared.config, topic, partition))
+        {
+            Some(topic) => {
+                register_replica(
+                    shared,
+                    TopicPartition::new(topic.id, partition),
+                    (&name, folder),
+                )
+                .await?
+            }
             None => rename_as_stray(shared, folder, &name).await?,
         }
     }
     Ok(())
 }
 
-/// Records where a replica was found. If two folders have its name, the one that belongs to an older topic of the same
-/// name is set aside. If neither does, the replica stays offline, because neither folder can be trusted.
+/// Records where a replica was found. If two folders have its name, the one that belongs to an
+/// older topic of the same name is set aside. If neither does, the replica stays offline, because
+/// neither folder can be trusted.
 async fn register_replica(
     shared: &Shared,
     replica: TopicPartition,
     (name, folder): (&str, &Arc<Folder>),
 ) -> Result<(), Error> {
-    let Some(other) = shared.folders.found(replica, folder) else { return Ok(()) };
+    let Some(other) = shared.folders.found(replica, folder) else {
+        return Ok(());
+    };
     if read_topic_id(shared, folder, name).await? != Some(replica.topic) {
         return rename_as_stray(shared, folder, name).await;
     }
     let is_open = matches!(shared.partitions.read().get(&replica), Some(Slot::Open(_)));
     if is_open {
-        let (first, second) = (other.path.clone(), folder.path.clone());
-        let error = Error::TwoFolders { name: name.into(), first, second };
+        let first = other.path.clone();
+        let second = folder.path.clone();
+        let error = Error::TwoFolders {
+            name: name.into(),
+            first,
+            second,
+        };
         tracing::error!(%error, in_use = %other.path.display(), "a data folder contains a partition that is served from another data folder");
     } else if read_topic_id(shared, &other, name).await? == Some(replica.topic) {
-        shared.folders.set_location(replica, ReplicaLocation::Duplicated(other.index, folder.index));
+        shared.folders.set_location(
+            replica,
+            ReplicaLocation::Duplicated(other.index, folder.index),
+        );
     } else {
         rename_as_stray(shared, &other, name).await?;
-        shared.folders.set_location(replica, ReplicaLocation::In(folder.index));
+        shared
+            .folders
+            .set_location(replica, ReplicaLocation::In(folder.index));
     }
     Ok(())
 }
 
 /// Topic id stored in a partition's folder, or `None` if a power failure prevented the write.
-pub(crate) async fn read_topic_id(shared: &Shared, folder: &Folder, name: &str) -> Result<Option<TopicId>, Error> {
+pub(crate) async fn read_topic_id(
+    shared: &Shared,
+    folder: &Folder,
+    name: &str,
+) -> Result<Option<TopicId>, Error> {
     match topic_of(&*shared.runtime.disk, &folder.path.join(name)).await {
         Ok(topic) => Ok(topic),
         Err(error) if error.kind() == ErrorKind::Corrupt => Ok(None),
-        Err(error) => Err(Error::Storage { name: name.into(), source: Arc::new(error) }),
+        Err(error) => Err(Error::Storage {
+            name: name.into(),
+            source: Arc::new(error),
+        }),
     }
 }
 
-/// Renames a folder that belongs to no known topic, as Kafka does. The folder is kept and ignored from then on.
-pub(crate) async fn rename_as_stray(shared: &Shared, folder: &Folder, name: &str) -> Result<(), Error> {
+/// Renames a folder that belongs to no known topic, as Kafka does. The folder is kept and ignored
+/// from then on.
+pub(crate) async fn rename_as_stray(
+    shared: &Shared,
+    folder: &Folder,
+    name: &str,
+) -> Result<(), Error> {
     let ending = format!(".{:032x}-stray", shared.runtime.random.next_u128());
     // A copy is named after the partition that it copies.
-    let copied = parse_future_folder_name(name).map(|(topic, partition, _)| folder_name(topic, partition));
+    let copied =
+        parse_future_folder_name(name).map(|(topic, partition, _)| folder_name(topic, partition));
     let plain = copied.as_deref().unwrap_or(name);
     // Folder names are ASCII, because they were parsed as topic names.
     let kept = plain.get(..NAME_BYTES_MAX - ending.len()).unwrap_or(plain);
-    let (from, to) = (folder.path.join(name), folder.path.join(format!("{kept}{ending}")));
+    let from = folder.path.join(name);
+    let to = folder.path.join(format!("{kept}{ending}"));
     rename(shared, folder, (&from, &to)).await?;
     tracing::warn!(folder = %from.display(), kept_as = %to.display(), "set aside a folder that belongs to no partition of this broker; delete it if it is not needed");
     Ok(())
@@ -109,11 +170,16 @@ pub(crate) async fn rename_as_stray(shared: &Shared, folder: &Folder, name: &str
 
 async fn rename(shared: &Shared, folder: &Folder, (from, to): (&Path, &Path)) -> Result<(), Error> {
     let disk = &shared.runtime.disk;
-    disk.rename(from, to).await.map_err(|error| Error::io(from, error))?;
-    disk.sync_dir(&folder.path).await.map_err(|error| Error::io(&folder.path, error))
+    disk.rename(from, to)
+        .await
+        .map_err(|error| Error::io(from, error))?;
+    disk.sync_dir(&folder.path)
+        .await
+        .map_err(|error| Error::io(&folder.path, error))
 }
 
-/// Deletes the remains of a replica that could not be created in a folder. Returns whether nothing is left.
+/// Deletes the remains of a replica that could not be created in a folder. Returns whether nothing
+/// is left.
 pub(crate) async fn remove_failed_replica(
     shared: &Shared,
     folder: &Folder,
@@ -125,7 +191,8 @@ pub(crate) async fn remove_failed_replica(
         if disk.exists(&path).await? {
             disk.remove_dir_all(&path).await?;
         }
-        // Without this sync, a power failure could restore the folder next to the replica that is created elsewhere.
+        // Without this sync, a power failure could restore the folder next to the replica that is
+        // created elsewhere.
         disk.sync_dir(&folder.path).await
     };
     gone.await.is_ok()

@@ -3,7 +3,9 @@
 use super::position;
 use super::replicate::{self, Failure};
 use crate::partition::Partition;
-use crate::port::{FetchPosition, LeaderSession, Leaders, ReplicaFetch, ReplicaFetched, ReplicaRefused};
+use crate::port::{
+    FetchPosition, LeaderSession, Leaders, ReplicaFetch, ReplicaFetched, ReplicaRefused,
+};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use millstream_runtime::{Runtime, Tasks};
@@ -16,9 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Time that the leader may wait for records. A partition that is added meanwhile waits for the end of that fetch.
+/// Time that the leader may wait for records. A partition that is added meanwhile waits for the end
+/// of that fetch.
 const MAX_WAIT: Duration = Duration::from_millis(100);
-/// Time without a response after which the fetcher reconnects. A slow leader may be reading from an object store.
+/// Time without a response after which the fetcher reconnects. A slow leader may be reading from an
+/// object store.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit of the records of one fetch: Kafka's `replica.fetch.response.max.bytes`.
 const MAX_BYTES: usize = 10 << 20;
@@ -26,7 +30,8 @@ const MAX_BYTES: usize = 10 << 20;
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 /// Pause before the next connection to a leader that cannot be reached.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after a fetch was refused because follower and leader disagree about the current leadership.
+/// Pause after a fetch was refused because follower and leader disagree about the current
+/// leadership.
 const ROLE_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after another failure of a partition: Kafka's `replica.fetch.backoff.ms`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -61,7 +66,8 @@ struct Followed {
     is_applying: bool,
     /// End of the pause after a failure, by the clock's `elapsed`.
     paused_to: Option<Duration>,
-    /// Set until the records below `position` are synced, if the topic requires that. The leader counts them at the next fetch.
+    /// Set until the records below `position` are synced, if the topic requires that. The leader
+    /// counts them at the next fetch.
     awaits_sync: bool,
     /// Set after a failure was logged, until the next success.
     is_failing: bool,
@@ -90,9 +96,21 @@ impl Fetcher {
         tasks: &Tasks,
         inbox: Arc<Inbox>,
     ) -> Self {
-        let (runtime, tasks) = (runtime.clone(), tasks.clone());
-        let (session, is_unreachable, followed) = (None, false, BTreeMap::new());
-        Self { leader, leaders, session, is_unreachable, runtime, tasks, inbox, followed }
+        let runtime = runtime.clone();
+        let tasks = tasks.clone();
+        let session = None;
+        let is_unreachable = false;
+        let followed = BTreeMap::new();
+        Self {
+            leader,
+            leaders,
+            session,
+            is_unreachable,
+            runtime,
+            tasks,
+            inbox,
+            followed,
+        }
     }
 
     /// Fetches until the node stops. A write to a log is never interrupted.
@@ -139,7 +157,8 @@ impl Fetcher {
         }
     }
 
-    /// Fetches from the leader. The result is empty if the leader cannot be reached or all partitions are paused.
+    /// Fetches from the leader. The result is empty if the leader cannot be reached or all
+    /// partitions are paused.
     async fn fetch(&mut self) -> Vec<ReplicaFetched> {
         let partitions = self.positions();
         if partitions.is_empty() {
@@ -162,12 +181,19 @@ impl Fetcher {
         }
     }
 
-    async fn send_fetch(&mut self, partitions: Vec<FetchPosition>) -> Result<Vec<ReplicaFetched>, String> {
+    async fn send_fetch(
+        &mut self,
+        partitions: Vec<FetchPosition>,
+    ) -> Result<Vec<ReplicaFetched>, String> {
         let session = match &mut self.session {
             Some(session) => session,
             none => none.insert(self.leaders.connect(self.leader).await?),
         };
-        let request = ReplicaFetch { partitions, max_wait: MAX_WAIT, max_bytes: MAX_BYTES };
+        let request = ReplicaFetch {
+            partitions,
+            max_wait: MAX_WAIT,
+            max_bytes: MAX_BYTES,
+        };
         tokio::select! {
             biased;
             fetched = session.fetch(request) => fetched,
@@ -198,7 +224,12 @@ impl Fetcher {
 
     /// Waits for a new partition or the end of the first pause.
     async fn wait_for_partitions(&mut self) {
-        let Some(end) = self.followed.values().filter_map(|followed| followed.paused_to).min() else {
+        let Some(end) = self
+            .followed
+            .values()
+            .filter_map(|followed| followed.paused_to)
+            .min()
+        else {
             // No partition follows this leader.
             self.session = None;
             return self.inbox.changed.notified().await;
@@ -211,14 +242,24 @@ impl Fetcher {
         }
     }
 
-    /// Applies answers to all partitions at the same time. Partitions whose disk is slow continue in a task.
+    /// Applies answers to all partitions at the same time. Partitions whose disk is slow continue
+    /// in a task.
     async fn apply(&mut self, fetched: Vec<ReplicaFetched>) {
         let mut applying = Applying::new();
-        for ReplicaFetched { partition: id, result } in fetched {
-            let Some(followed) = self.followed.get_mut(&id) else { continue };
+        for ReplicaFetched {
+            partition: id,
+            result,
+        } in fetched
+        {
+            let Some(followed) = self.followed.get_mut(&id) else {
+                continue;
+            };
             followed.is_applying = true;
-            let (partition, position) = (followed.partition.clone(), followed.position);
-            applying.push(Box::pin(async move { (id, replicate::apply(&partition, position, result).await) }));
+            let partition = followed.partition.clone();
+            let position = followed.position;
+            applying.push(Box::pin(async move {
+                (id, replicate::apply(&partition, position, result).await)
+            }));
         }
         // Most writes complete at their first poll.
         while let Some(Some(applied)) = applying.next().now_or_never() {
@@ -243,10 +284,16 @@ impl Fetcher {
 
     /// Leaves partitions out of the next fetches until their writes complete.
     fn detach(&mut self, mut applying: Applying) {
-        let slow: Vec<TopicPartition> =
-            self.followed.iter().filter(|(_, followed)| followed.is_applying).map(|(id, _)| *id).collect();
-        let mut slow: BTreeMap<TopicPartition, Followed> =
-            slow.into_iter().filter_map(|id| self.followed.remove_entry(&id)).collect();
+        let slow: Vec<TopicPartition> = self
+            .followed
+            .iter()
+            .filter(|(_, followed)| followed.is_applying)
+            .map(|(id, _)| *id)
+            .collect();
+        let mut slow: BTreeMap<TopicPartition, Followed> = slow
+            .into_iter()
+            .filter_map(|id| self.followed.remove_entry(&id))
+            .collect();
         let inbox = self.inbox.clone();
         self.tasks.spawn("slow replicas", async move {
             while let Some(applied) = applying.next().await {
@@ -259,7 +306,9 @@ impl Fetcher {
 
     /// Records the outcome of applying a fetch response, and the partition's next fetch position.
     fn finish_apply(&mut self, (id, outcome): Applied) {
-        let Some(followed) = self.followed.get_mut(&id) else { return };
+        let Some(followed) = self.followed.get_mut(&id) else {
+            return;
+        };
         let Some(position) = position(&followed.partition, self.leader) else {
             self.followed.remove(&id);
             return;
@@ -285,7 +334,8 @@ impl Fetcher {
     }
 }
 
-/// Returns whether a log with `flush.messages=1` has unsynced records: a write of its earlier role is still running, or a sync has failed.
+/// Returns whether a log with `flush.messages=1` has unsynced records: a write of its earlier role
+/// is still running, or a sync has failed.
 fn awaits_sync(partition: &Partition) -> bool {
     partition.log.unflushed_records() > 0 && partition.log.config().flush_messages == 1
 }

@@ -24,7 +24,10 @@ pub(super) enum Failure {
     #[error("the leader sent damaged records, which are fetched again: {0}")]
     Damaged(millstream_record::Error),
     #[error("the leader of epoch {leader} sent a batch of epoch {batch}")]
-    Epoch { leader: LeaderEpoch, batch: LeaderEpoch },
+    Epoch {
+        leader: LeaderEpoch,
+        batch: LeaderEpoch,
+    },
     #[error(transparent)]
     Log(#[from] Error),
 }
@@ -41,21 +44,49 @@ pub(super) async fn apply(
             truncate(partition, position, EpochEnd { epoch, end_offset }).await
         }
         Err(ReplicaRefused::OutOfRange { log_start }) if log_start != position.offset => {
-            restart(partition, position, log_start, "the leader has deleted the next records of this replica").await
+            restart(
+                partition,
+                position,
+                log_start,
+                "the leader has deleted the next records of this replica",
+            )
+            .await
         }
         Err(refused) => Err(Failure::Refused(refused)),
     }
 }
 
 /// Appends records, and adopts the leader's high watermark and log start offset.
-async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: ReplicaRecords) -> Result<(), Failure> {
-    let ReplicaRecords { records, high_watermark, log_start, local_start } = fetched;
+async fn write(
+    partition: &Arc<Partition>,
+    position: FetchPosition,
+    fetched: ReplicaRecords,
+) -> Result<(), Failure> {
+    let ReplicaRecords {
+        records,
+        high_watermark,
+        log_start,
+        local_start,
+    } = fetched;
     // The leader may have truncated its log while it sent this range, so the bytes can be anything.
-    let (batches, damage) = if records.is_empty() { (Vec::new(), None) } else { check_stored(records) };
-    if let Some(batch) = batches.iter().find(|batch| batch.partition_leader_epoch() > position.leader_epoch) {
-        return Err(Failure::Epoch { leader: position.leader_epoch, batch: batch.partition_leader_epoch() });
+    let (batches, damage) = if records.is_empty() {
+        (Vec::new(), None)
+    } else {
+        check_stored(records)
+    };
+    if let Some(batch) = batches
+        .iter()
+        .find(|batch| batch.partition_leader_epoch() > position.leader_epoch)
+    {
+        return Err(Failure::Epoch {
+            leader: position.leader_epoch,
+            batch: batch.partition_leader_epoch(),
+        });
     }
-    if may_lack_tombstones(partition, position, &batches).await.map_err(|error| failed(partition, error, 0))? {
+    if may_lack_tombstones(partition, position, &batches)
+        .await
+        .map_err(|error| failed(partition, error, 0))?
+    {
         let reason = "the leader may have removed tombstones that this old replica lacks";
         return restart(partition, position, log_start, reason).await;
     }
@@ -83,39 +114,66 @@ async fn write(partition: &Arc<Partition>, position: FetchPosition, fetched: Rep
     }
 }
 
-/// Returns whether compaction has removed some of the records that follow a log that may be older than `delete.retention.ms`.
+/// Returns whether compaction has removed some of the records that follow a log that may be older
+/// than `delete.retention.ms`.
 ///
-/// Compaction keeps tombstones and transaction markers while a replica is out of sync. A replica can therefore lack them only if
-/// it was in sync, and was restored from an old copy afterwards.
+/// Compaction keeps tombstones and transaction markers while a replica is out of sync. A replica
+/// can therefore lack them only if it was in sync, and was restored from an old copy afterwards.
 async fn may_lack_tombstones(
     partition: &Partition,
     position: FetchPosition,
     batches: &[Batch],
 ) -> Result<bool, LogError> {
-    let Some(last) = batches.last().filter(|_| partition.has_earlier_records.load(Ordering::Acquire)) else {
+    let Some(last) = batches
+        .last()
+        .filter(|_| partition.has_earlier_records.load(Ordering::Acquire))
+    else {
         return Ok(false);
     };
-    let records: i64 = batches.iter().map(|batch| i64::from(batch.record_count())).sum();
+    let records: i64 = batches
+        .iter()
+        .map(|batch| i64::from(batch.record_count()))
+        .sum();
     if records >= last.next_offset() - position.offset {
         return Ok(false);
     }
     let config = partition.log.config();
-    let expired_until = partition.runtime.clock.now().0.saturating_sub(config.delete_retention_ms);
+    let expired_until = partition
+        .runtime
+        .clock
+        .now()
+        .0
+        .saturating_sub(config.delete_retention_ms);
     // A producer's timestamp can be ahead of the time of its append.
-    let is_old = |timestamp: i64| timestamp.saturating_sub(config.message_timestamp_after_max_ms) <= expired_until;
-    Ok(config.compact && partition.log.offset_of_max_timestamp().await?.is_none_or(|(_, newest)| is_old(newest.0)))
+    let is_old = |timestamp: i64| {
+        timestamp.saturating_sub(config.message_timestamp_after_max_ms) <= expired_until
+    };
+    Ok(config.compact
+        && partition
+            .log
+            .offset_of_max_timestamp()
+            .await?
+            .is_none_or(|(_, newest)| is_old(newest.0)))
 }
 
-/// Checks that the replica still follows in the same epoch and that its log still ends at the position. The caller holds
-/// the writer's `Turn`.
+/// Checks that the replica still follows in the same epoch and that its log still ends at the
+/// position. The caller holds the writer's `Turn`.
 fn check_position(partition: &Partition, position: FetchPosition) -> Result<(), Failure> {
     partition.check_open()?;
     let replica = partition.replica.lock();
     let follows = !replica.is_leader() && replica.leader_epoch() == position.leader_epoch;
-    if follows && partition.log.log_end() == position.offset { Ok(()) } else { Err(Failure::Outdated) }
+    if follows && partition.log.log_end() == position.offset {
+        Ok(())
+    } else {
+        Err(Failure::Outdated)
+    }
 }
 
-async fn append(partition: &Arc<Partition>, position: FetchPosition, batches: &[Batch]) -> Result<(), Failure> {
+async fn append(
+    partition: &Arc<Partition>,
+    position: FetchPosition,
+    batches: &[Batch],
+) -> Result<(), Failure> {
     let appended = async {
         if let Some(first) = batches.first()
             && (first.base_offset()..first.next_offset()).contains(&position.offset)
@@ -126,9 +184,17 @@ async fn append(partition: &Arc<Partition>, position: FetchPosition, batches: &[
             partition.log.reset(first.base_offset()).await?;
         }
         let placed = partition.log.append_replicated(batches).await?;
-        Written { batches, placed, are_replicated: true }.apply(partition).await
+        Written {
+            batches,
+            placed,
+            are_replicated: true,
+        }
+        .apply(partition)
+        .await
     };
-    appended.await.map_err(|error| failed(partition, error, batches.iter().map(Batch::size).sum()))
+    appended
+        .await
+        .map_err(|error| failed(partition, error, batches.iter().map(Batch::size).sum()))
 }
 
 fn failed(partition: &Partition, error: LogError, bytes: usize) -> Failure {
@@ -145,9 +211,14 @@ fn learn_high_watermark(partition: &Partition, position: FetchPosition, high_wat
     }
 }
 
-/// Deletes the records that the leader has deleted from its log. Followers apply no retention of their own. Records that
-/// the leader has only moved to its object store stay until cold storage has found them there.
-async fn advance_log_start(partition: &Partition, log_start: Offset, local_start: Offset) -> Result<(), LogError> {
+/// Deletes the records that the leader has deleted from its log. Followers apply no retention of
+/// their own. Records that the leader has only moved to its object store stay until cold storage
+/// has found them there.
+async fn advance_log_start(
+    partition: &Partition,
+    log_start: Offset,
+    local_start: Offset,
+) -> Result<(), LogError> {
     let log = &partition.log;
     let start = log_start.min(log.log_end());
     // After a failed deletion, the log has the new offset but still has its segments.
@@ -156,16 +227,23 @@ async fn advance_log_start(partition: &Partition, log_start: Offset, local_start
         maintenance::delete_before(partition, start).await?;
         partition.update_log_start();
     }
-    partition.leader_local_start.store(local_start.0, Ordering::Release);
+    partition
+        .leader_local_start
+        .store(local_start.0, Ordering::Release);
     Ok(())
 }
 
 /// Removes the records that the leader does not have.
-async fn truncate(partition: &Arc<Partition>, position: FetchPosition, leader_end: EpochEnd) -> Result<(), Failure> {
+async fn truncate(
+    partition: &Arc<Partition>,
+    position: FetchPosition,
+    leader_end: EpochEnd,
+) -> Result<(), Failure> {
     let turn = writer::pause(partition).await;
     let truncated = async {
         check_position(partition, position)?;
-        let (epochs, high_watermark) = (partition.log.epochs(), partition.bounds().high_watermark);
+        let epochs = partition.log.epochs();
+        let high_watermark = partition.bounds().high_watermark;
         let end = end_after(&epochs, position.offset, leader_end);
         if end < high_watermark {
             tracing::warn!(partition = %partition.name, %end, %high_watermark, leader_epoch = %position.leader_epoch, "the new leader does not have records that were committed; they are removed here too");
@@ -175,7 +253,9 @@ async fn truncate(partition: &Arc<Partition>, position: FetchPosition, leader_en
             partition.log.truncate_to(end).await?;
             reload(partition).await
         };
-        truncated.await.map_err(|error| failed(partition, error, 0))?;
+        truncated
+            .await
+            .map_err(|error| failed(partition, error, 0))?;
         let log_end = partition.log.log_end();
         if log_end < position.offset {
             tracing::info!(partition = %partition.name, from = %position.offset, to = %log_end, leader_epoch = %position.leader_epoch, "removed records that the new leader does not have");
@@ -187,7 +267,8 @@ async fn truncate(partition: &Arc<Partition>, position: FetchPosition, leader_en
     truncated
 }
 
-/// Removes everything after the first missing record, because files of the log were deleted while the node was down.
+/// Removes everything after the first missing record, because files of the log were deleted while
+/// the node was down.
 pub(super) async fn remove_after_missing(partition: &Arc<Partition>) -> Result<(), Failure> {
     let turn = writer::pause(partition).await;
     let removed = async {
@@ -221,7 +302,9 @@ async fn restart(
         let _files = partition.producer_files.write().await;
         let restarted = async {
             reset(partition, log_start).await?;
-            partition.has_earlier_records.store(false, Ordering::Release);
+            partition
+                .has_earlier_records
+                .store(false, Ordering::Release);
             reload(partition).await
         };
         restarted.await.map_err(|error| failed(partition, error, 0))
@@ -231,11 +314,13 @@ async fn restart(
     restarted
 }
 
-/// Deletes all records. A failed attempt takes the log offline, so a full disk gets reserved space beforehand.
+/// Deletes all records. A failed attempt takes the log offline, so a full disk gets reserved space
+/// beforehand.
 async fn reset(partition: &Partition, log_start: Offset) -> Result<(), LogError> {
-    let (disk, folder) = (&*partition.runtime.disk, &partition.folder);
-    let is_released =
-        folder.refusal().is_some() && release_for_deletion(disk, &folder.path, partition.log.size()).await;
+    let disk = &*partition.runtime.disk;
+    let folder = &partition.folder;
+    let is_released = folder.refusal().is_some()
+        && release_for_deletion(disk, &folder.path, partition.log.size()).await;
     let outcome = partition.log.reset(log_start).await;
     restore_reserve(disk, &folder.path, is_released.into()).await;
     outcome
@@ -247,9 +332,15 @@ async fn reload(partition: &Partition) -> Result<(), LogError> {
     {
         let mut producers = partition.producers.lock();
         *producers = loaded;
-        partition.producer_state_end.store(partition.log.log_end().0, Ordering::Release);
-        partition.producer_checkpoint_offset.store(producer_checkpoint_offset.0, Ordering::Release);
-        partition.has_unindexed_aborts.store(false, Ordering::Release);
+        partition
+            .producer_state_end
+            .store(partition.log.log_end().0, Ordering::Release);
+        partition
+            .producer_checkpoint_offset
+            .store(producer_checkpoint_offset.0, Ordering::Release);
+        partition
+            .has_unindexed_aborts
+            .store(false, Ordering::Release);
         partition.update_first_unstable(&producers);
     }
     let mut replica = partition.replica.lock();

@@ -1,5 +1,5 @@
-//! Sets of changed partitions, one per session of a follower, so that the cost of a fetch follows the number of changes and
-//! not the number of partitions.
+//! Sets of changed partitions, one per session of a follower, so that the cost of a fetch follows
+//! the number of changes and not the number of partitions.
 //!
 //! ```text
 //!   append, high watermark, log start, role --> each ChangedPartitions that observes the partition --> fetch of a follower
@@ -43,8 +43,8 @@ impl ChangedPartitions {
         changed.into_iter().map(reset).collect()
     }
 
-    /// Waits until a partition may have new records or another leader. A move of the high watermark alone does not end the
-    /// wait.
+    /// Waits until a partition may have new records or another leader. A move of the high watermark
+    /// alone does not end the wait.
     pub async fn woken(&self) {
         self.0.wake.notified().await;
     }
@@ -53,7 +53,8 @@ impl ChangedPartitions {
 /// Observers of one partition.
 #[derive(Default)]
 pub(crate) struct Observers {
-    /// Set if there may be observers. Without other replicas there are none, and the lock is never taken.
+    /// Set if there may be observers. Without other replicas there are none, and the lock is never
+    /// taken.
     any: AtomicBool,
     all: Mutex<Vec<Arc<Observed>>>,
 }
@@ -64,7 +65,11 @@ impl Observers {
         all.retain(|observed| observed.changes.strong_count() > 0);
         let weak = Arc::downgrade(&changes.0);
         if !all.iter().any(|observed| observed.changes.ptr_eq(&weak)) {
-            all.push(Arc::new(Observed { partition, changes: weak, is_changed: AtomicBool::new(false) }));
+            all.push(Arc::new(Observed {
+                partition,
+                changes: weak,
+                is_changed: AtomicBool::new(false),
+            }));
         }
         self.any.store(true, Ordering::SeqCst);
     }
@@ -72,7 +77,9 @@ impl Observers {
     fn remove(&self, changes: &ChangedPartitions) {
         let mut all = self.all.lock();
         let weak = Arc::downgrade(&changes.0);
-        all.retain(|observed| observed.changes.strong_count() > 0 && !observed.changes.ptr_eq(&weak));
+        all.retain(|observed| {
+            observed.changes.strong_count() > 0 && !observed.changes.ptr_eq(&weak)
+        });
         self.any.store(!all.is_empty(), Ordering::SeqCst);
     }
 
@@ -82,7 +89,9 @@ impl Observers {
             return;
         }
         for observed in self.all.lock().iter() {
-            let Some(changes) = observed.changes.upgrade() else { continue };
+            let Some(changes) = observed.changes.upgrade() else {
+                continue;
+            };
             if !observed.is_changed.swap(true, Ordering::SeqCst) {
                 changes.changed.lock().push(observed.clone());
             }
@@ -113,13 +122,16 @@ mod tests {
 
     #[test]
     fn a_set_has_each_changed_partition_once() {
-        let (changes, observers) = (ChangedPartitions::default(), [Observers::default(), Observers::default()]);
+        let changes = ChangedPartitions::default();
+        let observers = [Observers::default(), Observers::default()];
         let ids = [0, 1].map(|index| TopicPartition::new(TopicId::ZERO, PartitionIndex(index)));
         for (observers, id) in observers.iter().zip(ids) {
             observers.add(id, &changes);
             observers.add(id, &changes);
         }
-        [1, 0, 1].into_iter().for_each(|index: usize| observers[index].note(false));
+        [1, 0, 1]
+            .into_iter()
+            .for_each(|index: usize| observers[index].note(false));
         assert!(changes.woken().now_or_never().is_none());
         assert_eq!(changes.take(), [ids[1], ids[0]]);
         assert_eq!(changes.take(), []);
@@ -133,8 +145,9 @@ mod tests {
 
     #[test]
     fn a_dropped_set_is_forgotten() {
-        let (first, second, observers) =
-            (ChangedPartitions::default(), ChangedPartitions::default(), Observers::default());
+        let first = ChangedPartitions::default();
+        let second = ChangedPartitions::default();
+        let observers = Observers::default();
         let id = TopicPartition::new(TopicId::ZERO, PartitionIndex(0));
         observers.add(id, &first);
         drop(first);

@@ -1,5 +1,5 @@
-//! Changes of in-sync replicas: finds late followers, and sends the requested changes of all partitions together to the
-//! controller.
+//! Changes of in-sync replicas: finds late followers, and sends the requested changes of all
+//! partitions together to the controller.
 //!
 //! ```text
 //!   fetch, timer, fenced broker --> due partitions --> Replica::request_isr --> one alter_isr --> image --> roles
@@ -42,10 +42,16 @@ struct Requested {
 
 impl IsrChanges {
     pub(crate) fn new(image: watch::Receiver<Arc<Image>>, lag_max: Duration) -> Self {
-        Self { image, lag_max, due: Mutex::default(), added: Notify::new() }
+        Self {
+            image,
+            lag_max,
+            due: Mutex::default(),
+            added: Notify::new(),
+        }
     }
 
-    /// Returns whether the broker may be in sync: it is registered under this epoch and not fenced (KIP-841, KIP-903).
+    /// Returns whether the broker may be in sync: it is registered under this epoch and not fenced
+    /// (KIP-841, KIP-903).
     pub(crate) fn is_eligible(&self, broker: BrokerId, epoch: BrokerEpoch) -> bool {
         is_eligible(&self.image.borrow(), broker, epoch)
     }
@@ -69,10 +75,19 @@ fn is_eligible(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> bool {
 
 /// Starts the background tasks if the node can be part of a cluster.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
-    let Some(cluster) = &shared.cluster else { return };
-    let (owned, controller) = (shared.clone(), cluster.controller.clone());
-    shared.tasks.spawn_until_stopped("followers", check_followers(shared.clone()));
-    shared.tasks.spawn_until_stopped("in-sync replicas", async move { send(&owned, &*controller).await });
+    let Some(cluster) = &shared.cluster else {
+        return;
+    };
+    let owned = shared.clone();
+    let controller = cluster.controller.clone();
+    shared
+        .tasks
+        .spawn_until_stopped("followers", check_followers(shared.clone()));
+    shared
+        .tasks
+        .spawn_until_stopped("in-sync replicas", async move {
+            send(&owned, &*controller).await
+        });
 }
 
 /// Checks all followers periodically, and when a broker was fenced, unfenced or registered.
@@ -101,7 +116,10 @@ async fn check_followers(shared: Arc<Shared>) {
 }
 
 fn brokers(image: &Image) -> Vec<(BrokerId, BrokerEpoch, bool)> {
-    image.brokers().map(|broker| (broker.id, broker.epoch, broker.fenced)).collect()
+    image
+        .brokers()
+        .map(|broker| (broker.id, broker.epoch, broker.fenced))
+        .collect()
 }
 
 /// Sends requested changes until the node stops.
@@ -114,15 +132,22 @@ async fn send(shared: &Shared, controller: &dyn Controller) {
             shared.isr_changes.added.notified().await;
         }
         requested.extend(request(shared, shared.isr_changes.take()));
-        let sent: Vec<IsrChange> =
-            requested.iter().take(CHANGES_MAX).map(|one| one.change(controller.broker_epoch())).collect();
+        let sent: Vec<IsrChange> = requested
+            .iter()
+            .take(CHANGES_MAX)
+            .map(|one| one.change(controller.broker_epoch()))
+            .collect();
         if sent.is_empty() {
             continue;
         }
         match controller.alter_isr(sent).await {
             Ok(outcomes) => {
-                let (mut needs_pause, mut accepted) = (false, 0);
-                for (one, (_, outcome)) in requested.drain(..outcomes.len().min(requested.len())).zip(outcomes) {
+                let mut needs_pause = false;
+                let mut accepted = 0;
+                for (one, (_, outcome)) in requested
+                    .drain(..outcomes.len().min(requested.len()))
+                    .zip(outcomes)
+                {
                     match outcome {
                         Ok(()) => {
                             accepted += 1;
@@ -165,7 +190,11 @@ fn request(shared: &Shared, due: BTreeSet<TopicPartition>) -> Vec<Requested> {
             let mut replica = partition.replica.lock();
             (replica.assignment().isr.clone(), replica.request_isr()?)
         };
-        Some(Requested { partition, before, request })
+        Some(Requested {
+            partition,
+            before,
+            request,
+        })
     })
     .collect()
 }
@@ -174,7 +203,8 @@ impl Requested {
     fn is_open(&self) -> bool {
         let replica = self.partition.replica.lock();
         let state = replica.assignment();
-        (state.leader_epoch, state.partition_epoch) == (self.request.leader_epoch, self.request.partition_epoch)
+        (state.leader_epoch, state.partition_epoch)
+            == (self.request.leader_epoch, self.request.partition_epoch)
     }
 
     fn change(&self, local_epoch: BrokerEpoch) -> IsrChange {
@@ -199,15 +229,26 @@ impl Requested {
         }
     }
 
-    /// Ends a change that the controller has decided. Returns whether the partition has a new state. The image of this node
-    /// already has that state, but the replica may get it later.
+    /// Ends a change that the controller has decided. Returns whether the partition has a new
+    /// state. The image of this node already has that state, but the replica may get it later.
     fn end(&self, shared: &Shared) -> bool {
-        let current = shared.image.borrow().partition(self.partition.id).map(|state| state.partition_epoch);
+        let current = shared
+            .image
+            .borrow()
+            .partition(self.partition.id)
+            .map(|state| state.partition_epoch);
         if current != Some(self.request.partition_epoch) {
             return true;
         }
-        let IsrRequest { leader_epoch, partition_epoch, .. } = self.request;
-        self.partition.replica.lock().forget_isr_request(leader_epoch, partition_epoch);
+        let IsrRequest {
+            leader_epoch,
+            partition_epoch,
+            ..
+        } = self.request;
+        self.partition
+            .replica
+            .lock()
+            .forget_isr_request(leader_epoch, partition_epoch);
         shared.isr_changes.add(self.partition.id);
         false
     }
@@ -221,8 +262,9 @@ impl Partition {
             return;
         }
         let now = self.runtime.clock.elapsed();
-        let progress =
-            replica.check_followers(self.isr_changes.lag_max, now, |broker, epoch| is_eligible(image, broker, epoch));
+        let progress = replica.check_followers(self.isr_changes.lag_max, now, |broker, epoch| {
+            is_eligible(image, broker, epoch)
+        });
         if progress.is_advanced {
             self.publish_high_watermark(&replica);
         }

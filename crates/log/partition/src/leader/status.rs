@@ -29,7 +29,11 @@ impl Partitions {
     /// Progress of all followers of the partitions that this broker leads, by partition and broker.
     #[must_use]
     pub fn followers(&self) -> Vec<FollowerStatus> {
-        self.0.open().iter().flat_map(PartitionHandle::followers).collect()
+        self.0
+            .open()
+            .iter()
+            .flat_map(PartitionHandle::followers)
+            .collect()
     }
 }
 
@@ -40,7 +44,8 @@ impl PartitionHandle {
         let partition = &self.0;
         let now = partition.runtime.clock.elapsed();
         let replica = partition.replica.lock();
-        let (leader_start, leader_end) = (replica.log_start(), replica.log_end());
+        let leader_start = replica.log_start();
+        let leader_end = replica.log_end();
         let status = replica.followers().map(|(broker, follower)| {
             let from = follower.log_end.max(leader_start);
             FollowerStatus {
@@ -61,12 +66,21 @@ impl PartitionHandle {
 /// Reports the lag of every follower.
 pub(crate) fn read(shared: &Shared, readings: &mut Readings) {
     for status in shared.open().iter().flat_map(PartitionHandle::followers) {
-        let (index, broker) = (status.partition.partition.to_string(), status.broker.to_string());
+        let index = status.partition.partition.to_string();
+        let broker = status.broker.to_string();
         let labels = [&*status.topic, &index, &broker];
         readings.gauge(&REPLICA_LAG_RECORDS, &labels, status.lag_records);
-        readings.gauge(&REPLICA_LAG_BYTES, &labels, i64::try_from(status.lag_bytes).unwrap_or(i64::MAX));
+        readings.gauge(
+            &REPLICA_LAG_BYTES,
+            &labels,
+            i64::try_from(status.lag_bytes).unwrap_or(i64::MAX),
+        );
         if let Some(lag) = status.lag {
-            readings.gauge(&REPLICA_LAG_TIME, &labels, i64::try_from(lag.as_millis()).unwrap_or(i64::MAX));
+            readings.gauge(
+                &REPLICA_LAG_TIME,
+                &labels,
+                i64::try_from(lag.as_millis()).unwrap_or(i64::MAX),
+            );
         }
     }
 }

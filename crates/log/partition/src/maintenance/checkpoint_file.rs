@@ -23,8 +23,9 @@ pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// Offsets up to which each log is compacted.
 pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
 
-/// High watermarks by topic id, in the same format. They show which records existed if the folder of a partition is
-/// missing. The key is the id because a topic of the same name may have been created since.
+/// High watermarks by topic id, in the same format. They show which records existed if the folder
+/// of a partition is missing. The key is the id because a topic of the same name may have been
+/// created since.
 pub(crate) const HIGH_WATERMARKS_BY_ID: &str = "millstream.high-watermarks";
 
 /// Offsets by topic name (or id) and partition.
@@ -32,15 +33,24 @@ pub type Offsets = BTreeMap<(String, i32), Offset>;
 
 /// Reads a checkpoint file. A missing file counts as empty.
 pub(crate) async fn read(disk: &dyn Disk, path: &Path) -> Result<Offsets, Error> {
-    if !disk.exists(path).await.map_err(|error| Error::io(path, error))? {
+    if !disk
+        .exists(path)
+        .await
+        .map_err(|error| Error::io(path, error))?
+    {
         return Ok(Offsets::new());
     }
-    let content = disk.read(path).await.map_err(|error| Error::io(path, error))?;
-    parse(&content).ok_or_else(|| Error::Checkpoint { path: path.to_owned() })
+    let content = disk
+        .read(path)
+        .await
+        .map_err(|error| Error::io(path, error))?;
+    parse(&content).ok_or_else(|| Error::Checkpoint {
+        path: path.to_owned(),
+    })
 }
 
-/// Reads a checkpoint file that the node can do without. If it cannot be read, it counts as empty. `consequence` is
-/// logged.
+/// Reads a checkpoint file that the node can do without. If it cannot be read, it counts as empty.
+/// `consequence` is logged.
 pub(crate) async fn read_if_usable(disk: &dyn Disk, path: &Path, consequence: &str) -> Offsets {
     read(disk, path).await.unwrap_or_else(|error| {
         tracing::warn!(%error, consequence, "a checkpoint file can't be read; the node goes on without it");
@@ -50,7 +60,9 @@ pub(crate) async fn read_if_usable(disk: &dyn Disk, path: &Path, consequence: &s
 
 /// Replaces a checkpoint file atomically.
 pub(crate) async fn write(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> Result<(), Error> {
-    disk.write_atomic(path, print(offsets)).await.map_err(|error| Error::io(path, error))
+    disk.write_atomic(path, print(offsets))
+        .await
+        .map_err(|error| Error::io(path, error))
 }
 
 /// Encodes the content of a checkpoint file.
@@ -75,7 +87,9 @@ pub fn parse(content: &[u8]) -> Option<Offsets> {
     let mut offsets = Offsets::new();
     for line in lines {
         let mut words = line.split_whitespace();
-        let (topic, partition, offset) = (words.next()?, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let topic = words.next()?;
+        let partition = words.next()?.parse().ok()?;
+        let offset = words.next()?.parse().ok()?;
         offsets.insert((topic.to_owned(), partition), Offset(offset));
     }
     (offsets.len() == count).then_some(offsets)
@@ -88,20 +102,33 @@ mod tests {
 
     #[test]
     fn the_text_is_kafkas() {
-        let offsets = Offsets::from([(("a".into(), 0), Offset(7)), (("b.c".into(), 12), Offset(0))]);
+        let offsets = Offsets::from([
+            (("a".into(), 0), Offset(7)),
+            (("b.c".into(), 12), Offset(0)),
+        ]);
         assert_eq!(&print(&offsets)[..], b"0\n2\na 0 7\nb.c 12 0\n");
         assert_eq!(parse(&print(&offsets)), Some(offsets));
     }
 
     #[test]
     fn a_truncated_file_is_refused() {
-        for text in ["", "1\n0\n", "0\n", "0\n2\na 0 7\n", "0\n1\na 0\n", "0\n1\na x 7\n"] {
+        for text in [
+            "",
+            "1\n0\n",
+            "0\n",
+            "0\n2\na 0 7\n",
+            "0\n1\na 0\n",
+            "0\n1\na x 7\n",
+        ] {
             assert_eq!(parse(text.as_bytes()), None, "{text:?}");
         }
     }
 
     #[tokio::test]
     async fn a_missing_file_is_empty() {
-        assert_eq!(read(&SimDisk::new(), Path::new("x")).await.unwrap(), Offsets::new());
+        assert_eq!(
+            read(&SimDisk::new(), Path::new("x")).await.unwrap(),
+            Offsets::new()
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Compaction, like Kafka's log cleaner: worker tasks compact the dirtiest of the eligible logs, one after another,
-//! outside of the I/O threads.
+//! Compaction, like Kafka's log cleaner: worker tasks compact the dirtiest of the eligible logs,
+//! one after another, outside of the I/O threads.
 
 use crate::config::CleanerConfig;
 use crate::folders::folder::Folder;
@@ -11,8 +11,9 @@ use millstream_runtime::{Clock, Runtime, Tasks};
 use millstream_storage::{Cleaned, CleaningBudget, Dirty, Error as LogError, LastRecord, Pace};
 use millstream_telemetry::Metrics;
 use millstream_telemetry::catalogue::{
-    CLEANER_BUFFER_PERCENT, CLEANER_BYTES_READ, CLEANER_BYTES_WRITTEN, CLEANER_DELAY, CLEANER_DIRTY_PERCENT,
-    CLEANER_KEYLESS, CLEANER_RECOPY_PERCENT, CLEANER_TIME, CLEANER_UNCLEANABLE,
+    CLEANER_BUFFER_PERCENT, CLEANER_BYTES_READ, CLEANER_BYTES_WRITTEN, CLEANER_DELAY,
+    CLEANER_DIRTY_PERCENT, CLEANER_KEYLESS, CLEANER_RECOPY_PERCENT, CLEANER_TIME,
+    CLEANER_UNCLEANABLE,
 };
 use millstream_types::{ErrorKind, ProducerId, TopicPartition};
 use parking_lot::Mutex;
@@ -30,16 +31,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// State shared by the cleaner workers.
 pub(crate) struct Cleaners {
     config: watch::Sender<CleanerConfig>,
-    /// Numbers of the running workers. A worker whose number is not below the configured thread count stops.
+    /// Numbers of the running workers. A worker whose number is not below the configured thread
+    /// count stops.
     workers: Mutex<BTreeSet<usize>>,
     pace: Pace,
     /// Logs that are being compacted.
     busy: Mutex<BTreeSet<TopicPartition>>,
     /// Logs that are excluded from compaction.
     paused: Mutex<BTreeSet<TopicPartition>>,
-    /// Logs whose compaction failed, with the time of the next attempt. `None` means never: their records are damaged.
+    /// Logs whose compaction failed, with the time of the next attempt. `None` means never: their
+    /// records are damaged.
     backoffs: Mutex<BTreeMap<TopicPartition, Option<Duration>>>,
-    /// Cleaner checkpoints of the last process by data folder. Entries are removed as logs are opened.
+    /// Cleaner checkpoints of the last process by data folder. Entries are removed as logs are
+    /// opened.
     stored: Mutex<BTreeMap<usize, Offsets>>,
 }
 
@@ -77,7 +81,8 @@ impl Cleaners {
     /// Replaces the settings. Running compactions keep the old ones, except for the I/O rate.
     pub(crate) fn configure(&self, config: CleanerConfig) {
         self.pace.set(config.io_bytes_per_second);
-        self.config.send_if_modified(|before| std::mem::replace(before, config) != config);
+        self.config
+            .send_if_modified(|before| std::mem::replace(before, config) != config);
     }
 
     /// Stores the cleaner checkpoint of a data folder until its logs are opened.
@@ -88,8 +93,13 @@ impl Cleaners {
     /// Restores the cleaner offset of a log that was just opened.
     pub(crate) fn restore_offset(&self, partition: &Partition) {
         let key = (partition.topic.to_string(), partition.id.partition.0);
-        let stored = self.stored.lock().get_mut(&partition.folder.index).and_then(|stored| stored.remove(&key));
-        // A log that ends before the stored offset has lost compacted records, so it counts as dirty from its start.
+        let stored = self
+            .stored
+            .lock()
+            .get_mut(&partition.folder.index)
+            .and_then(|stored| stored.remove(&key));
+        // A log that ends before the stored offset has lost compacted records, so it counts as
+        // dirty from its start.
         if let Some(to) = stored.filter(|to| *to <= partition.log.log_end()) {
             partition.log.set_cleaned_to(to);
         }
@@ -99,7 +109,11 @@ impl Cleaners {
     pub(crate) fn save_offset(&self, partition: &Partition, folder: &Folder) {
         if let Some(to) = partition.log.cleaned_to() {
             let key = (partition.topic.to_string(), partition.id.partition.0);
-            self.stored.lock().entry(folder.index).or_default().insert(key, to);
+            self.stored
+                .lock()
+                .entry(folder.index)
+                .or_default()
+                .insert(key, to);
         }
     }
 
@@ -108,10 +122,18 @@ impl Cleaners {
         self.busy.lock().contains(&partition)
     }
 
-    /// Excludes a log from compaction until the returned guard is dropped. Waits until no worker is compacting it.
-    pub(crate) async fn pause(&self, clock: &dyn Clock, partition: TopicPartition) -> CompactionPause<'_> {
+    /// Excludes a log from compaction until the returned guard is dropped. Waits until no worker is
+    /// compacting it.
+    pub(crate) async fn pause(
+        &self,
+        clock: &dyn Clock,
+        partition: TopicPartition,
+    ) -> CompactionPause<'_> {
         self.paused.lock().insert(partition);
-        let kept = CompactionPause { cleaners: self, partition };
+        let kept = CompactionPause {
+            cleaners: self,
+            partition,
+        };
         while self.is_compacting(partition) {
             clock.sleep(POLL_INTERVAL).await;
         }
@@ -125,7 +147,10 @@ impl Cleaners {
     }
 
     fn is_backing_off(&self, partition: TopicPartition, now: Duration) -> bool {
-        self.backoffs.lock().get(&partition).is_some_and(|until| until.is_none_or(|until| now < until))
+        self.backoffs
+            .lock()
+            .get(&partition)
+            .is_some_and(|until| until.is_none_or(|until| now < until))
     }
 
     fn budget(&self) -> CleaningBudget {
@@ -160,12 +185,15 @@ impl Cleaners {
 
 /// Starts the workers, and starts more when the thread count is raised.
 pub(crate) fn spawn(shared: &Arc<Shared>) {
-    let (owned, shutdown) = (shared.clone(), shared.tasks.shutdown());
+    let owned = shared.clone();
+    let shutdown = shared.tasks.shutdown();
     let mut changes = shared.cleaners.config.subscribe();
     shared.tasks.spawn("compaction", async move {
         loop {
             for number in owned.cleaners.start_missing_workers() {
-                owned.tasks.spawn("compaction", run_worker(owned.clone(), number));
+                owned
+                    .tasks
+                    .spawn("compaction", run_worker(owned.clone(), number));
             }
             tokio::select! {
                 biased;
@@ -178,7 +206,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
 
 /// Runs a worker: checks periodically for eligible logs.
 async fn run_worker(shared: Arc<Shared>, number: usize) {
-    let (shutdown, mut changes) = (shared.tasks.shutdown(), shared.cleaners.config.subscribe());
+    let shutdown = shared.tasks.shutdown();
+    let mut changes = shared.cleaners.config.subscribe();
     while shared.cleaners.keeps_running(number) {
         let backoff = changes.borrow_and_update().backoff;
         tokio::select! {
@@ -208,8 +237,11 @@ pub(crate) async fn clean_all(shared: &Arc<Shared>) {
 
 /// Claims the eligible log with the highest dirty ratio.
 async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
-    let (cleaners, now) = (&shared.cleaners, shared.runtime.clock.elapsed());
-    let (mut due, mut delay_ms, mut dirtiest): (Vec<Due>, i64, f64) = (Vec::new(), 0, 0.0);
+    let cleaners = &shared.cleaners;
+    let now = shared.runtime.clock.elapsed();
+    let mut due: Vec<Due> = Vec::new();
+    let mut delay_ms: i64 = 0;
+    let mut dirtiest: f64 = 0.0;
     for handle in shared.open() {
         let partition = &handle.0;
         let config = partition.log.config();
@@ -232,8 +264,14 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
             Err(error) => back_off(shared, partition, &error),
         }
     }
-    shared.metrics.gauge(&CLEANER_DIRTY_PERCENT, &[]).set(percent(dirtiest));
-    shared.metrics.gauge(&CLEANER_DELAY, &[]).set(delay_ms / 1000);
+    shared
+        .metrics
+        .gauge(&CLEANER_DIRTY_PERCENT, &[])
+        .set(percent(dirtiest));
+    shared
+        .metrics
+        .gauge(&CLEANER_DELAY, &[])
+        .set(delay_ms / 1000);
     due.sort_by(|a, b| b.dirty.ratio().total_cmp(&a.dirty.ratio()));
     // Another worker may have claimed the log meanwhile.
     due.into_iter().find(|due| cleaners.take(due.handle.0.id))
@@ -242,14 +280,26 @@ async fn take_dirtiest(shared: &Arc<Shared>) -> Option<Due> {
 /// Compacts a log. Returns whether to look for another one immediately.
 async fn clean(shared: &Arc<Shared>, due: &Due) -> bool {
     let partition = due.handle.0.clone();
-    // A replica that missed a tombstone would keep the deleted key, and one that missed a marker would end its transaction with
-    // the producer's next marker.
-    let (owned, dirty) = (shared.clone(), Dirty { keeps_expired: has_out_of_sync_replica(&partition), ..due.dirty });
+    // A replica that missed a tombstone would keep the deleted key, and one that missed a marker
+    // would end its transaction with the producer's next marker.
+    let owned = shared.clone();
+    let dirty = Dirty {
+        keeps_expired: has_out_of_sync_replica(&partition),
+        ..due.dirty
+    };
     let work = {
         let partition = partition.clone();
         async move {
             let producers = last_records(&partition);
-            partition.log.clean(&dirty, &producers, owned.cleaners.budget(), &owned.cleaners.pace).await
+            partition
+                .log
+                .clean(
+                    &dirty,
+                    &producers,
+                    owned.cleaners.budget(),
+                    &owned.cleaners.pace,
+                )
+                .await
         }
     };
     match shared.runtime.compute.run(work).await {
@@ -281,7 +331,13 @@ fn has_out_of_sync_replica(partition: &Partition) -> bool {
 fn last_records(partition: &Partition) -> BTreeMap<ProducerId, LastRecord> {
     let producers = partition.producers.lock();
     let last = |(id, state): (ProducerId, &millstream_txn::ProducerState)| {
-        (id, LastRecord { offset: state.last_offset(), epoch: state.epoch() })
+        (
+            id,
+            LastRecord {
+                offset: state.last_offset(),
+                epoch: state.epoch(),
+            },
+        )
     };
     producers.iter().map(last).collect()
 }
@@ -295,18 +351,32 @@ fn back_off(shared: &Shared, partition: &Partition, error: &LogError) {
         ErrorKind::Corrupt => None,
         _ => Some(shared.runtime.clock.elapsed() + RETRY),
     };
-    let next = if until.is_some() { "retrying in a minute" } else { "no retry before a restart" };
+    let next = if until.is_some() {
+        "retrying in a minute"
+    } else {
+        "no retry before a restart"
+    };
     tracing::error!(partition = %partition.name, %error, "could not compact the log; {next}");
     let backoffs = {
         let mut backoffs = shared.cleaners.backoffs.lock();
         backoffs.insert(partition.id, until);
         backoffs.len()
     };
-    shared.metrics.gauge(&CLEANER_UNCLEANABLE, &[]).set(i64::try_from(backoffs).unwrap_or(i64::MAX));
+    shared
+        .metrics
+        .gauge(&CLEANER_UNCLEANABLE, &[])
+        .set(i64::try_from(backoffs).unwrap_or(i64::MAX));
 }
 
 fn record_metrics(metrics: &Metrics, partition: &Partition, dirty: &Dirty, cleaned: &Cleaned) {
-    let Cleaned { bytes_read, bytes_written, records_read, records_kept, records_without_key, .. } = *cleaned;
+    let Cleaned {
+        bytes_read,
+        bytes_written,
+        records_read,
+        records_kept,
+        records_without_key,
+        ..
+    } = *cleaned;
     tracing::info!(
         partition = %partition.name,
         from = dirty.first_dirty.0,
@@ -322,11 +392,20 @@ fn record_metrics(metrics: &Metrics, partition: &Partition, dirty: &Dirty, clean
         tracing::warn!(partition = %partition.name, records_without_key, "compaction dropped records without a key; they were written before the topic was compacted");
     }
     metrics.counter(&CLEANER_BYTES_READ, &[]).add(bytes_read);
-    metrics.counter(&CLEANER_BYTES_WRITTEN, &[]).add(bytes_written);
-    metrics.counter(&CLEANER_KEYLESS, &[]).add(records_without_key);
-    metrics.gauge(&CLEANER_TIME, &[]).set(i64::try_from(cleaned.took.as_secs()).unwrap_or(i64::MAX));
-    metrics.gauge(&CLEANER_BUFFER_PERCENT, &[]).set(percent(cleaned.memory_used));
-    let recopied = i64::try_from(bytes_written.saturating_mul(100) / bytes_read.max(1)).unwrap_or(i64::MAX);
+    metrics
+        .counter(&CLEANER_BYTES_WRITTEN, &[])
+        .add(bytes_written);
+    metrics
+        .counter(&CLEANER_KEYLESS, &[])
+        .add(records_without_key);
+    metrics
+        .gauge(&CLEANER_TIME, &[])
+        .set(i64::try_from(cleaned.took.as_secs()).unwrap_or(i64::MAX));
+    metrics
+        .gauge(&CLEANER_BUFFER_PERCENT, &[])
+        .set(percent(cleaned.memory_used));
+    let recopied =
+        i64::try_from(bytes_written.saturating_mul(100) / bytes_read.max(1)).unwrap_or(i64::MAX);
     metrics.gauge(&CLEANER_RECOPY_PERCENT, &[]).set(recopied);
 }
 
@@ -343,14 +422,27 @@ async fn store(shared: &Arc<Shared>, folder: &Arc<Folder>) {
 }
 
 /// Writes Kafka's cleaner checkpoint file of a data folder.
-pub(crate) async fn write_checkpoint(shared: &Arc<Shared>, folder: &Arc<Folder>) -> Result<(), Error> {
+pub(crate) async fn write_checkpoint(
+    shared: &Arc<Shared>,
+    folder: &Arc<Folder>,
+) -> Result<(), Error> {
     let _writing = folder.cleaner_checkpointing.lock().await;
-    let mut offsets = shared.cleaners.stored.lock().get(&folder.index).cloned().unwrap_or_default();
+    let mut offsets = shared
+        .cleaners
+        .stored
+        .lock()
+        .get(&folder.index)
+        .cloned()
+        .unwrap_or_default();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
         let key = (partition.topic.to_string(), partition.id.partition.0);
         offsets.remove(&key);
-        if let Some(to) = partition.log.cleaned_to().filter(|_| partition.log.config().compact) {
+        if let Some(to) = partition
+            .log
+            .cleaned_to()
+            .filter(|_| partition.log.config().compact)
+        {
             offsets.insert(key, to);
         }
     }

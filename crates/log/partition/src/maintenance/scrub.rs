@@ -1,6 +1,6 @@
-//! Scrubbing: periodically reads the closed segments of every log and verifies each batch, to find damage while another
-//! copy exists. Damaged batches are logged with file and offset and are no longer served from disk. If the object store
-//! has the segment, reads use that copy.
+//! Scrubbing: periodically reads the closed segments of every log and verifies each batch, to find
+//! damage while another copy exists. Damaged batches are logged with file and offset and are no
+//! longer served from disk. If the object store has the segment, reads use that copy.
 
 use crate::PartitionHandle;
 use crate::config::ScrubConfig;
@@ -21,7 +21,10 @@ pub(crate) struct Scrubber {
 
 impl Scrubber {
     pub(crate) fn new(config: ScrubConfig, runtime: &Runtime, tasks: &Tasks) -> Self {
-        Self { config, pace: Pace::new(runtime, tasks.shutdown(), config.bytes_per_second) }
+        Self {
+            config,
+            pace: Pace::new(runtime, tasks.shutdown(), config.bytes_per_second),
+        }
     }
 }
 
@@ -31,7 +34,8 @@ pub(crate) fn spawn(shared: &Arc<Shared>) {
     if interval.is_zero() {
         return;
     }
-    let (owned, shutdown) = (shared.clone(), shared.tasks.shutdown());
+    let owned = shared.clone();
+    let shutdown = shared.tasks.shutdown();
     shared.tasks.spawn("scrubber", async move {
         let mut wait = interval.min(INITIAL_DELAY);
         loop {
@@ -59,25 +63,40 @@ enum Part {
 pub(crate) async fn scrub_all(shared: &Arc<Shared>) -> usize {
     scrub_logs(shared, Part::Closed).await;
     scrub_logs(shared, Part::Unchecked).await;
-    let damaged = shared.open().iter().map(|handle| handle.0.log.damage_count()).sum();
-    shared.metrics.gauge(&LOG_DAMAGED_BATCHES, &[]).set(i64::try_from(damaged).unwrap_or(i64::MAX));
+    let damaged = shared
+        .open()
+        .iter()
+        .map(|handle| handle.0.log.damage_count())
+        .sum();
+    shared
+        .metrics
+        .gauge(&LOG_DAMAGED_BATCHES, &[])
+        .set(i64::try_from(damaged).unwrap_or(i64::MAX));
     damaged
 }
 
 async fn scrub_logs(shared: &Arc<Shared>, part: Part) {
-    for handle in shared.open().into_iter().filter(|handle| handle.0.folder.is_online()) {
+    for handle in shared
+        .open()
+        .into_iter()
+        .filter(|handle| handle.0.folder.is_online())
+    {
         if shared.tasks.shutdown().is_requested() {
             break;
         }
         if let Some(scrubbed) = scrub(shared, &handle, part).await {
-            shared.metrics.counter(&LOG_SCRUBBED_BYTES, &[]).add(scrubbed.bytes);
+            shared
+                .metrics
+                .counter(&LOG_SCRUBBED_BYTES, &[])
+                .add(scrubbed.bytes);
             handle.0.count_damage();
         }
     }
 }
 
 async fn scrub(shared: &Arc<Shared>, handle: &PartitionHandle, part: Part) -> Option<Scrubbed> {
-    let (owned, log) = (shared.clone(), handle.0.log.clone());
+    let owned = shared.clone();
+    let log = handle.0.log.clone();
     if matches!(part, Part::Unchecked) && !log.has_unchecked() {
         return None;
     }
@@ -92,7 +111,8 @@ async fn scrub(shared: &Arc<Shared>, handle: &PartitionHandle, part: Part) -> Op
     match shared.runtime.compute.run(look).await {
         Ok(Ok(scrubbed)) => {
             for damage in scrubbed.iter().flat_map(|scrubbed| &scrubbed.damages) {
-                let (first, end) = (damage.offsets.start.0, damage.offsets.end.0);
+                let first = damage.offsets.start.0;
+                let end = damage.offsets.end.0;
                 let error = damage.error();
                 tracing::error!(%partition, first, end, %error, "records are damaged; they are not served from this disk");
             }

@@ -1,9 +1,9 @@
-//! Moves that are interrupted at any step by a crash or a power failure, with folders missing at the next start. Driven
-//! by seeds.
+//! Moves that are interrupted at any step by a crash or a power failure, with folders missing at
+//! the next start. Driven by seeds.
 //!
-//! Invariants: exactly one folder holds the replica, with every acknowledged record (after a power failure: every
-//! flushed record), in order and without duplicates. In the end the replica is in its last target folder, and no
-//! remains are left.
+//! Invariants: exactly one folder holds the replica, with every acknowledged record (after a power
+//! failure: every flushed record), in order and without duplicates. In the end the replica is in
+//! its last target folder, and no remains are left.
 
 use super::*;
 use millstream_runtime::{Random, SeededRandom};
@@ -48,9 +48,22 @@ impl Simulation {
         let mut image = topics(0);
         add_topic(&mut image, topic(0), "t0", &[("segment.bytes", "400")]);
         let runtime = runtime(&random, &disk);
-        let node = Node::laid_out(("boot", runtime), &layout(&FOLDERS), image.clone(), None).await.unwrap();
-        let (acked, counts) = (Vec::new(), Counts::default());
-        Self { random, disk, image, node, boots: 0, acked, flushed: 0, goal: "data", counts }
+        let node = Node::laid_out(("boot", runtime), &layout(&FOLDERS), image.clone(), None)
+            .await
+            .unwrap();
+        let acked = Vec::new();
+        let counts = Counts::default();
+        Self {
+            random,
+            disk,
+            image,
+            node,
+            boots: 0,
+            acked,
+            flushed: 0,
+            goal: "data",
+            counts,
+        }
     }
 
     fn draw(&self, below: usize) -> usize {
@@ -69,7 +82,13 @@ impl Simulation {
                 self.stop(self.draw(2) == 0).await;
             }
             5 => self.flush().await,
-            6 => self.node.runtime.clock.sleep(Duration::from_millis(self.random.below(300))).await,
+            6 => {
+                self.node
+                    .runtime
+                    .clock
+                    .sleep(Duration::from_millis(self.random.below(300)))
+                    .await
+            }
             7 | 8 => self.wait().await,
             _ => self.append().await,
         }
@@ -85,7 +104,9 @@ impl Simulation {
     fn send(&mut self) {
         let Ok(replica) = self.node.of(0) else { return };
         self.goal = FOLDERS[self.draw(3)];
-        self.node.partitions.move_replica(&replica, Path::new(self.goal));
+        self.node
+            .partitions
+            .move_replica(&replica, Path::new(self.goal));
     }
 
     async fn append(&mut self) {
@@ -101,7 +122,10 @@ impl Simulation {
 
     async fn flush(&mut self) {
         self.node.partitions.flush_now().await;
-        let is_flushed = self.node.of(0).is_ok_and(|handle| handle.log().unflushed_records() == 0);
+        let is_flushed = self
+            .node
+            .of(0)
+            .is_ok_and(|handle| handle.log().unflushed_records() == 0);
         if is_flushed {
             self.flushed = self.acked.len();
         }
@@ -116,23 +140,32 @@ impl Simulation {
             self.disk.after_power_cut(|most| random.below(most + 1))
         } else {
             self.counts.kills += 1;
-            // A killed process loses no written data. The old process keeps its own disk, whose later changes are
-            // discarded.
+            // A killed process loses no written data. The old process keeps its own disk, whose
+            // later changes are discarded.
             self.disk.sync_all(Path::new("data")).await.unwrap();
             self.disk.after_power_cut(|_| 0)
         };
         self.disk = Arc::new(left);
-        let (copies, left) = (self.remains("-future").await, self.remains("-delete").await);
+        let copies = self.remains("-future").await;
+        let left = self.remains("-delete").await;
         self.counts.copies += u64::from(copies > 0);
         self.counts.swapped += u64::from(copies > 0 && left > 0);
         let missing = (self.draw(4) == 0).then(|| FOLDERS[1 + self.draw(2)]);
         if let Some(folder) = missing {
-            self.disk.set_fault_in(Path::new(folder), Some(Fault::Missing));
+            self.disk
+                .set_fault_in(Path::new(folder), Some(Fault::Missing));
             self.counts.missing += 1;
         }
         let boot = format!("boot {}", self.boots);
         let runtime = runtime(&self.random, &self.disk);
-        let next = Node::laid_out((&boot, runtime), &layout(&FOLDERS), self.image.clone(), None).await.unwrap();
+        let next = Node::laid_out(
+            (&boot, runtime),
+            &layout(&FOLDERS),
+            self.image.clone(),
+            None,
+        )
+        .await
+        .unwrap();
         std::mem::replace(&mut self.node, next).kill().await;
         let mut may_have_lost = is_power_cut;
         if let Some(folder) = missing {
@@ -151,8 +184,15 @@ impl Simulation {
     async fn remains(&self, ending: &str) -> usize {
         let mut found = 0;
         for folder in FOLDERS {
-            let entries = self.disk.read_dir(Path::new(folder)).await.unwrap_or_default();
-            found += entries.iter().filter(|(name, _)| name.ends_with(ending)).count();
+            let entries = self
+                .disk
+                .read_dir(Path::new(folder))
+                .await
+                .unwrap_or_default();
+            found += entries
+                .iter()
+                .filter(|(name, _)| name.ends_with(ending))
+                .count();
         }
         found
     }
@@ -160,7 +200,12 @@ impl Simulation {
     async fn check(&mut self, may_have_lost: bool) {
         let left = self.node.read(0).await;
         if may_have_lost {
-            assert!(left.len() >= self.flushed, "{} of {} flushed records are left", left.len(), self.flushed);
+            assert!(
+                left.len() >= self.flushed,
+                "{} of {} flushed records are left",
+                left.len(),
+                self.flushed
+            );
             self.acked.truncate(left.len());
             self.flushed = self.flushed.min(left.len());
         }
@@ -175,8 +220,12 @@ impl Simulation {
         let mut places = Vec::new();
         for folder in FOLDERS {
             let entries = self.disk.read_dir(Path::new(folder)).await.unwrap();
-            places
-                .extend(entries.into_iter().filter(|(name, _)| name.starts_with("t0")).map(|(name, _)| (folder, name)));
+            places.extend(
+                entries
+                    .into_iter()
+                    .filter(|(name, _)| name.starts_with("t0"))
+                    .map(|(name, _)| (folder, name)),
+            );
         }
         assert_eq!(places, [(self.goal, "t0-0".to_owned())]);
         self.counts.moved += 1;
@@ -204,13 +253,20 @@ async fn an_interrupted_move_leaves_one_complete_replica() {
         sums.missing += counts.missing;
     }
     println!("{seeds} seeds: {sums:?}");
-    assert!(sums.appends > 5 * seeds && sums.kills > seeds && sums.power_cuts > seeds, "{sums:?}");
-    assert!(sums.copies > seeds / 5 && sums.missing > seeds / 2, "{sums:?}");
+    assert!(
+        sums.appends > 5 * seeds && sums.kills > seeds && sums.power_cuts > seeds,
+        "{sums:?}"
+    );
+    assert!(
+        sums.copies > seeds / 5 && sums.missing > seeds / 2,
+        "{sums:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_move_survives_a_crash_at_every_step() {
-    let (mut copies, mut swapped) = (0, 0);
+    let mut copies = 0;
+    let mut swapped = 0;
     // Moving a small log takes about twenty steps.
     for (seed, step) in (0..20).flat_map(|seed| (0..30).map(move |step| (seed, step))) {
         let mut world = Simulation::new(seed).await;
@@ -218,7 +274,10 @@ async fn a_move_survives_a_crash_at_every_step() {
             world.append().await;
         }
         world.goal = FOLDERS[1 + world.draw(2)];
-        world.node.partitions.move_replica(&world.node.of(0).unwrap(), Path::new(world.goal));
+        world
+            .node
+            .partitions
+            .move_replica(&world.node.of(0).unwrap(), Path::new(world.goal));
         for _ in 0..step {
             tokio::task::yield_now().await;
         }

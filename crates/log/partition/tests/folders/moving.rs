@@ -19,17 +19,26 @@ fn one_topic(overrides: &[(&str, &str)]) -> Image {
 
 async fn names(disk: &SimDisk, folder: &str) -> Vec<String> {
     let entries = disk.read_dir(Path::new(folder)).await.unwrap();
-    entries.into_iter().map(|(name, _)| name).filter(|name| name.starts_with('t')).collect()
+    entries
+        .into_iter()
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with('t'))
+        .collect()
 }
 
 impl Node {
     fn send(&self, number: u128, folder: &str) {
-        self.partitions.move_replica(&self.of(number).unwrap(), Path::new(folder));
+        self.partitions
+            .move_replica(&self.of(number).unwrap(), Path::new(folder));
     }
 
     /// Target folders of the current moves.
     fn move_targets(&self) -> Vec<String> {
-        self.partitions.moving().into_iter().map(|moving| moving.folder.display().to_string()).collect()
+        self.partitions
+            .moving()
+            .into_iter()
+            .map(|moving| moving.folder.display().to_string())
+            .collect()
     }
 
     /// Appends until it succeeds. A client with an old handle fetches the new one.
@@ -53,15 +62,26 @@ impl Node {
         }
         let mut all = Vec::new();
         for folder in self.partitions.folders() {
-            all.push((folder.failure, self.runtime.disk.read_dir(&folder.path).await.unwrap()));
+            all.push((
+                folder.failure,
+                self.runtime.disk.read_dir(&folder.path).await.unwrap(),
+            ));
         }
         panic!("{:?} still move: {all:?}", self.move_targets());
     }
 
     async fn has_remains(&self) -> bool {
-        for folder in self.partitions.folders().into_iter().filter(|folder| folder.failure.is_none()) {
+        for folder in self
+            .partitions
+            .folders()
+            .into_iter()
+            .filter(|folder| folder.failure.is_none())
+        {
             let entries = self.runtime.disk.read_dir(&folder.path).await.unwrap();
-            if entries.iter().any(|(name, _)| name.ends_with("-future") || name.ends_with("-delete")) {
+            if entries
+                .iter()
+                .any(|(name, _)| name.ends_with("-future") || name.ends_with("-delete"))
+            {
                 return true;
             }
         }
@@ -79,14 +99,21 @@ async fn a_move_under_writes_keeps_records_and_state() {
     }
     let append = |batch| {
         let handle = node.of(0).unwrap();
-        async move { handle.append(vec![batch], AppendOptions::new(Origin::Client)).await }
+        async move {
+            handle
+                .append(vec![batch], AppendOptions::new(Origin::Client))
+                .await
+        }
     };
     let first = append(sequenced(5, 0, 0, &["s0"])).await.unwrap();
     append(sequenced(5, 0, 1, &["s1"])).await.unwrap();
     written.extend(["s0".to_owned(), "s1".to_owned()]);
     let before = node.of(0).unwrap();
     node.send(0, "disk3");
-    assert_eq!((node.move_targets(), node.folder_of(0).as_str()), (vec!["disk3".to_owned()], "data"));
+    assert_eq!(
+        (node.move_targets(), node.folder_of(0).as_str()),
+        (vec!["disk3".to_owned()], "data")
+    );
     let mut number = 0;
     while !node.move_targets().is_empty() {
         written.push(format!("meanwhile {number}"));
@@ -96,30 +123,54 @@ async fn a_move_under_writes_keeps_records_and_state() {
     }
     assert!(number > 3, "{number}");
     node.settled().await;
-    assert_eq!((node.folder_of(0).as_str(), node.read(0).await), ("disk3", written.clone()));
+    assert_eq!(
+        (node.folder_of(0).as_str(), node.read(0).await),
+        ("disk3", written.clone())
+    );
     assert!(matches!(
-        before.append(vec![batch(&["x"])], AppendOptions::new(Origin::Client)).await,
+        before
+            .append(vec![batch(&["x"])], AppendOptions::new(Origin::Client))
+            .await,
         Err(Error::Closed { .. })
     ));
     let log = node.of(0).unwrap().log().clone();
-    assert_eq!(log.recovery_report().segments_checked, 0, "nothing was to be recovered");
+    assert_eq!(
+        log.recovery_report().segments_checked,
+        0,
+        "nothing was to be recovered"
+    );
     assert_eq!(log.epochs(), before.epochs());
     let again = append(sequenced(5, 0, 0, &["s0"])).await.unwrap();
-    assert!(again.duplicate && again.base_offset == first.base_offset, "the producer state moved with the replica");
-    assert_eq!((names(&disk, "data").await, names(&disk, "disk3").await), (vec![], vec!["t0-0".to_owned()]));
+    assert!(
+        again.duplicate && again.base_offset == first.base_offset,
+        "the producer state moved with the replica"
+    );
+    assert_eq!(
+        (names(&disk, "data").await, names(&disk, "disk3").await),
+        (vec![], vec!["t0-0".to_owned()])
+    );
     assert_recorded_in_disk3(&disk).await;
     node.stop().await;
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
-    assert_eq!((node.folder_of(0).as_str(), node.read(0).await), ("disk3", written));
+    assert_eq!(
+        (node.folder_of(0).as_str(), node.read(0).await),
+        ("disk3", written)
+    );
     node.stop().await;
 }
 
 async fn assert_recorded_in_disk3(disk: &SimDisk) {
-    let record = disk.read(Path::new("data/millstream.folders")).await.unwrap();
+    let record = disk
+        .read(Path::new("data/millstream.folders"))
+        .await
+        .unwrap();
     let meta = disk.read(Path::new("disk3/meta.properties")).await.unwrap();
     let id = FolderIdentity::parse(&meta).unwrap().directory;
     let line = format!("replica {} 0 {id}", topic(0));
-    assert!(String::from_utf8_lossy(&record).contains(&line), "{record:?} has no {line}");
+    assert!(
+        String::from_utf8_lossy(&record).contains(&line),
+        "{record:?} has no {line}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,29 +181,69 @@ async fn transactions_go_on_and_aborted_ones_stay_aborted_after_a_move() {
         let mut builder = millstream_record::BatchBuilder::new(millstream_record::Codec::None)
             .producer(ProducerId(9), ProducerEpoch(0), sequence)
             .transactional();
-        builder.push(millstream_types::TimestampMs(1), None, Some(value.as_bytes()), []);
-        builder.build(Offset(0), millstream_types::LeaderEpoch(0)).unwrap()
+        builder.push(
+            millstream_types::TimestampMs(1),
+            None,
+            Some(value.as_bytes()),
+            [],
+        );
+        builder
+            .build(Offset(0), millstream_types::LeaderEpoch(0))
+            .unwrap()
     };
-    let marker = |outcome| Marker { producer: ProducerId(9), epoch: ProducerEpoch(0), coordinator_epoch: 0, outcome };
+    let marker = |outcome| Marker {
+        producer: ProducerId(9),
+        epoch: ProducerEpoch(0),
+        coordinator_epoch: 0,
+        outcome,
+    };
     let write = async |sequence, value: &str| {
         let handle = node.of(0).unwrap();
-        let (producer, epoch) = (ProducerId(9), ProducerEpoch(0));
-        let guard =
-            handle.verify(&VerificationRequest { producer, epoch, first_sequence: sequence, bumps: false }).unwrap();
-        let options = AppendOptions { guard, ..AppendOptions::new(Origin::Client) };
-        handle.append(vec![transactional(sequence, value)], options).await.unwrap();
+        let producer = ProducerId(9);
+        let epoch = ProducerEpoch(0);
+        let guard = handle
+            .verify(&VerificationRequest {
+                producer,
+                epoch,
+                first_sequence: sequence,
+                bumps: false,
+            })
+            .unwrap();
+        let options = AppendOptions {
+            guard,
+            ..AppendOptions::new(Origin::Client)
+        };
+        handle
+            .append(vec![transactional(sequence, value)], options)
+            .await
+            .unwrap();
     };
     write(0, "undone").await;
-    node.of(0).unwrap().end_transaction(&marker(Outcome::Abort), Version::Classic).await.unwrap();
+    node.of(0)
+        .unwrap()
+        .end_transaction(&marker(Outcome::Abort), Version::Classic)
+        .await
+        .unwrap();
     write(1, "done").await;
     node.send(0, "disk2");
     node.settled().await;
     let handle = node.of(0).unwrap();
-    assert_eq!((node.folder_of(0).as_str(), handle.bounds().last_stable), ("disk2", Offset(2)), "it is open still");
-    handle.end_transaction(&marker(Outcome::Commit), Version::Classic).await.unwrap();
+    assert_eq!(
+        (node.folder_of(0).as_str(), handle.bounds().last_stable),
+        ("disk2", Offset(2)),
+        "it is open still"
+    );
+    handle
+        .end_transaction(&marker(Outcome::Commit), Version::Classic)
+        .await
+        .unwrap();
     let (batches, _) = handle.read_committed(Offset(0), 1 << 20).await.unwrap();
     let counts: Vec<i32> = batches.iter().map(|batch| batch.record_count()).collect();
-    assert_eq!(counts.first(), Some(&0), "what was aborted is read without its records: {counts:?}");
+    assert_eq!(
+        counts.first(),
+        Some(&0),
+        "what was aborted is read without its records: {counts:?}"
+    );
     node.stop().await;
 }
 
@@ -166,7 +257,10 @@ async fn a_move_can_be_redirected_and_cancelled() {
     node.send(0, "disk2");
     node.runtime.clock.sleep(Duration::from_secs(1)).await;
     let moving = node.partitions.moving();
-    assert_eq!((moving.len(), moving[0].lag, moving[0].replica.id()), (1, 1, node.of(0).unwrap().id()));
+    assert_eq!(
+        (moving.len(), moving[0].lag, moving[0].replica.id()),
+        (1, 1, node.of(0).unwrap().id())
+    );
     assert!(names(&disk, "disk2").await[0].ends_with("-future"));
     node.send(0, "disk3");
     assert_eq!(node.move_targets(), ["disk3"]);
@@ -175,12 +269,18 @@ async fn a_move_can_be_redirected_and_cancelled() {
     node.partitions.set_move_rate(f64::MAX);
     node.runtime.clock.sleep(Duration::from_secs(200)).await;
     node.settled().await;
-    assert_eq!((node.folder_of(0).as_str(), node.read(0).await), ("data", vec!["a".to_owned()]));
+    assert_eq!(
+        (node.folder_of(0).as_str(), node.read(0).await),
+        ("data", vec!["a".to_owned()])
+    );
     for folder in ["disk3", "disk2"] {
         node.send(0, folder);
     }
     node.settled().await;
-    assert_eq!((node.folder_of(0).as_str(), node.read(0).await), ("disk2", vec!["a".to_owned()]));
+    assert_eq!(
+        (node.folder_of(0).as_str(), node.read(0).await),
+        ("disk2", vec!["a".to_owned()])
+    );
     for (folder, expected) in [("data", 0), ("disk2", 1), ("disk3", 0)] {
         assert_eq!(names(&disk, folder).await.len(), expected, "{folder}");
     }
@@ -198,14 +298,26 @@ async fn a_target_that_is_full_or_fails_leaves_the_replica_where_it_is() {
         disk.set_fault_in(Path::new("disk2"), Some(fault));
         node.send(0, "disk2");
         node.runtime.clock.sleep(Duration::from_secs(1)).await;
-        assert_eq!((node.move_targets().len(), node.folder_of(0).as_str()), (0, "data"), "{fault:?}");
+        assert_eq!(
+            (node.move_targets().len(), node.folder_of(0).as_str()),
+            (0, "data"),
+            "{fault:?}"
+        );
         node.write(0, "a").await.unwrap();
         disk.set_fault_in(Path::new("disk2"), None);
         node.runtime.clock.sleep(Duration::from_secs(10)).await;
-        assert_eq!(node.folder_of(0), "data", "{fault:?}: it does not begin again by itself");
+        assert_eq!(
+            node.folder_of(0),
+            "data",
+            "{fault:?}: it does not begin again by itself"
+        );
         node.send(0, "disk2");
         node.settled().await;
-        assert_eq!((node.folder_of(0).as_str(), node.read(0).await.len()), ("disk2", 11), "{fault:?}");
+        assert_eq!(
+            (node.folder_of(0).as_str(), node.read(0).await.len()),
+            ("disk2", 11),
+            "{fault:?}"
+        );
         node.stop().await;
     }
 }
@@ -225,17 +337,32 @@ async fn replicas_move_out_of_a_full_first_folder() {
     assert_eq!(node.folder_of(0), "disk2");
     node.write(0, "c").await.unwrap();
     let left = names(&disk, "data").await;
-    assert!(left.len() == 1 && left[0].ends_with("-delete"), "it says where the replica went: {left:?}");
-    assert_eq!(disk.read_dir(&Path::new("data").join(&left[0])).await.unwrap().len(), 1, "and takes no room");
+    assert!(
+        left.len() == 1 && left[0].ends_with("-delete"),
+        "it says where the replica went: {left:?}"
+    );
+    assert_eq!(
+        disk.read_dir(&Path::new("data").join(&left[0]))
+            .await
+            .unwrap()
+            .len(),
+        1,
+        "and takes no room"
+    );
     node.kill().await;
     // The replica is also not created again while its target folder is offline.
     disk.set_fault_in(Path::new("data"), None);
     disk.set_fault_in(Path::new("disk2"), Some(Fault::Missing));
     let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
-    assert!(matches!(node.of(0), Err(Error::FolderOffline { path, .. }) if path == Path::new("disk2")));
+    assert!(
+        matches!(node.of(0), Err(Error::FolderOffline { path, .. }) if path == Path::new("disk2"))
+    );
     disk.set_fault_in(Path::new("disk2"), None);
     node.partitions.reopen_failed_now().await;
-    assert_eq!((node.folder_of(0).as_str(), node.read(0).await.len()), ("disk2", 11));
+    assert_eq!(
+        (node.folder_of(0).as_str(), node.read(0).await.len()),
+        ("disk2", 11)
+    );
     assert!(names(&disk, "data").await.is_empty());
     node.stop().await;
 }
@@ -249,7 +376,8 @@ async fn deleting_a_moving_topic_leaves_no_files() {
     node.send(0, "disk2");
     node.runtime.clock.sleep(Duration::from_millis(10)).await;
     assert_eq!(node.move_targets(), ["disk2"]);
-    node.decide(&[Record::RemoveTopic { topic: topic(0) }]).await;
+    node.decide(&[Record::RemoveTopic { topic: topic(0) }])
+        .await;
     assert_eq!(node.move_targets(), [""; 0]);
     node.settled().await;
     for folder in FOLDERS {
@@ -269,23 +397,43 @@ async fn a_move_preserves_deletion_and_compaction() {
     node.send(0, "disk2");
     node.runtime.clock.sleep(Duration::from_millis(500)).await;
     assert!(node.partitions.moving()[0].size > 0);
-    node.of(0).unwrap().delete_records(Offset(17)).await.unwrap();
+    node.of(0)
+        .unwrap()
+        .delete_records(Offset(17))
+        .await
+        .unwrap();
     node.settled().await;
     let expected: Vec<String> = (17..30).map(|number| number.to_string()).collect();
     let handle = node.of(0).unwrap();
-    assert_eq!((node.folder_of(0).as_str(), handle.bounds().log_start), ("disk2", Offset(17)));
-    let found: Vec<String> = values(&handle, 17).await.into_iter().map(|(_, value)| value).collect();
+    assert_eq!(
+        (node.folder_of(0).as_str(), handle.bounds().log_start),
+        ("disk2", Offset(17))
+    );
+    let found: Vec<String> = values(&handle, 17)
+        .await
+        .into_iter()
+        .map(|(_, value)| value)
+        .collect();
     assert_eq!(found, expected);
-    assert!(handle.log().segment_bases(Offset(0))[0] > Offset(10), "what was deleted was not brought back");
+    assert!(
+        handle.log().segment_bases(Offset(0))[0] > Offset(10),
+        "what was deleted was not brought back"
+    );
     node.decide(&[set(topic(0), "retention.ms", "1")]).await;
     node.write(0, "old").await.unwrap();
     node.of(0)
         .unwrap()
-        .append(vec![at(i64::MAX / 2, &["new"])], AppendOptions::new(Origin::Coordinator))
+        .append(
+            vec![at(i64::MAX / 2, &["new"])],
+            AppendOptions::new(Origin::Coordinator),
+        )
         .await
         .unwrap();
     node.partitions.retain_now().await;
-    assert!(node.of(0).unwrap().bounds().log_start > Offset(17), "it is retained where it is now");
+    assert!(
+        node.of(0).unwrap().bounds().log_start > Offset(17),
+        "it is retained where it is now"
+    );
     node.stop().await;
 }
 
@@ -307,9 +455,15 @@ async fn an_interrupted_move_resumes_after_a_restart() {
             node.kill().await
         }
         let node = start(&disk, &FOLDERS, one_topic(SMALL)).await;
-        assert_eq!((node.folder_of(0).as_str(), node.move_targets()), ("data", vec!["disk3".to_owned()]));
+        assert_eq!(
+            (node.folder_of(0).as_str(), node.move_targets()),
+            ("data", vec!["disk3".to_owned()])
+        );
         node.settled().await;
-        assert_eq!((node.folder_of(0).as_str(), node.read(0).await.len()), ("disk3", 20));
+        assert_eq!(
+            (node.folder_of(0).as_str(), node.read(0).await.len()),
+            ("disk3", 20)
+        );
         node.stop().await;
     }
 }
@@ -336,7 +490,10 @@ async fn a_power_cut_during_a_move_keeps_synced_records() {
         while !node.move_targets().is_empty() || node.has_remains().await {
             // The unsynced data is lost completely, in part or not at all.
             for keeps in [0, 1, u64::MAX] {
-                left.push((disk.after_power_cut(|most| most.min(keeps)), acknowledged.get()));
+                left.push((
+                    disk.after_power_cut(|most| most.min(keeps)),
+                    acknowledged.get(),
+                ));
             }
             tokio::task::yield_now().await;
         }
@@ -346,12 +503,22 @@ async fn a_power_cut_during_a_move_keeps_synced_records() {
     let mut found = BTreeMap::new();
     for (disk, acknowledged) in left {
         let runtime = Runtime::simulated(1, Arc::new(disk));
-        let node = Node::laid_out(("next boot", runtime), &layout(&FOLDERS), one_topic(SYNCED), None).await.unwrap();
+        let node = Node::laid_out(
+            ("next boot", runtime),
+            &layout(&FOLDERS),
+            one_topic(SYNCED),
+            None,
+        )
+        .await
+        .unwrap();
         *found.entry(node.folder_of(0)).or_insert(0) += 1;
         // Restarting a move loses nothing either.
         for _ in 0..2 {
             let read = node.read(0).await;
-            assert!(read.len() >= acknowledged && written.starts_with(&read), "{read:?} of {acknowledged}: {found:?}");
+            assert!(
+                read.len() >= acknowledged && written.starts_with(&read),
+                "{read:?} of {acknowledged}: {found:?}"
+            );
             node.settled().await;
         }
         node.stop().await;

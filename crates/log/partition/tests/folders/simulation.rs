@@ -1,8 +1,9 @@
-//! Folders that fail, disappear and return, and nodes that crash or lose power at any time. Driven by seeds.
+//! Folders that fail, disappear and return, and nodes that crash or lose power at any time. Driven
+//! by seeds.
 //!
-//! Invariants: a partition in a healthy folder accepts records and has all acknowledged ones. A crash or a failed or
-//! missing folder loses no acknowledged record, and a power failure loses no flushed record. No record is duplicated or
-//! out of order.
+//! Invariants: a partition in a healthy folder accepts records and has all acknowledged ones. A
+//! crash or a failed or missing folder loses no acknowledged record, and a power failure loses no
+//! flushed record. No record is duplicated or out of order.
 
 use super::*;
 use millstream_runtime::{Random, SeededRandom};
@@ -51,7 +52,16 @@ impl Simulation {
     async fn start(&mut self) {
         let runtime = Runtime::simulated(self.random.next_u64(), self.disk.clone());
         let boot = format!("boot {}", self.boots);
-        self.node = Some(Node::laid_out((&boot, runtime), &layout(&FOLDERS), self.image.clone(), None).await.unwrap());
+        self.node = Some(
+            Node::laid_out(
+                (&boot, runtime),
+                &layout(&FOLDERS),
+                self.image.clone(),
+                None,
+            )
+            .await
+            .unwrap(),
+        );
     }
 
     fn node(&self) -> &Node {
@@ -95,11 +105,16 @@ impl Simulation {
     }
 
     async fn heal_one(&mut self) {
-        let Some(folder) = self.faults.keys().next().copied() else { return };
+        let Some(folder) = self.faults.keys().next().copied() else {
+            return;
+        };
         self.faults.remove(folder);
         self.disk.set_fault_in(Path::new(folder), None);
         self.node().partitions.reopen_failed_now().await;
-        assert!(!self.node().failed().iter().any(|failed| failed == folder), "{folder} can be used again");
+        assert!(
+            !self.node().failed().iter().any(|failed| failed == folder),
+            "{folder} can be used again"
+        );
         self.counts.returns += 1;
     }
 
@@ -119,7 +134,11 @@ impl Simulation {
         self.start().await;
         for (number, (acked, flushed)) in &mut self.acked {
             let left = self.node.as_ref().unwrap().read(*number).await;
-            assert!(left.len() >= *flushed, "of topic {number} {} of {flushed} flushed records are left", left.len());
+            assert!(
+                left.len() >= *flushed,
+                "of topic {number} {} of {flushed} flushed records are left",
+                left.len()
+            );
             assert_eq!(left, acked[..left.len()], "topic {number}");
             acked.truncate(left.len());
         }
@@ -129,7 +148,9 @@ impl Simulation {
     async fn flush(&mut self) {
         self.node().partitions.flush_now().await;
         for (number, (acked, flushed)) in &mut self.acked {
-            let Ok(handle) = self.node.as_ref().unwrap().of(*number) else { continue };
+            let Ok(handle) = self.node.as_ref().unwrap().of(*number) else {
+                continue;
+            };
             if handle.log().failure().is_none() && handle.log().unflushed_records() == 0 {
                 *flushed = acked.len();
             }
@@ -142,19 +163,30 @@ impl Simulation {
         }
         let number = self.draw(self.acked.len()) as u128;
         let value = format!("{number}:{}", self.random.next_u64());
-        let folder = self.node().of(number).ok().map(|handle| handle.data_folder().to_owned());
-        let is_well =
-            folder.as_ref().is_some_and(|folder| !self.faults.keys().any(|failed| Path::new(failed) == folder));
+        let folder = self
+            .node()
+            .of(number)
+            .ok()
+            .map(|handle| handle.data_folder().to_owned());
+        let is_well = folder
+            .as_ref()
+            .is_some_and(|folder| !self.faults.keys().any(|failed| Path::new(failed) == folder));
         match self.node().write(number, &value).await {
             Ok(_) => {
-                // In reality, writes to a disk whose removal is not noticed yet are lost. In this simulation they are
-                // not, because the same disk returns.
+                // In reality, writes to a disk whose removal is not noticed yet are lost. In this
+                // simulation they are not, because the same disk returns.
                 self.acked.get_mut(&number).unwrap().0.push(value);
                 self.counts.appends += 1;
             }
             Err(error) => {
-                assert!(!is_well, "a partition in a folder that is well was refused: {error}");
-                assert!(matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted), "{error}");
+                assert!(
+                    !is_well,
+                    "a partition in a folder that is well was refused: {error}"
+                );
+                assert!(
+                    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Exhausted),
+                    "{error}"
+                );
                 self.counts.refused += 1;
             }
         }
@@ -202,9 +234,15 @@ async fn folders_fail_and_come_back_and_nothing_acknowledged_is_lost() {
         sums.topics += counts.topics;
     }
     println!("{seeds} seeds: {sums:?}");
-    assert!(sums.appends > 10 * seeds && sums.refused > seeds / 2 && sums.faults > seeds, "{sums:?}");
     assert!(
-        sums.returns > seeds && sums.kills > seeds && sums.power_cuts > seeds && sums.topics > 4 * seeds,
+        sums.appends > 10 * seeds && sums.refused > seeds / 2 && sums.faults > seeds,
+        "{sums:?}"
+    );
+    assert!(
+        sums.returns > seeds
+            && sums.kills > seeds
+            && sums.power_cuts > seeds
+            && sums.topics > 4 * seeds,
         "{sums:?}"
     );
 }

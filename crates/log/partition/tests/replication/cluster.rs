@@ -3,20 +3,21 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::{
-    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs, ReportOffline,
-    TopicConfigRecord, TopicRecord,
+    AlterIsr, BrokerRecord, Command, Image, PartitionChange, PartitionRecord, Record, ReportLogs,
+    ReportOffline, TopicConfigRecord, TopicRecord,
 };
 use millstream_partition::{
-    AppendOptions, Appended, ClusterPorts, Config, Controller, Deps, Error, Folders, FollowerFetch, FollowerRead,
-    IsrChange, IsrRefused, Layout, LeaderSession, Leaders, Origin, PartitionHandle, Partitions, ReplicaFetch,
-    ReplicaFetched, ReplicaRecords, ReplicaRefused,
+    AppendOptions, Appended, ClusterPorts, Config, Controller, Deps, Error, Folders, FollowerFetch,
+    FollowerRead, IsrChange, IsrRefused, Layout, LeaderSession, Leaders, Origin, PartitionHandle,
+    Partitions, ReplicaFetch, ReplicaFetched, ReplicaRecords, ReplicaRefused,
 };
 use millstream_record::Batch;
 use millstream_replica::{Acks, Error as Refused};
 use millstream_runtime::{Disk, Runtime, SimDisk, Tasks};
 use millstream_telemetry::Metrics;
 use millstream_types::{
-    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId,
+    TopicPartition,
 };
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +32,10 @@ pub const A: BrokerId = BrokerId(1);
 pub const B: BrokerId = BrokerId(2);
 pub const C: BrokerId = BrokerId(3);
 /// Topics "t" and "u", each with one partition.
-pub const T: TopicPartition = TopicPartition::new(TopicId(Uuid::from_u128(0x7001)), PartitionIndex(0));
-pub const U: TopicPartition = TopicPartition::new(TopicId(Uuid::from_u128(0x7002)), PartitionIndex(0));
+pub const T: TopicPartition =
+    TopicPartition::new(TopicId(Uuid::from_u128(0x7001)), PartitionIndex(0));
+pub const U: TopicPartition =
+    TopicPartition::new(TopicId(Uuid::from_u128(0x7002)), PartitionIndex(0));
 
 /// Time in which the replicas must reach an expected state. Virtual, so that it costs nothing.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -64,7 +67,9 @@ impl Cluster {
     pub async fn start(brokers: &[BrokerId], options: &[(&str, &str)]) -> Self {
         let mut image = Image::default();
         let registrations = brokers.iter().map(|broker| registration(*broker));
-        let topics = [(T, "t"), (U, "u")].into_iter().flat_map(|(id, name)| topic(id, name, options, brokers));
+        let topics = [(T, "t"), (U, "u")]
+            .into_iter()
+            .flat_map(|(id, name)| topic(id, name, options, brokers));
         let records: Vec<Record> = registrations.chain(topics).collect();
         image.replay_all(&records).unwrap();
         let world = Arc::new(SharedState {
@@ -74,7 +79,10 @@ impl Cluster {
             damaged_answers: Mutex::default(),
             synced_topics: Mutex::default(),
         });
-        let disks = brokers.iter().map(|broker| (*broker, Arc::new(SimDisk::new()))).collect();
+        let disks = brokers
+            .iter()
+            .map(|broker| (*broker, Arc::new(SimDisk::new())))
+            .collect();
         let mut cluster = Self { world, disks };
         for broker in brokers {
             cluster.run(*broker).await;
@@ -111,19 +119,40 @@ impl Cluster {
     }
 
     pub async fn run_over(&mut self, broker: BrokerId, disk: Arc<dyn Disk>) {
-        let runtime =
-            Runtime { disk, ..Runtime::simulated(u64::from(broker.0.unsigned_abs()), self.disks[&broker].clone()) };
-        let folders = Folders::open(&runtime, &Layout::one(Path::new("data")), Some("boot")).await.unwrap();
-        let link = Arc::new(Link { broker, world: self.world.clone() });
+        let runtime = Runtime {
+            disk,
+            ..Runtime::simulated(
+                u64::from(broker.0.unsigned_abs()),
+                self.disks[&broker].clone(),
+            )
+        };
+        let folders = Folders::open(&runtime, &Layout::one(Path::new("data")), Some("boot"))
+            .await
+            .unwrap();
+        let link = Arc::new(Link {
+            broker,
+            world: self.world.clone(),
+        });
         let deps = Deps {
             runtime: runtime.clone(),
             metrics: Metrics::new(),
             image: self.world.image.subscribe(),
             cold: None,
-            cluster: Some(ClusterPorts { controller: link.clone(), leaders: link }),
+            cluster: Some(ClusterPorts {
+                controller: link.clone(),
+                leaders: link,
+            }),
         };
-        let partitions = Partitions::start(Config::new(broker), folders, deps).await.unwrap();
-        self.world.running.lock().insert(broker, Running { runtime, partitions });
+        let partitions = Partitions::start(Config::new(broker), folders, deps)
+            .await
+            .unwrap();
+        self.world.running.lock().insert(
+            broker,
+            Running {
+                runtime,
+                partitions,
+            },
+        );
     }
 
     /// Kills the process of a broker: its tasks end, and nothing is closed.
@@ -165,7 +194,11 @@ impl Cluster {
 
     /// Sets an option of a topic, or restores its default.
     pub fn configure(&self, id: TopicPartition, name: &str, value: Option<&str>) {
-        let record = TopicConfigRecord { topic: id.topic, name: name.to_owned(), value: value.map(str::to_owned) };
+        let record = TopicConfigRecord {
+            topic: id.topic,
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+        };
         self.world.decide(&[Record::TopicConfig(record)]);
     }
 
@@ -175,7 +208,12 @@ impl Cluster {
     }
 
     /// Makes a broker the leader, without waiting for it. Returns the new epoch.
-    pub fn change_leader(&self, id: TopicPartition, leader: BrokerId, isr: &[BrokerId]) -> LeaderEpoch {
+    pub fn change_leader(
+        &self,
+        id: TopicPartition,
+        leader: BrokerId,
+        isr: &[BrokerId],
+    ) -> LeaderEpoch {
         self.change(id, Some(leader), Some(isr), None)
     }
 
@@ -188,14 +226,15 @@ impl Cluster {
     ) -> LeaderEpoch {
         let state = self.world.image.borrow().partition(id).cloned().unwrap();
         let epoch = LeaderEpoch(state.leader_epoch.0 + 1);
-        self.world.decide(&[Record::PartitionChange(PartitionChange {
-            topic: id.topic,
-            partition: id.partition,
-            partition_epoch: state.partition_epoch + 1,
-            leader: Some((leader.unwrap_or(state.leader), epoch)),
-            isr: isr.map(<[BrokerId]>::to_vec),
-            replicas: replicas.map(<[BrokerId]>::to_vec),
-        })]);
+        self.world
+            .decide(&[Record::PartitionChange(PartitionChange {
+                topic: id.topic,
+                partition: id.partition,
+                partition_epoch: state.partition_epoch + 1,
+                leader: Some((leader.unwrap_or(state.leader), epoch)),
+                isr: isr.map(<[BrokerId]>::to_vec),
+                replicas: replicas.map(<[BrokerId]>::to_vec),
+            })]);
         epoch
     }
 
@@ -209,8 +248,8 @@ impl Cluster {
         self.is_running(leader).then_some(leader)
     }
 
-    /// Does what the controller does when a broker dies: elects another in-sync replica, and removes the broker from the in-sync replicas
-    /// unless it is the last one.
+    /// Does what the controller does when a broker dies: elects another in-sync replica, and
+    /// removes the broker from the in-sync replicas unless it is the last one.
     pub fn fence(&self, id: TopicPartition, broker: BrokerId) {
         let state = self.state(id);
         let mut isr = state.isr.clone();
@@ -218,7 +257,11 @@ impl Cluster {
         if isr.is_empty() {
             isr.push(broker);
         }
-        let leader = if state.leader == broker { self.elected(&isr) } else { state.leader };
+        let leader = if state.leader == broker {
+            self.elected(&isr)
+        } else {
+            state.leader
+        };
         self.change_leader(id, leader, &isr);
     }
 
@@ -239,7 +282,10 @@ impl Cluster {
     }
 
     fn elected(&self, isr: &[BrokerId]) -> BrokerId {
-        isr.iter().copied().find(|broker| self.is_running(*broker)).unwrap_or(BrokerId::NONE)
+        isr.iter()
+            .copied()
+            .find(|broker| self.is_running(*broker))
+            .unwrap_or(BrokerId::NONE)
     }
 
     pub fn state(&self, id: TopicPartition) -> millstream_metadata::Partition {
@@ -259,20 +305,37 @@ impl Cluster {
     }
 
     /// Appends on a broker. `acks` decides whether the followers must have the records.
-    pub async fn append(&self, broker: BrokerId, batch: Batch, acks: Acks) -> Result<Appended, Error> {
-        let options = AppendOptions { acks, timeout: Duration::from_secs(5), ..AppendOptions::new(Origin::Client) };
+    pub async fn append(
+        &self,
+        broker: BrokerId,
+        batch: Batch,
+        acks: Acks,
+    ) -> Result<Appended, Error> {
+        let options = AppendOptions {
+            acks,
+            timeout: Duration::from_secs(5),
+            ..AppendOptions::new(Origin::Client)
+        };
         self.on(broker, T).append(vec![batch], options).await
     }
 
-    /// Waits until all running brokers have the same log of a partition, byte for byte, and the same offsets.
+    /// Waits until all running brokers have the same log of a partition, byte for byte, and the
+    /// same offsets.
     pub async fn equal(&self, id: TopicPartition) {
         let brokers: Vec<BrokerId> = self.world.running.lock().keys().copied().collect();
         until("the logs are equal", || async {
             let mut copies = Vec::new();
             for broker in &brokers {
-                let Ok(replica) = self.partitions(*broker).get(id) else { return false };
+                let Ok(replica) = self.partitions(*broker).get(id) else {
+                    return false;
+                };
                 let bounds = replica.bounds();
-                let offsets = (bounds.log_start, bounds.last_stable, bounds.high_watermark, bounds.log_end);
+                let offsets = (
+                    bounds.log_start,
+                    bounds.last_stable,
+                    bounds.high_watermark,
+                    bounds.log_end,
+                );
                 copies.push((offsets, content(&replica).await));
             }
             copies.iter().all(|copy| *copy == copies[0])
@@ -283,10 +346,13 @@ impl Cluster {
 
 /// Bytes of a log from its start, on leaders and followers.
 pub async fn content(replica: &PartitionHandle) -> Bytes {
-    let (log, mut all) = (replica.log(), Vec::new());
+    let log = replica.log();
+    let mut all = Vec::new();
     let mut from = log.log_start();
     while from < log.log_end() {
-        let Ok(slice) = log.read(from, log.log_end(), 1 << 20, true).await else { break };
+        let Ok(slice) = log.read(from, log.log_end(), 1 << 20, true).await else {
+            break;
+        };
         let Some(records) = slice.records else { break };
         all.extend_from_slice(&records.read().await.unwrap());
         from = slice.next_offset;
@@ -301,14 +367,26 @@ pub async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() ->
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LIMIT, reached).await.unwrap_or_else(|_| panic!("not reached: {what}"));
+    tokio::time::timeout(LIMIT, reached)
+        .await
+        .unwrap_or_else(|_| panic!("not reached: {what}"));
 }
 
 /// Records of a topic with one partition, led by the first replica.
-fn topic(id: TopicPartition, name: &str, options: &[(&str, &str)], replicas: &[BrokerId]) -> Vec<Record> {
+fn topic(
+    id: TopicPartition,
+    name: &str,
+    options: &[(&str, &str)],
+    replicas: &[BrokerId],
+) -> Vec<Record> {
     let option = |(name, value): &(&str, &str)| {
-        let (name, value) = ((*name).to_owned(), Some((*value).to_owned()));
-        Record::TopicConfig(TopicConfigRecord { topic: id.topic, name, value })
+        let name = (*name).to_owned();
+        let value = Some((*value).to_owned());
+        Record::TopicConfig(TopicConfigRecord {
+            topic: id.topic,
+            name,
+            value,
+        })
     };
     let partition = Record::Partition(PartitionRecord {
         topic: id.topic,
@@ -319,8 +397,15 @@ fn topic(id: TopicPartition, name: &str, options: &[(&str, &str)], replicas: &[B
         replicas: replicas.to_vec(),
         isr: replicas.to_vec(),
     });
-    let topic = Record::Topic(TopicRecord { id: id.topic, name: name.to_owned() });
-    [topic].into_iter().chain(options.iter().map(option)).chain([partition]).collect()
+    let topic = Record::Topic(TopicRecord {
+        id: id.topic,
+        name: name.to_owned(),
+    });
+    [topic]
+        .into_iter()
+        .chain(options.iter().map(option))
+        .chain([partition])
+        .collect()
 }
 
 fn registration(broker: BrokerId) -> Record {
@@ -338,7 +423,8 @@ fn registration(broker: BrokerId) -> Record {
 
 impl SharedState {
     fn decide(&self, records: &[Record]) {
-        self.image.send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
+        self.image
+            .send_modify(|image| Arc::make_mut(image).replay_all(records).unwrap());
     }
 }
 
@@ -354,10 +440,16 @@ impl Controller for Link {
         &self,
         changes: Vec<IsrChange>,
     ) -> Result<Vec<(TopicPartition, Result<(), IsrRefused>)>, String> {
-        let command = AlterIsr { broker: self.broker, broker_epoch: self.broker_epoch(), changes };
+        let command = AlterIsr {
+            broker: self.broker,
+            broker_epoch: self.broker_epoch(),
+            changes,
+        };
         let mut answer = Err("the controller refused the request".to_owned());
         self.world.image.send_if_modified(|image| {
-            let Ok(decision) = command.decide(image) else { return false };
+            let Ok(decision) = command.decide(image) else {
+                return false;
+            };
             Arc::make_mut(image).replay_all(&decision.records).unwrap();
             answer = Ok(decision.answer);
             !decision.records.is_empty()
@@ -378,7 +470,12 @@ impl Controller for Link {
     }
 
     async fn synced_topics(&self) -> BTreeSet<TopicId> {
-        self.world.synced_topics.lock().get(&self.broker).cloned().unwrap_or_default()
+        self.world
+            .synced_topics
+            .lock()
+            .get(&self.broker)
+            .cloned()
+            .unwrap_or_default()
     }
 
     async fn store_synced_topics(&self, topics: BTreeSet<TopicId>) -> Result<(), String> {
@@ -394,7 +491,12 @@ impl Controller for Link {
 #[async_trait]
 impl Leaders for Link {
     async fn connect(&self, leader: BrokerId) -> Result<Box<dyn LeaderSession>, String> {
-        let session = Session { follower: self.broker, leader, world: self.world.clone(), sent: BTreeMap::new() };
+        let session = Session {
+            follower: self.broker,
+            leader,
+            world: self.world.clone(),
+            sent: BTreeMap::new(),
+        };
         session.leader()?;
         Ok(Box::new(session))
     }
@@ -410,15 +512,23 @@ struct Session {
 
 impl Session {
     fn leader(&self) -> Result<Partitions, String> {
-        if self.world.cut.lock().contains(&(self.follower, self.leader)) {
+        if self
+            .world
+            .cut
+            .lock()
+            .contains(&(self.follower, self.leader))
+        {
             return Err("the link is cut".to_owned());
         }
         let running = self.world.running.lock().get(&self.leader).cloned();
-        running.map(|running| running.partitions).ok_or_else(|| "connection refused".to_owned())
+        running
+            .map(|running| running.partitions)
+            .ok_or_else(|| "connection refused".to_owned())
     }
 
     async fn read(&mut self, request: &ReplicaFetch) -> Result<Vec<ReplicaFetched>, String> {
-        let (leader, mut fetched) = (self.leader()?, Vec::new());
+        let leader = self.leader()?;
+        let mut fetched = Vec::new();
         for position in &request.partitions {
             let id = position.partition;
             let fetch = FollowerFetch {
@@ -440,7 +550,9 @@ impl Session {
                     }
                     let mut records = Vec::new();
                     for chunk in &read.records {
-                        records.extend_from_slice(&chunk.read().await.map_err(|error| error.to_string())?);
+                        records.extend_from_slice(
+                            &chunk.read().await.map_err(|error| error.to_string())?,
+                        );
                     }
                     self.damage(&mut records);
                     Ok(ReplicaRecords {
@@ -450,12 +562,16 @@ impl Session {
                         local_start: read.bounds.local_start,
                     })
                 }
-                Ok(FollowerRead::Diverged(end)) => {
-                    Err(ReplicaRefused::Diverged { epoch: end.epoch, end_offset: end.end_offset })
-                }
+                Ok(FollowerRead::Diverged(end)) => Err(ReplicaRefused::Diverged {
+                    epoch: end.epoch,
+                    end_offset: end.end_offset,
+                }),
                 Err(error) => Err(refusal(&error)),
             };
-            fetched.push(ReplicaFetched { partition: id, result });
+            fetched.push(ReplicaFetched {
+                partition: id,
+                result,
+            });
         }
         Ok(fetched)
     }
@@ -472,13 +588,25 @@ impl Session {
 
 fn refusal(error: &Error) -> ReplicaRefused {
     match error {
-        Error::NotHere { .. } | Error::NotOpen { .. } | Error::Closed { .. } => ReplicaRefused::NotLeader,
-        Error::Replica { source: Refused::NotLeader { .. }, .. } => ReplicaRefused::NotLeader,
-        Error::Replica { source: Refused::FencedEpoch { .. }, .. } => ReplicaRefused::Fenced,
-        Error::Replica { source: Refused::UnknownEpoch { .. }, .. } => ReplicaRefused::UnknownEpoch,
-        Error::Replica { source: Refused::OffsetOutOfRange { start, .. }, .. } => {
-            ReplicaRefused::OutOfRange { log_start: *start }
+        Error::NotHere { .. } | Error::NotOpen { .. } | Error::Closed { .. } => {
+            ReplicaRefused::NotLeader
         }
+        Error::Replica {
+            source: Refused::NotLeader { .. },
+            ..
+        } => ReplicaRefused::NotLeader,
+        Error::Replica {
+            source: Refused::FencedEpoch { .. },
+            ..
+        } => ReplicaRefused::Fenced,
+        Error::Replica {
+            source: Refused::UnknownEpoch { .. },
+            ..
+        } => ReplicaRefused::UnknownEpoch,
+        Error::Replica {
+            source: Refused::OffsetOutOfRange { start, .. },
+            ..
+        } => ReplicaRefused::OutOfRange { log_start: *start },
         error => ReplicaRefused::Other(error.to_string()),
     }
 }

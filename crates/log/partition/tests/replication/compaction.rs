@@ -19,8 +19,20 @@ const OPTIONS: [(&str, &str); 4] = [
 async fn put(cluster: &Cluster, key: &str, value: Option<&str>) {
     let mut builder = BatchBuilder::new(Codec::None);
     // The producer's clock is ten minutes ahead.
-    builder.push(TimestampMs(SimClock::new().now().0 + 600_000), Some(key.as_bytes()), value.map(str::as_bytes), []);
-    cluster.append(A, builder.build(Offset(0), LeaderEpoch(0)).unwrap(), Acks::All).await.unwrap();
+    builder.push(
+        TimestampMs(SimClock::new().now().0 + 600_000),
+        Some(key.as_bytes()),
+        value.map(str::as_bytes),
+        [],
+    );
+    cluster
+        .append(
+            A,
+            builder.build(Offset(0), LeaderEpoch(0)).unwrap(),
+            Acks::All,
+        )
+        .await
+        .unwrap();
 }
 
 /// Compacts the leader's log until everything that it had before has passed its delete horizon.
@@ -34,7 +46,8 @@ async fn expire(cluster: &Cluster) {
     }
 }
 
-/// Returns whether the last record of the key has a value, or `None` if the log has no record of it.
+/// Returns whether the last record of the key has a value, or `None` if the log has no record of
+/// it.
 async fn has_value(cluster: &Cluster, broker: BrokerId, key: &str) -> Option<bool> {
     let mut found = None;
     for batch in split(content(&cluster.on(broker, T)).await).unwrap() {
@@ -68,11 +81,20 @@ async fn tombstones_and_markers_wait_for_a_replica_that_is_out_of_sync() {
     catch_up(&mut cluster).await;
     assert_eq!(has_value(&cluster, B, "deleted").await, Some(false));
     expire(&cluster).await;
-    assert_eq!(has_value(&cluster, A, "deleted").await, None, "all replicas have the tombstone");
+    assert_eq!(
+        has_value(&cluster, A, "deleted").await,
+        None,
+        "all replicas have the tombstone"
+    );
     cluster.elect(B, &[A, B]).await;
     let bounds = cluster.on(B, T).bounds();
     assert_eq!(bounds.last_stable, bounds.log_end);
-    assert!(!committed(&cluster, B).await.0.contains(&"aborted".to_owned()));
+    assert!(
+        !committed(&cluster, B)
+            .await
+            .0
+            .contains(&"aborted".to_owned())
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
-//! Random histories: brokers are killed, links are cut and leaders change while producers write. No acknowledged record may
-//! be lost, an idempotent producer that retries must not write twice, and all replicas must end with the same log.
-//! `MILLSTREAM_HISTORIES` sets the number of histories.
+//! Random histories: brokers are killed, links are cut and leaders change while producers write. No
+//! acknowledged record may be lost, an idempotent producer that retries must not write twice, and
+//! all replicas must end with the same log. `MILLSTREAM_HISTORIES` sets the number of histories.
 
 use super::cluster::{A, B, C, Cluster, T, U, content};
 use super::values;
@@ -32,12 +32,20 @@ impl History {
     }
 
     async fn append(&mut self) {
-        let Some(leader) = self.cluster.leader(T) else { return };
+        let Some(leader) = self.cluster.leader(T) else {
+            return;
+        };
         self.written += 1;
         let value = self.written.to_string();
-        let acks = if self.random.below(4) == 0 { Acks::Leader } else { Acks::All };
+        let acks = if self.random.below(4) == 0 {
+            Acks::Leader
+        } else {
+            Acks::All
+        };
         match self.cluster.append(leader, batch(&[&value]), acks).await {
-            Ok(appended) if acks == Acks::All => drop(self.acknowledged.insert(appended.base_offset.0, value)),
+            Ok(appended) if acks == Acks::All => {
+                drop(self.acknowledged.insert(appended.base_offset.0, value))
+            }
             // A failed append may still be in the log.
             Ok(_) | Err(_) => {}
         }
@@ -45,13 +53,25 @@ impl History {
 
     /// Sends the next record, or the last one again if its outcome is unknown.
     async fn send(&mut self) {
-        let Some(leader) = self.cluster.leader(U) else { return };
-        let Ok(replica) = self.cluster.partitions(leader).get(U) else { return };
+        let Some(leader) = self.cluster.leader(U) else {
+            return;
+        };
+        let Ok(replica) = self.cluster.partitions(leader).get(U) else {
+            return;
+        };
         let value = self.sequence.to_string();
-        let options = AppendOptions { timeout: Duration::from_millis(500), ..AppendOptions::new(Origin::Client) };
-        match replica.append(vec![sequenced(9, 0, self.sequence, &[&value])], options).await {
+        let options = AppendOptions {
+            timeout: Duration::from_millis(500),
+            ..AppendOptions::new(Origin::Client)
+        };
+        match replica
+            .append(vec![sequenced(9, 0, self.sequence, &[&value])], options)
+            .await
+        {
             Ok(_) => self.sequence += 1,
-            Err(error @ Error::Producer { .. }) => panic!("seed {}: record {value}: {error}", self.seed),
+            Err(error @ Error::Producer { .. }) => {
+                panic!("seed {}: record {value}: {error}", self.seed)
+            }
             Err(_) => {}
         }
     }
@@ -65,16 +85,22 @@ impl History {
             21..25 => self.cluster.heal(),
             25..27 if self.cluster.is_running(broker) => {
                 self.cluster.kill(broker).await;
-                [T, U].into_iter().for_each(|id| self.cluster.fence(id, broker));
+                [T, U]
+                    .into_iter()
+                    .for_each(|id| self.cluster.fence(id, broker));
             }
             25..29 if !self.cluster.is_running(broker) => self.start(broker).await,
-            _ => [T, U].into_iter().for_each(|id| self.cluster.prefer(id, broker)),
+            _ => [T, U]
+                .into_iter()
+                .for_each(|id| self.cluster.prefer(id, broker)),
         }
     }
 
     async fn start(&mut self, broker: BrokerId) {
         self.cluster.run(broker).await;
-        [T, U].into_iter().for_each(|id| self.cluster.unfence(id, broker));
+        [T, U]
+            .into_iter()
+            .for_each(|id| self.cluster.unfence(id, broker));
     }
 
     async fn check(mut self) {
@@ -86,13 +112,24 @@ impl History {
         }
         self.cluster.equal(U).await;
         let sent = values(&content(&self.cluster.on(A, U)).await);
-        let expected: Vec<String> = (0..sent.len()).map(|sequence| sequence.to_string()).collect();
+        let expected: Vec<String> = (0..sent.len())
+            .map(|sequence| sequence.to_string())
+            .collect();
         assert_eq!(sent, expected, "seed {}", self.seed);
-        assert!(sent.len() >= usize::try_from(self.sequence).unwrap(), "seed {}", self.seed);
+        assert!(
+            sent.len() >= usize::try_from(self.sequence).unwrap(),
+            "seed {}",
+            self.seed
+        );
         self.cluster.equal(T).await;
         let all = values(&content(&self.cluster.on(A, T)).await);
         for (offset, value) in &self.acknowledged {
-            assert_eq!(all.get(usize::try_from(*offset).unwrap()), Some(value), "seed {}: offset {offset}", self.seed);
+            assert_eq!(
+                all.get(usize::try_from(*offset).unwrap()),
+                Some(value),
+                "seed {}: offset {offset}",
+                self.seed
+            );
         }
     }
 }
@@ -102,9 +139,20 @@ async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader(
     let mut acknowledged = 0;
     let histories = std::env::var("MILLSTREAM_HISTORIES").map_or(4, |count| count.parse().unwrap());
     for seed in 0..histories {
-        let cluster = Cluster::start(&BROKERS, &[("segment.bytes", "2000"), ("min.insync.replicas", "1")]).await;
+        let cluster = Cluster::start(
+            &BROKERS,
+            &[("segment.bytes", "2000"), ("min.insync.replicas", "1")],
+        )
+        .await;
         let random = SeededRandom::new(seed);
-        let mut history = History { seed, random, cluster, acknowledged: BTreeMap::new(), written: 0, sequence: 0 };
+        let mut history = History {
+            seed,
+            random,
+            cluster,
+            acknowledged: BTreeMap::new(),
+            written: 0,
+            sequence: 0,
+        };
         for _ in 0..STEPS {
             history.step().await;
             // Virtual time, in which the brokers notice some of what has happened.
@@ -113,5 +161,8 @@ async fn acknowledged_records_survive_kills_cut_links_and_changes_of_the_leader(
         acknowledged += history.acknowledged.len();
         history.check().await;
     }
-    assert!(acknowledged > 8 * usize::try_from(histories).unwrap(), "only {acknowledged} records were acknowledged");
+    assert!(
+        acknowledged > 8 * usize::try_from(histories).unwrap(),
+        "only {acknowledged} records were acknowledged"
+    );
 }

@@ -36,7 +36,11 @@ async fn lose(disk: &SimDisk, loss: Loss) {
 }
 
 async fn filled(brokers: &[BrokerId], min_isr: &str) -> Cluster {
-    let cluster = Cluster::start(brokers, &[("segment.bytes", "150"), ("min.insync.replicas", min_isr)]).await;
+    let cluster = Cluster::start(
+        brokers,
+        &[("segment.bytes", "150"), ("min.insync.replicas", min_isr)],
+    )
+    .await;
     for value in VALUES {
         cluster.append(A, batch(&[value]), Acks::All).await.unwrap();
     }
@@ -46,11 +50,25 @@ async fn filled(brokers: &[BrokerId], min_isr: &str) -> Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_in_sync_replica_does_not_lead_without_its_records() {
-    let losses = [Loss::Folder, Loss::Segment(0), Loss::Segment(2), Loss::Segment(4), Loss::LastBatch, Loss::LastByte];
-    for (loss, is_killed) in losses.into_iter().flat_map(|loss| [(loss, false), (loss, true)]) {
+    let losses = [
+        Loss::Folder,
+        Loss::Segment(0),
+        Loss::Segment(2),
+        Loss::Segment(4),
+        Loss::LastBatch,
+        Loss::LastByte,
+    ];
+    for (loss, is_killed) in losses
+        .into_iter()
+        .flat_map(|loss| [(loss, false), (loss, true)])
+    {
         let mut cluster = filled(&[A, B, C], "1").await;
         for broker in [C, B, A] {
-            if is_killed { cluster.kill(broker).await } else { cluster.stop(broker).await }
+            if is_killed {
+                cluster.kill(broker).await
+            } else {
+                cluster.stop(broker).await
+            }
         }
         lose(cluster.disk(A), loss).await;
         cluster.change_leader(T, A, &[A]);
@@ -61,10 +79,21 @@ async fn the_last_in_sync_replica_does_not_lead_without_its_records() {
         // A log with a torn batch that was synced stays closed until `log repair`.
         let is_closed = matches!((loss, is_killed), (Loss::LastByte, false));
         for broker in [B, C].into_iter().chain((!is_closed).then_some(A)) {
-            assert_eq!(values(&content(&cluster.on(broker, T)).await), VALUES, "{loss:?} {is_killed} {broker}");
+            assert_eq!(
+                values(&content(&cluster.on(broker, T)).await),
+                VALUES,
+                "{loss:?} {is_killed} {broker}"
+            );
         }
         let leader = cluster.leader(T).unwrap();
-        assert_eq!(cluster.append(leader, batch(&["g"]), Acks::All).await.unwrap().base_offset, Offset(6));
+        assert_eq!(
+            cluster
+                .append(leader, batch(&["g"]), Acks::All)
+                .await
+                .unwrap()
+                .base_offset,
+            Offset(6)
+        );
     }
 }
 
@@ -75,7 +104,10 @@ async fn a_replica_that_has_copied_its_lost_folder_leads_with_all_records() {
     cluster.elect(B, &[B]).await;
     lose(cluster.disk(A), Loss::Folder).await;
     cluster.run(A).await;
-    until("the records are back", || async { values(&content(&cluster.on(A, T)).await) == VALUES }).await;
+    until("the records are back", || async {
+        values(&content(&cluster.on(A, T)).await) == VALUES
+    })
+    .await;
     cluster.elect(A, &[A, B]).await;
     cluster.equal(T).await;
     assert_eq!(values(&content(&cluster.on(B, T)).await), VALUES);
@@ -108,9 +140,16 @@ async fn records_that_changed_while_the_node_was_down_are_counted_and_not_served
         cluster.run(A).await;
         let replica = cluster.on(A, T);
         for offset in (0..6).chain(0..6) {
-            let refused = replica.read(ReadRequest::new(Offset(offset), 1 << 20)).await.err();
+            let refused = replica
+                .read(ReadRequest::new(Offset(offset), 1 << 20))
+                .await
+                .err();
             let expected = (offset == damaged).then_some(Some(Offset(offset)..Offset(offset + 1)));
-            assert_eq!(refused.map(|error| error.damaged_offsets()), expected, "{damaged} {is_killed}");
+            assert_eq!(
+                refused.map(|error| error.damaged_offsets()),
+                expected,
+                "{damaged} {is_killed}"
+            );
         }
         assert_eq!(replica.meter().damaged_batches.value(), 1);
     }
@@ -124,8 +163,19 @@ async fn records_of_an_earlier_process_are_verified_once() {
     let mut reads = Vec::new();
     for _ in 0..2 {
         cluster.disk(A).record_reads();
-        cluster.on(A, T).read(ReadRequest::new(Offset(0), 1 << 20)).await.unwrap();
-        reads.push(cluster.disk(A).take_reads().iter().filter(|(path, _)| *path == segment(0)).count());
+        cluster
+            .on(A, T)
+            .read(ReadRequest::new(Offset(0), 1 << 20))
+            .await
+            .unwrap();
+        reads.push(
+            cluster
+                .disk(A)
+                .take_reads()
+                .iter()
+                .filter(|(path, _)| *path == segment(0))
+                .count(),
+        );
     }
     assert_eq!(reads[0], reads[1] + 1);
 }
@@ -135,11 +185,17 @@ async fn an_append_that_another_leader_replaced_is_not_acknowledged() {
     let cluster = Cluster::start(&[A, B], &[]).await;
     cluster.cut(B, A);
     let options = AppendOptions::new(Origin::Client);
-    let mut replaced = cluster.on(A, T).begin_append(vec![batch(&["replaced"])], options).unwrap();
+    let mut replaced = cluster
+        .on(A, T)
+        .begin_append(vec![batch(&["replaced"])], options)
+        .unwrap();
     replaced.write();
     cluster.elect(B, &[B]).await;
     cluster.heal();
-    cluster.append(B, batch(&["kept"]), Acks::All).await.unwrap();
+    cluster
+        .append(B, batch(&["kept"]), Acks::All)
+        .await
+        .unwrap();
     cluster.equal(T).await;
     cluster.elect(A, &[A, B]).await;
     assert!(replaced.done().await.is_err());
@@ -148,17 +204,35 @@ async fn an_append_that_another_leader_replaced_is_not_acknowledged() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_counts_as_synced_only_while_its_records_are_on_disk() {
     let cluster = filled(&[A, B], "1").await;
-    let is_listed =
-        |broker| cluster.world().synced_topics.lock().get(&broker).is_some_and(|all| all.contains(&T.topic));
+    let is_listed = |broker| {
+        cluster
+            .world()
+            .synced_topics
+            .lock()
+            .get(&broker)
+            .is_some_and(|all| all.contains(&T.topic))
+    };
     let unsynced = || [A, B].map(|broker| cluster.on(broker, T).log().unflushed_records());
-    cluster.append(A, batch(&["before"]), Acks::All).await.unwrap();
+    cluster
+        .append(A, batch(&["before"]), Acks::All)
+        .await
+        .unwrap();
     assert!(!is_listed(A) && !is_listed(B));
     cluster.configure(T, "flush.messages", Some("1"));
-    until("both brokers list the topic", || async { is_listed(A) && is_listed(B) }).await;
+    until("both brokers list the topic", || async {
+        is_listed(A) && is_listed(B)
+    })
+    .await;
     assert_eq!(unsynced(), [0, 0]);
-    cluster.append(A, batch(&["synced"]), Acks::All).await.unwrap();
+    cluster
+        .append(A, batch(&["synced"]), Acks::All)
+        .await
+        .unwrap();
     assert_eq!(unsynced(), [0, 0]);
     cluster.configure(T, "flush.messages", None);
-    until("no broker lists the topic", || async { !is_listed(A) && !is_listed(B) }).await;
+    until("no broker lists the topic", || async {
+        !is_listed(A) && !is_listed(B)
+    })
+    .await;
     assert_eq!(cluster.on(B, T).log().config().flush_messages, i64::MAX);
 }

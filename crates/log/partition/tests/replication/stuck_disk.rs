@@ -26,7 +26,11 @@ impl Disk for StuckDisk {
 
     async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         if path.ends_with(self.folder) {
-            let _ = self.is_released.subscribe().wait_for(|is_released| *is_released).await;
+            let _ = self
+                .is_released
+                .subscribe()
+                .wait_for(|is_released| *is_released)
+                .await;
         }
         self.disk.create_dir_all(path).await
     }

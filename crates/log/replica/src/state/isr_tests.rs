@@ -1,4 +1,5 @@
-//! Table tests of the in-sync replicas: which followers leave, join, and hold back the high watermark.
+//! Table tests of the in-sync replicas: which followers leave, join, and hold back the high
+//! watermark.
 
 use super::*;
 
@@ -17,7 +18,11 @@ struct Leader {
 impl Leader {
     fn new(isr: &[BrokerId]) -> Self {
         let replica = Replica::new(ME, Offset(0), Offset(10), Offset(0));
-        let mut leader = Self { replica, now: 1_000, partition_epoch: 0 };
+        let mut leader = Self {
+            replica,
+            now: 1_000,
+            partition_epoch: 0,
+        };
         leader.assign(isr);
         leader
     }
@@ -37,7 +42,12 @@ impl Leader {
         self.replica.assign(&assignment).unwrap();
     }
 
-    fn fetch_as(&mut self, broker: BrokerId, broker_epoch: i64, log_end: i64) -> Result<Progress, Error> {
+    fn fetch_as(
+        &mut self,
+        broker: BrokerId,
+        broker_epoch: i64,
+        log_end: i64,
+    ) -> Result<Progress, Error> {
         let fetched = Fetched {
             broker,
             broker_epoch: BrokerEpoch(broker_epoch),
@@ -45,7 +55,11 @@ impl Leader {
             log_end: Offset(log_end),
             is_eligible: true,
         };
-        self.replica.fetched(&fetched, Duration::from_secs(LAG_MAX), Duration::from_secs(self.now))
+        self.replica.fetched(
+            &fetched,
+            Duration::from_secs(LAG_MAX),
+            Duration::from_secs(self.now),
+        )
     }
 
     fn fetch(&mut self, broker: BrokerId, log_end: i64) -> Progress {
@@ -62,14 +76,20 @@ impl Leader {
         for _ in 0..seconds {
             self.now += 1;
             let now = Duration::from_secs(self.now);
-            is_due |= self.replica.check_followers(Duration::from_secs(LAG_MAX), now, |_, _| true).needs_isr_change;
+            is_due |= self
+                .replica
+                .check_followers(Duration::from_secs(LAG_MAX), now, |_, _| true)
+                .needs_isr_change;
         }
         is_due
     }
 
     fn requested(&mut self) -> Option<Vec<BrokerId>> {
         let request = self.replica.request_isr()?;
-        assert_eq!((request.leader_epoch, request.partition_epoch), (LeaderEpoch(5), self.partition_epoch));
+        assert_eq!(
+            (request.leader_epoch, request.partition_epoch),
+            (LeaderEpoch(5), self.partition_epoch)
+        );
         Some(request.isr.into_iter().map(|(broker, _)| broker).collect())
     }
 }
@@ -109,7 +129,11 @@ fn a_follower_that_keeps_up_holds_the_high_watermark_so_that_it_can_join() {
     leader.fetch(B, 15);
     assert_eq!(leader.replica.high_watermark(), Offset(15));
     leader.wait(LAG_MAX + 1);
-    assert_eq!(leader.replica.high_watermark(), Offset(20), "it stopped fetching");
+    assert_eq!(
+        leader.replica.high_watermark(),
+        Offset(20),
+        "it stopped fetching"
+    );
 }
 
 #[test]
@@ -119,7 +143,11 @@ fn a_requested_replica_counts_until_the_quorum_has_decided() {
     leader.append(20);
     assert!(leader.wait(LAG_MAX + 2));
     assert_eq!(leader.requested(), Some(vec![ME]));
-    assert_eq!(leader.replica.high_watermark(), Offset(10), "the shrink may be refused");
+    assert_eq!(
+        leader.replica.high_watermark(),
+        Offset(10),
+        "the shrink may be refused"
+    );
     leader.assign(&[ME]);
     assert_eq!(leader.replica.high_watermark(), Offset(20));
 }
@@ -129,9 +157,17 @@ fn a_refused_change_can_be_requested_again() {
     let mut leader = Leader::new(&[ME]);
     leader.fetch(B, 10);
     assert!(leader.requested().is_some());
-    leader.replica.forget_isr_request(LeaderEpoch(5), leader.partition_epoch - 1);
-    assert_eq!(leader.requested(), None, "the refusal was for an older change");
-    leader.replica.forget_isr_request(LeaderEpoch(5), leader.partition_epoch);
+    leader
+        .replica
+        .forget_isr_request(LeaderEpoch(5), leader.partition_epoch - 1);
+    assert_eq!(
+        leader.requested(),
+        None,
+        "the refusal was for an older change"
+    );
+    leader
+        .replica
+        .forget_isr_request(LeaderEpoch(5), leader.partition_epoch);
     assert_eq!(leader.requested(), Some(vec![ME, B]));
 }
 
@@ -140,12 +176,16 @@ type Position = fn(i64) -> i64;
 
 #[test]
 fn followers_leave_when_they_lag_for_too_long() {
-    // Log end of the follower at each second while the leader appends 10 records a second, and whether it leaves.
+    // Log end of the follower at each second while the leader appends 10 records a second, and
+    // whether it leaves.
     let steady = |second: i64| 10 + 10 * (second - 5).max(0);
     let slower = |second: i64| 10 + 5 * second;
     let stopped = |_: i64| 10;
-    let table: [(&str, Position, bool); 3] =
-        [("always 5 s behind", steady, false), ("half as fast", slower, true), ("stopped", stopped, true)];
+    let table: [(&str, Position, bool); 3] = [
+        ("always 5 s behind", steady, false),
+        ("half as fast", slower, true),
+        ("stopped", stopped, true),
+    ];
     for (name, position, leaves) in table {
         let mut leader = Leader::new(&[ME, B]);
         let mut is_due = false;
@@ -185,8 +225,18 @@ fn fenced_brokers_do_not_join() {
     leader.append(20);
     let now = Duration::from_secs(leader.now);
     let progress =
-        leader.replica.check_followers(Duration::from_secs(LAG_MAX), now, |broker, epoch| (broker, epoch.0) != (B, 7));
-    assert_eq!(progress, Progress { is_advanced: true, needs_isr_change: false });
+        leader
+            .replica
+            .check_followers(Duration::from_secs(LAG_MAX), now, |broker, epoch| {
+                (broker, epoch.0) != (B, 7)
+            });
+    assert_eq!(
+        progress,
+        Progress {
+            is_advanced: true,
+            needs_isr_change: false
+        }
+    );
     assert_eq!(leader.requested(), None);
 }
 
@@ -194,9 +244,15 @@ fn fenced_brokers_do_not_join() {
 fn fetches_of_an_older_process_are_refused() {
     let mut leader = Leader::new(&[ME, B]);
     leader.fetch_as(B, 8, 10).unwrap();
-    assert!(matches!(leader.fetch_as(B, 7, 3), Err(Error::NotAReplica { .. })));
+    assert!(matches!(
+        leader.fetch_as(B, 7, 3),
+        Err(Error::NotAReplica { .. })
+    ));
     let (_, follower) = leader.replica.followers().next().unwrap();
-    assert_eq!((follower.broker_epoch, follower.log_end), (BrokerEpoch(8), Offset(10)));
+    assert_eq!(
+        (follower.broker_epoch, follower.log_end),
+        (BrokerEpoch(8), Offset(10))
+    );
 }
 
 #[test]
@@ -204,7 +260,10 @@ fn a_new_minimum_keeps_the_requested_change() {
     let mut leader = Leader::new(&[ME]);
     leader.fetch(B, 10);
     assert_eq!(leader.requested(), Some(vec![ME, B]));
-    let stricter = Assignment { min_isr: 2, ..leader.replica.assignment().clone() };
+    let stricter = Assignment {
+        min_isr: 2,
+        ..leader.replica.assignment().clone()
+    };
     leader.replica.assign(&stricter).unwrap();
     assert_eq!(leader.requested(), None, "the first request is still open");
 }

@@ -1,4 +1,5 @@
-//! Decides which part of a log can be compacted, and whether compaction is due. These are Kafka's rules.
+//! Decides which part of a log can be compacted, and whether compaction is due. These are Kafka's
+//! rules.
 
 use millstream_types::{Offset, TimestampMs, TopicConfig};
 
@@ -38,7 +39,8 @@ pub struct Dirty {
     pub cleanable_bytes: u64,
     /// Time by which the oldest dirty record exceeds `max.compaction.lag.ms`, or 0.
     pub overdue_ms: i64,
-    /// Keeps tombstones and transaction markers beyond their delete horizon. The caller sets it while a replica may lack them.
+    /// Keeps tombstones and transaction markers beyond their delete horizon. The caller sets it
+    /// while a replica may lack them.
     pub keeps_expired: bool,
 }
 
@@ -48,7 +50,11 @@ impl Dirty {
     #[expect(clippy::cast_precision_loss, reason = "a ratio")]
     pub fn ratio(&self) -> f64 {
         let total = self.clean_bytes + self.cleanable_bytes;
-        if total == 0 { 0.0 } else { self.cleanable_bytes as f64 / total as f64 }
+        if total == 0 {
+            0.0
+        } else {
+            self.cleanable_bytes as f64 / total as f64
+        }
     }
 
     /// Returns whether compaction is due.
@@ -65,15 +71,33 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
         Some(at) if at >= log.log_start && at <= log.log_end => at,
         _ => log.log_start,
     };
-    let active = log.segments.last().map_or(log.log_end, |segment| segment.base);
+    let active = log
+        .segments
+        .last()
+        .map_or(log.log_end, |segment| segment.base);
     let closed = &log.segments[..log.segments.len().saturating_sub(1)];
     let dirty = &closed[floor(closed, first_dirty)..];
-    let lags = |segment: &&SegmentSummary| segment.largest_timestamp > now.0 - config.min_compaction_lag_ms;
-    let too_young = if config.min_compaction_lag_ms > 0 { dirty.iter().find(lags) } else { None };
-    let bound = log.last_stable.min(active).min(too_young.map_or(active, |segment| segment.base)).max(first_dirty);
+    let lags = |segment: &&SegmentSummary| {
+        segment.largest_timestamp > now.0 - config.min_compaction_lag_ms
+    };
+    let too_young = if config.min_compaction_lag_ms > 0 {
+        dirty.iter().find(lags)
+    } else {
+        None
+    };
+    let bound = log
+        .last_stable
+        .min(active)
+        .min(too_young.map_or(active, |segment| segment.base))
+        .max(first_dirty);
     // Only whole segments are compacted, so the segment that contains the bound stays.
-    let until =
-        if bound >= active { active } else { closed.get(floor(closed, bound)).map_or(active, |last| last.base) };
+    let until = if bound >= active {
+        active
+    } else {
+        closed
+            .get(floor(closed, bound))
+            .map_or(active, |last| last.base)
+    };
     let first_kept = closed.partition_point(|segment| segment.base < until);
     let clean_to = closed.partition_point(|segment| segment.base < first_dirty);
     let dirty_from = floor(closed, first_dirty.min(until)).min(first_kept);
@@ -82,7 +106,11 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
         first_dirty,
         until,
         clean_bytes: bytes(&closed[..clean_to]),
-        cleanable_bytes: if first_dirty >= until { 0 } else { bytes(&closed[dirty_from..first_kept]) },
+        cleanable_bytes: if first_dirty >= until {
+            0
+        } else {
+            bytes(&closed[dirty_from..first_kept])
+        },
         overdue_ms: overdue(dirty, config.max_compaction_lag_ms, now),
         keeps_expired: false,
     }
@@ -90,12 +118,23 @@ pub(crate) fn assess(log: &LogSummary<'_>, config: &TopicConfig, now: TimestampM
 
 /// Returns the index of the segment that contains `offset`.
 fn floor(segments: &[SegmentSummary], offset: Offset) -> usize {
-    segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
+    segments
+        .partition_point(|segment| segment.base <= offset)
+        .saturating_sub(1)
 }
 
 fn overdue(dirty: &[SegmentSummary], max_lag_ms: i64, now: TimestampMs) -> i64 {
-    let earliest = dirty.iter().map(|segment| segment.first_timestamp).filter(|first| *first > 0).min();
-    earliest.map_or(0, |earliest| now.0.saturating_sub(max_lag_ms).saturating_sub(earliest).max(0))
+    let earliest = dirty
+        .iter()
+        .map(|segment| segment.first_timestamp)
+        .filter(|first| *first > 0)
+        .min();
+    earliest.map_or(0, |earliest| {
+        now.0
+            .saturating_sub(max_lag_ms)
+            .saturating_sub(earliest)
+            .max(0)
+    })
 }
 
 #[cfg(test)]
@@ -126,7 +165,14 @@ mod tests {
     const NEVER: (i64, i64) = (0, i64::MAX);
 
     const CASES: [Case; 12] = [
-        Case { what: "new", cleaned_to: None, last_stable: 480, lags: NEVER, now: 9000, expected: (0, 400, 0, 400, 0) },
+        Case {
+            what: "new",
+            cleaned_to: None,
+            last_stable: 480,
+            lags: NEVER,
+            now: 9000,
+            expected: (0, 400, 0, 400, 0),
+        },
         Case {
             what: "half clean",
             cleaned_to: Some(200),
@@ -221,7 +267,11 @@ mod tests {
     fn the_cleanable_range_follows_kafkas_rules() {
         for case in CASES {
             let (min_compaction_lag_ms, max_compaction_lag_ms) = case.lags;
-            let config = TopicConfig { min_compaction_lag_ms, max_compaction_lag_ms, ..TopicConfig::default() };
+            let config = TopicConfig {
+                min_compaction_lag_ms,
+                max_compaction_lag_ms,
+                ..TopicConfig::default()
+            };
             let all = segments(5);
             let facts = LogSummary {
                 segments: &all,
@@ -230,10 +280,22 @@ mod tests {
                 last_stable: Offset(case.last_stable),
                 cleaned_to: case.cleaned_to.map(Offset),
             };
-            let Dirty { first_dirty, until, clean_bytes, cleanable_bytes, overdue_ms, .. } =
-                assess(&facts, &config, TimestampMs(case.now));
+            let Dirty {
+                first_dirty,
+                until,
+                clean_bytes,
+                cleanable_bytes,
+                overdue_ms,
+                ..
+            } = assess(&facts, &config, TimestampMs(case.now));
             assert_eq!(
-                (first_dirty.0, until.0, clean_bytes, cleanable_bytes, overdue_ms),
+                (
+                    first_dirty.0,
+                    until.0,
+                    clean_bytes,
+                    cleanable_bytes,
+                    overdue_ms
+                ),
                 case.expected,
                 "{}",
                 case.what

@@ -1,5 +1,5 @@
-//! Hash map from keys to their last offsets in bounded memory. Each slot holds 16 bytes of the key's SHA-256 and the
-//! offset; collisions are resolved by open addressing.
+//! Hash map from keys to their last offsets in bounded memory. Each slot holds 16 bytes of the
+//! key's SHA-256 and the offset; collisions are resolved by open addressing.
 
 use millstream_types::Offset;
 use sha2::{Digest, Sha256};
@@ -28,9 +28,14 @@ pub(crate) struct KeyMap {
 }
 
 impl KeyMap {
-    /// Creates a map that uses at most `bytes` of memory and at most the share `load` of its slots. It allocates no
-    /// more than `keys_max` keys need. The first record to add is at `from`.
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "a share")]
+    /// Creates a map that uses at most `bytes` of memory and at most the share `load` of its slots.
+    /// It allocates no more than `keys_max` keys need. The first record to add is at `from`.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        clippy::cast_precision_loss,
+        reason = "a share"
+    )]
     pub fn new(bytes: usize, load: f64, keys_max: u64, from: Offset) -> Self {
         let load = load.clamp(0.1, 1.0);
         let room = (bytes / SLOT_BYTES).max(2);
@@ -65,10 +70,13 @@ impl KeyMap {
     /// Returns the last offset of a key.
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
         let slot = self.slots[self.find(hash(key))];
-        slot.offset.checked_sub(1).map(|offset| Offset(i64::try_from(offset).unwrap_or(i64::MAX)))
+        slot.offset
+            .checked_sub(1)
+            .map(|offset| Offset(i64::try_from(offset).unwrap_or(i64::MAX)))
     }
 
-    /// The map contains every record below this offset. Records above are not compacted in this round.
+    /// The map contains every record below this offset. Records above are not compacted in this
+    /// round.
     pub const fn mapped_to(&self) -> Offset {
         self.mapped_to
     }
@@ -84,7 +92,8 @@ impl KeyMap {
         self.used as f64 / self.budget as f64
     }
 
-    /// Returns the slot of the hash, or the free slot where it belongs. At least one slot is always free.
+    /// Returns the slot of the hash, or the free slot where it belongs. At least one slot is always
+    /// free.
     fn find(&self, hash: Hash) -> usize {
         let mut place = usize::try_from(hash[0] % self.slots.len() as u64).unwrap_or(0);
         loop {
@@ -123,7 +132,11 @@ mod tests {
         assert_eq!(map.get(b"another"), None);
         assert_eq!(map.get(b""), None);
         assert!(map.put(b"", Offset(0)));
-        assert_eq!(map.get(b""), Some(Offset(0)), "offset 0 of an empty key is one like any other");
+        assert_eq!(
+            map.get(b""),
+            Some(Offset(0)),
+            "offset 0 of an empty key is one like any other"
+        );
     }
 
     #[test]
@@ -141,7 +154,12 @@ mod tests {
     #[test]
     fn memory_is_bounded_by_the_number_of_keys() {
         assert!(KeyMap::new(128 << 20, 0.9, 100, Offset::ZERO).slots.len() <= 113);
-        assert_eq!(KeyMap::new(1 << 20, 0.9, u64::MAX, Offset::ZERO).slots.len(), (1 << 20) / SLOT_BYTES);
+        assert_eq!(
+            KeyMap::new(1 << 20, 0.9, u64::MAX, Offset::ZERO)
+                .slots
+                .len(),
+            (1 << 20) / SLOT_BYTES
+        );
         let mut smallest = KeyMap::new(0, 0.9, 0, Offset::ZERO);
         assert!(smallest.put(b"a", Offset(1)) && !smallest.put(b"b", Offset(2)));
         assert_eq!(smallest.get(b"b"), None);

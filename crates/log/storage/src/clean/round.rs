@@ -1,4 +1,5 @@
-//! Decides which batches and records a round of compaction keeps. These are Kafka's rules, except for [`Round::keeps_expired`].
+//! Decides which batches and records a round of compaction keeps. These are Kafka's rules, except
+//! for [`Round::keeps_expired`].
 
 use super::keys::KeyMap;
 use millstream_record::RecordRef;
@@ -8,7 +9,8 @@ use std::collections::BTreeMap;
 /// Last record of an active producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastRecord {
-    /// Offset of the last record, or `None` if the producer has written no record in its current epoch.
+    /// Offset of the last record, or `None` if the producer has written no record in its current
+    /// epoch.
     pub offset: Option<Offset>,
     pub epoch: ProducerEpoch,
 }
@@ -21,7 +23,8 @@ pub(crate) struct BatchSummary {
     pub is_control: bool,
     pub last: Offset,
     pub horizon: Option<TimestampMs>,
-    /// Set for batches of an aborted transaction, and for markers whose transaction has no data left.
+    /// Set for batches of an aborted transaction, and for markers whose transaction has no data
+    /// left.
     pub is_discardable: bool,
 }
 
@@ -30,8 +33,8 @@ pub(crate) struct BatchSummary {
 pub(crate) struct Verdict {
     /// All records are removed, whatever their keys.
     pub drops_records: bool,
-    /// The batch stays as a header if it has no records left, because it holds a producer's last sequence or the end of
-    /// the round.
+    /// The batch stays as a header if it has no records left, because it holds a producer's last
+    /// sequence or the end of the round.
     pub keeps_header: bool,
     /// The batch gets a delete horizon if it has none.
     pub needs_horizon: bool,
@@ -52,20 +55,24 @@ impl Round<'_> {
     /// Decides about a batch.
     pub fn verdict(&self, batch: &BatchSummary) -> Verdict {
         Verdict {
-            drops_records: batch.is_discardable && (!batch.is_control || self.has_expired(batch.horizon)),
+            drops_records: batch.is_discardable
+                && (!batch.is_control || self.has_expired(batch.horizon)),
             keeps_header: self.is_last_of_producer(batch) || batch.last + 1 == self.until,
             needs_horizon: batch.is_discardable && batch.is_control,
         }
     }
 
-    /// Returns whether the batch holds the last known sequence of an active producer, or, if the producer has none, the
-    /// marker with its epoch.
+    /// Returns whether the batch holds the last known sequence of an active producer, or, if the
+    /// producer has none, the marker with its epoch.
     fn is_last_of_producer(&self, batch: &BatchSummary) -> bool {
         batch.producer != ProducerId::NONE
-            && self.producers.get(&batch.producer).is_some_and(|last| match last.offset {
-                Some(offset) => batch.last == offset,
-                None => batch.is_control && batch.epoch == last.epoch,
-            })
+            && self
+                .producers
+                .get(&batch.producer)
+                .is_some_and(|last| match last.offset {
+                    Some(offset) => batch.last == offset,
+                    None => batch.is_control && batch.epoch == last.epoch,
+                })
     }
 
     /// Returns whether a client's record stays. `horizon` is the delete horizon of its batch.
@@ -101,14 +108,28 @@ mod tests {
 
     /// Evaluates a record with this offset, key, value and delete horizon.
     fn keeps(offset: i64, key: Option<&str>, value: Option<&str>, horizon: Option<i64>) -> bool {
-        let (keys, producers) = (keys(), BTreeMap::new());
-        let round = Round { keys: &keys, now: NOW, keeps_expired: false, until: Offset(200), producers: &producers };
+        let keys = keys();
+        let producers = BTreeMap::new();
+        let round = Round {
+            keys: &keys,
+            now: NOW,
+            keeps_expired: false,
+            until: Offset(200),
+            producers: &producers,
+        };
         let mut builder = BatchBuilder::new(Codec::None);
-        builder.push(TimestampMs(1), key.map(str::as_bytes), value.map(str::as_bytes), []);
+        builder.push(
+            TimestampMs(1),
+            key.map(str::as_bytes),
+            value.map(str::as_bytes),
+            [],
+        );
         let mut kept = None;
         let batch = builder.build(Offset(offset), LeaderEpoch(0)).unwrap();
         batch
-            .for_each_record(&Limits::default(), |record| kept = Some(round.keeps(&record, horizon.map(TimestampMs))))
+            .for_each_record(&Limits::default(), |record| {
+                kept = Some(round.keeps(&record, horizon.map(TimestampMs)))
+            })
             .unwrap();
         kept.unwrap()
     }
@@ -130,7 +151,11 @@ mod tests {
             ((100, Some("a"), None, Some(1)), true),
         ];
         for ((offset, key, value, horizon), expected) in table {
-            assert_eq!(keeps(offset, key, value, horizon), expected, "{offset} {key:?} {value:?} {horizon:?}");
+            assert_eq!(
+                keeps(offset, key, value, horizon),
+                expected,
+                "{offset} {key:?} {value:?} {horizon:?}"
+            );
         }
     }
 
@@ -142,45 +167,130 @@ mod tests {
         horizon: None,
         is_discardable: false,
     };
-    const MARKER: BatchSummary = BatchSummary { is_control: true, ..DATA };
+    const MARKER: BatchSummary = BatchSummary {
+        is_control: true,
+        ..DATA
+    };
 
     fn verdict(batch: BatchSummary, last: Option<LastRecord>) -> (bool, bool, bool) {
         let keys = keys();
         let producers = last.map(|last| (P, last)).into_iter().collect();
-        let round = Round { keys: &keys, now: NOW, keeps_expired: false, until: Offset(200), producers: &producers };
-        let Verdict { drops_records, keeps_header, needs_horizon } = round.verdict(&batch);
+        let round = Round {
+            keys: &keys,
+            now: NOW,
+            keeps_expired: false,
+            until: Offset(200),
+            producers: &producers,
+        };
+        let Verdict {
+            drops_records,
+            keeps_header,
+            needs_horizon,
+        } = round.verdict(&batch);
         (drops_records, keeps_header, needs_horizon)
     }
 
     #[test]
+    #[expect(clippy::too_many_lines, reason = "a table of cases")]
     fn the_verdict_depends_on_transaction_and_producer() {
-        let last =
-            |offset: Option<i64>, epoch| Some(LastRecord { offset: offset.map(Offset), epoch: ProducerEpoch(epoch) });
+        let last = |offset: Option<i64>, epoch| {
+            Some(LastRecord {
+                offset: offset.map(Offset),
+                epoch: ProducerEpoch(epoch),
+            })
+        };
         let passed = Some(TimestampMs(1000));
         let table = [
             ("records", DATA, None, (false, false, false)),
-            ("aborted", BatchSummary { is_discardable: true, ..DATA }, None, (true, false, false)),
+            (
+                "aborted",
+                BatchSummary {
+                    is_discardable: true,
+                    ..DATA
+                },
+                None,
+                (true, false, false),
+            ),
             (
                 "aborted, its producer's last",
-                BatchSummary { is_discardable: true, ..DATA },
+                BatchSummary {
+                    is_discardable: true,
+                    ..DATA
+                },
                 last(Some(20), 2),
                 (true, true, false),
             ),
-            ("not its last", DATA, last(Some(21), 2), (false, false, false)),
-            ("the round's last", BatchSummary { last: Offset(199), ..DATA }, None, (false, true, false)),
-            ("of no producer", BatchSummary { producer: ProducerId::NONE, ..DATA }, None, (false, false, false)),
+            (
+                "not its last",
+                DATA,
+                last(Some(21), 2),
+                (false, false, false),
+            ),
+            (
+                "the round's last",
+                BatchSummary {
+                    last: Offset(199),
+                    ..DATA
+                },
+                None,
+                (false, true, false),
+            ),
+            (
+                "of no producer",
+                BatchSummary {
+                    producer: ProducerId::NONE,
+                    ..DATA
+                },
+                None,
+                (false, false, false),
+            ),
             ("a marker", MARKER, None, (false, false, false)),
-            ("a spent marker", BatchSummary { is_discardable: true, ..MARKER }, None, (false, false, true)),
+            (
+                "a spent marker",
+                BatchSummary {
+                    is_discardable: true,
+                    ..MARKER
+                },
+                None,
+                (false, false, true),
+            ),
             (
                 "past its horizon",
-                BatchSummary { is_discardable: true, horizon: passed, ..MARKER },
+                BatchSummary {
+                    is_discardable: true,
+                    horizon: passed,
+                    ..MARKER
+                },
                 None,
                 (true, false, true),
             ),
-            ("past it, not spent", BatchSummary { horizon: passed, ..MARKER }, None, (false, false, false)),
-            ("the marker of a producer's epoch", MARKER, last(None, 2), (false, true, false)),
-            ("a marker of an epoch before", MARKER, last(None, 3), (false, false, false)),
-            ("records of a producer with only a marker", DATA, last(None, 2), (false, false, false)),
+            (
+                "past it, not spent",
+                BatchSummary {
+                    horizon: passed,
+                    ..MARKER
+                },
+                None,
+                (false, false, false),
+            ),
+            (
+                "the marker of a producer's epoch",
+                MARKER,
+                last(None, 2),
+                (false, true, false),
+            ),
+            (
+                "a marker of an epoch before",
+                MARKER,
+                last(None, 3),
+                (false, false, false),
+            ),
+            (
+                "records of a producer with only a marker",
+                DATA,
+                last(None, 2),
+                (false, false, false),
+            ),
         ];
         for (what, batch, last, expected) in table {
             assert_eq!(verdict(batch, last), expected, "{what}");

@@ -1,4 +1,5 @@
-//! I/O of a compaction: reads batches, maps keys, and writes the remaining records of a segment group into one segment.
+//! I/O of a compaction: reads batches, maps keys, and writes the remaining records of a segment
+//! group into one segment.
 
 use super::keys::KeyMap;
 use super::round::{BatchSummary, Round};
@@ -68,7 +69,12 @@ pub(crate) struct Cleaner<'a> {
 }
 
 impl<'a> Cleaner<'a> {
-    pub fn new(pace: &'a Pace, budget: CleaningBudget, config: &'a TopicConfig, from: Offset) -> Self {
+    pub fn new(
+        pace: &'a Pace,
+        budget: CleaningBudget,
+        config: &'a TopicConfig,
+        from: Offset,
+    ) -> Self {
         let cleaned = Cleaned {
             to: from,
             bytes_read: 0,
@@ -79,10 +85,17 @@ impl<'a> Cleaner<'a> {
             memory_used: 0.0,
             took: Duration::ZERO,
         };
-        Self { pace, budget, config, cleaned, unthrottled_bytes: 0 }
+        Self {
+            pace,
+            budget,
+            config,
+            cleaned,
+            unthrottled_bytes: 0,
+        }
     }
 
-    /// Adds the keys of a segment to the map, starting at the end of the map. Returns false if the map is full.
+    /// Adds the keys of a segment to the map, starting at the end of the map. Returns false if the
+    /// map is full.
     pub async fn map(
         &mut self,
         keys: &mut KeyMap,
@@ -93,18 +106,35 @@ impl<'a> Cleaner<'a> {
         let from = keys.mapped_to();
         let mut scan = segment.batches_from(from, self.budget.io_bytes).await?;
         while let Some(place) = scan.next().await? {
-            let Some(batch) = self.read(&mut scan, &place).await? else { return Ok(Err(Stopped)) };
+            let Some(batch) = self.read(&mut scan, &place).await? else {
+                return Ok(Err(Stopped));
+            };
             if batch.is_control() {
-                passed.on_control_batch(batch.producer_id(), marker_kind(&batch), batch.last_offset());
-            } else if !passed.on_data_batch(batch.producer_id(), batch.is_transactional(), batch.last_offset()) {
+                passed.on_control_batch(
+                    batch.producer_id(),
+                    marker_kind(&batch),
+                    batch.last_offset(),
+                );
+            } else if !passed.on_data_batch(
+                batch.producer_id(),
+                batch.is_transactional(),
+                batch.last_offset(),
+            ) {
                 let mut full_at = None;
                 let each = batch.for_each_record(&Limits::default(), |record| {
-                    let Some(key) = record.key.filter(|_| full_at.is_none() && record.offset >= from) else { return };
+                    let Some(key) = record
+                        .key
+                        .filter(|_| full_at.is_none() && record.offset >= from)
+                    else {
+                        return;
+                    };
                     if !keys.put(key, record.offset) {
                         full_at = Some(record.offset);
                     }
                 });
-                each.map_err(|error| Error::corrupt(segment.path(), place.position, error.to_string()))?;
+                each.map_err(|error| {
+                    Error::corrupt(segment.path(), place.position, error.to_string())
+                })?;
                 if let Some(at) = full_at {
                     keys.map_to(at);
                     return Ok(Ok(false));
@@ -126,12 +156,18 @@ impl<'a> Cleaner<'a> {
         into: &Segment,
     ) -> Step<Vec<AbortedTxn>> {
         let mut output = Output::default();
-        let mut scan = segment.batches_from(segment.base, self.budget.io_bytes).await?;
+        let mut scan = segment
+            .batches_from(segment.base, self.budget.io_bytes)
+            .await?;
         while let Some(place) = scan.next().await? {
-            let Some(batch) = self.read(&mut scan, &place).await? else { return Ok(Err(Stopped)) };
+            let Some(batch) = self.read(&mut scan, &place).await? else {
+                return Ok(Err(Stopped));
+            };
             self.cleaned.bytes_read += place.size;
             let kept = self.keep(round, passed, &batch, &mut output.aborted);
-            let kept = kept.map_err(|error| Error::corrupt(segment.path(), place.position, error.to_string()))?;
+            let kept = kept.map_err(|error| {
+                Error::corrupt(segment.path(), place.position, error.to_string())
+            })?;
             if let Some(kept) = kept {
                 let mut at = BatchPosition::of(&kept, output.size);
                 if kept.record_count() == 0 {
@@ -158,10 +194,13 @@ impl<'a> Cleaner<'a> {
         batch: &Batch,
         aborted: &mut Vec<AbortedTxn>,
     ) -> Result<Option<Batch>, millstream_record::Error> {
-        let (producer, last) = (batch.producer_id(), batch.last_offset());
+        let producer = batch.producer_id();
+        let last = batch.last_offset();
         let is_discardable = if batch.is_control() {
-            let MarkerDecision { is_discardable, aborted: stays } =
-                passed.on_control_batch(producer, marker_kind(batch), last);
+            let MarkerDecision {
+                is_discardable,
+                aborted: stays,
+            } = passed.on_control_batch(producer, marker_kind(batch), last);
             aborted.extend(stays);
             is_discardable
         } else {
@@ -183,7 +222,8 @@ impl<'a> Cleaner<'a> {
         };
         let mut without_key = 0;
         let retained = batch.retain(&how, |record| {
-            let keeps = !verdict.drops_records && (batch.is_control() || round.keeps(record, horizon));
+            let keeps =
+                !verdict.drops_records && (batch.is_control() || round.keeps(record, horizon));
             without_key += u64::from(!keeps && record.key.is_none() && !is_discardable);
             keeps
         })?;
@@ -197,8 +237,13 @@ impl<'a> Cleaner<'a> {
         })
     }
 
-    /// Reads the batch at `place`, or returns `None` if the node is stopping. Yields to other tasks from time to time.
-    async fn read(&mut self, scan: &mut Scan<'_>, place: &BatchPosition) -> Result<Option<Batch>, Error> {
+    /// Reads the batch at `place`, or returns `None` if the node is stopping. Yields to other tasks
+    /// from time to time.
+    async fn read(
+        &mut self,
+        scan: &mut Scan<'_>,
+        place: &BatchPosition,
+    ) -> Result<Option<Batch>, Error> {
         let batch = scan.batch(place).await?;
         self.pace.throttle(batch.size()).await;
         self.unthrottled_bytes += batch.size().max(BATCH_HEADER_BYTES);
@@ -214,19 +259,20 @@ impl<'a> Cleaner<'a> {
             return Ok(());
         }
         let interval = u64::try_from(self.config.index_interval_bytes).unwrap_or(0);
-        let (bytes, positions, size) = (
-            std::mem::take(&mut output.bytes),
-            std::mem::take(&mut output.positions),
-            std::mem::take(&mut output.size),
-        );
+        let bytes = std::mem::take(&mut output.bytes);
+        let positions = std::mem::take(&mut output.positions);
+        let size = std::mem::take(&mut output.size);
         into.append_cleaned(bytes, &positions, interval).await?;
         self.cleaned.bytes_written += size;
-        self.pace.throttle(usize::try_from(size).unwrap_or(usize::MAX)).await;
+        self.pace
+            .throttle(usize::try_from(size).unwrap_or(usize::MAX))
+            .await;
         Ok(())
     }
 }
 
-/// The key of a control record holds a version (2 bytes) and the type: 0 for an abort, 1 for a commit.
+/// The key of a control record holds a version (2 bytes) and the type: 0 for an abort, 1 for a
+/// commit.
 fn marker_kind(batch: &Batch) -> MarkerKind {
     let mut kind = MarkerKind::Empty;
     let read = batch.for_each_record(&Limits::default(), |record| {
@@ -236,5 +282,9 @@ fn marker_kind(batch: &Batch) -> MarkerKind {
             _ => MarkerKind::Other,
         };
     });
-    if read.is_ok() { kind } else { MarkerKind::Other }
+    if read.is_ok() {
+        kind
+    } else {
+        MarkerKind::Other
+    }
 }

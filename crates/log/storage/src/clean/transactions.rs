@@ -1,4 +1,5 @@
-//! Tracks transactions during a compaction: which data was aborted, and which markers have no data left.
+//! Tracks transactions during a compaction: which data was aborted, and which markers have no data
+//! left.
 
 use crate::txn_index::AbortedTxn;
 use millstream_types::{Offset, ProducerId};
@@ -29,8 +30,9 @@ struct Ongoing {
     has_data: bool,
 }
 
-/// Transaction state at the current position of the compaction. Batches must be passed in order from the log start.
-/// Compaction stays below the last stable offset, so every transaction it sees is complete.
+/// Transaction state at the current position of the compaction. Batches must be passed in order
+/// from the log start. Compaction stays below the last stable offset, so every transaction it sees
+/// is complete.
 #[derive(Default)]
 pub(crate) struct Transactions {
     /// Producers with committed data since their last marker.
@@ -41,14 +43,24 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    /// Adds aborted transactions that have data or their marker in the next batches. The same transaction can be added
-    /// twice.
+    /// Adds aborted transactions that have data or their marker in the next batches. The same
+    /// transaction can be added twice.
     pub fn expect(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
-        self.upcoming.extend(aborted.into_iter().map(|txn| ((txn.first_offset, txn.producer), txn)));
+        self.upcoming.extend(
+            aborted
+                .into_iter()
+                .map(|txn| ((txn.first_offset, txn.producer), txn)),
+        );
     }
 
-    /// Handles a data batch that ends at offset `last`. Returns whether its transaction was aborted.
-    pub fn on_data_batch(&mut self, producer: ProducerId, is_transactional: bool, last: Offset) -> bool {
+    /// Handles a data batch that ends at offset `last`. Returns whether its transaction was
+    /// aborted.
+    pub fn on_data_batch(
+        &mut self,
+        producer: ProducerId,
+        is_transactional: bool,
+        last: Offset,
+    ) -> bool {
         self.begin_aborted_up_to(last);
         if !is_transactional {
             return false;
@@ -66,17 +78,37 @@ impl Transactions {
     }
 
     /// Handles a control batch that ends at offset `last`.
-    pub fn on_control_batch(&mut self, producer: ProducerId, kind: MarkerKind, last: Offset) -> MarkerDecision {
+    pub fn on_control_batch(
+        &mut self,
+        producer: ProducerId,
+        kind: MarkerKind,
+        last: Offset,
+    ) -> MarkerDecision {
         self.begin_aborted_up_to(last);
         match kind {
             MarkerKind::Abort => {
-                let aborted =
-                    self.aborted.remove(&producer).filter(|ongoing| ongoing.has_data).map(|ongoing| ongoing.txn);
-                MarkerDecision { is_discardable: aborted.is_none(), aborted }
+                let aborted = self
+                    .aborted
+                    .remove(&producer)
+                    .filter(|ongoing| ongoing.has_data)
+                    .map(|ongoing| ongoing.txn);
+                MarkerDecision {
+                    is_discardable: aborted.is_none(),
+                    aborted,
+                }
             }
-            MarkerKind::Commit => MarkerDecision { is_discardable: !self.committed.remove(&producer), aborted: None },
-            MarkerKind::Empty => MarkerDecision { is_discardable: true, aborted: None },
-            MarkerKind::Other => MarkerDecision { is_discardable: false, aborted: None },
+            MarkerKind::Commit => MarkerDecision {
+                is_discardable: !self.committed.remove(&producer),
+                aborted: None,
+            },
+            MarkerKind::Empty => MarkerDecision {
+                is_discardable: true,
+                aborted: None,
+            },
+            MarkerKind::Other => MarkerDecision {
+                is_discardable: false,
+                aborted: None,
+            },
         }
     }
 
@@ -85,7 +117,10 @@ impl Transactions {
             && entry.key().0 <= offset
         {
             let txn = entry.remove();
-            self.aborted.entry(txn.producer).or_insert(Ongoing { txn, has_data: false });
+            self.aborted.entry(txn.producer).or_insert(Ongoing {
+                txn,
+                has_data: false,
+            });
         }
     }
 }
@@ -98,23 +133,49 @@ mod tests {
     const B: ProducerId = ProducerId(2);
 
     fn txn(producer: ProducerId, first: i64, last: i64) -> AbortedTxn {
-        AbortedTxn { producer, first_offset: Offset(first), last_offset: Offset(last), last_stable: Offset(last + 1) }
+        AbortedTxn {
+            producer,
+            first_offset: Offset(first),
+            last_offset: Offset(last),
+            last_stable: Offset(last + 1),
+        }
     }
 
-    const SPENT: MarkerDecision = MarkerDecision { is_discardable: true, aborted: None };
-    const STAYS: MarkerDecision = MarkerDecision { is_discardable: false, aborted: None };
+    const SPENT: MarkerDecision = MarkerDecision {
+        is_discardable: true,
+        aborted: None,
+    };
+    const STAYS: MarkerDecision = MarkerDecision {
+        is_discardable: false,
+        aborted: None,
+    };
 
     #[test]
     fn data_is_aborted_from_its_transactions_first_offset_to_its_marker() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 30), txn(A, 10, 30)]);
-        assert!(!passed.on_data_batch(A, true, Offset(9)), "an earlier one of its own");
-        assert_eq!(passed.on_control_batch(A, MarkerKind::Commit, Offset(9)), STAYS);
+        assert!(
+            !passed.on_data_batch(A, true, Offset(9)),
+            "an earlier one of its own"
+        );
+        assert_eq!(
+            passed.on_control_batch(A, MarkerKind::Commit, Offset(9)),
+            STAYS
+        );
         assert!(passed.on_data_batch(A, true, Offset(12)));
         assert!(!passed.on_data_batch(B, true, Offset(14)), "another's");
-        assert!(!passed.on_data_batch(A, false, Offset(15)), "not of a transaction");
+        assert!(
+            !passed.on_data_batch(A, false, Offset(15)),
+            "not of a transaction"
+        );
         let fate = passed.on_control_batch(A, MarkerKind::Abort, Offset(30));
-        assert_eq!(fate, MarkerDecision { is_discardable: false, aborted: Some(txn(A, 10, 30)) });
+        assert_eq!(
+            fate,
+            MarkerDecision {
+                is_discardable: false,
+                aborted: Some(txn(A, 10, 30))
+            }
+        );
         assert!(!passed.on_data_batch(A, true, Offset(31)));
     }
 
@@ -122,13 +183,31 @@ mod tests {
     fn a_marker_without_data_is_discardable() {
         let mut passed = Transactions::default();
         passed.expect([txn(A, 10, 30)]);
-        assert_eq!(passed.on_control_batch(A, MarkerKind::Abort, Offset(30)), SPENT);
-        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(31)), SPENT);
+        assert_eq!(
+            passed.on_control_batch(A, MarkerKind::Abort, Offset(30)),
+            SPENT
+        );
+        assert_eq!(
+            passed.on_control_batch(B, MarkerKind::Commit, Offset(31)),
+            SPENT
+        );
         passed.on_data_batch(B, true, Offset(32));
-        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(33)), STAYS);
-        assert_eq!(passed.on_control_batch(B, MarkerKind::Commit, Offset(34)), SPENT);
-        assert_eq!(passed.on_control_batch(A, MarkerKind::Empty, Offset(35)), SPENT);
-        assert_eq!(passed.on_control_batch(A, MarkerKind::Other, Offset(36)), STAYS);
+        assert_eq!(
+            passed.on_control_batch(B, MarkerKind::Commit, Offset(33)),
+            STAYS
+        );
+        assert_eq!(
+            passed.on_control_batch(B, MarkerKind::Commit, Offset(34)),
+            SPENT
+        );
+        assert_eq!(
+            passed.on_control_batch(A, MarkerKind::Empty, Offset(35)),
+            SPENT
+        );
+        assert_eq!(
+            passed.on_control_batch(A, MarkerKind::Other, Offset(36)),
+            STAYS
+        );
     }
 
     #[test]
@@ -138,7 +217,12 @@ mod tests {
         assert!(passed.on_data_batch(A, true, Offset(12)));
         passed.expect([txn(A, 10, 130), txn(A, 150, 160)]);
         assert!(passed.on_data_batch(A, true, Offset(120)));
-        assert_eq!(passed.on_control_batch(A, MarkerKind::Abort, Offset(130)).aborted, Some(txn(A, 10, 130)));
+        assert_eq!(
+            passed
+                .on_control_batch(A, MarkerKind::Abort, Offset(130))
+                .aborted,
+            Some(txn(A, 10, 130))
+        );
         assert!(!passed.on_data_batch(A, true, Offset(140)));
         assert!(passed.on_data_batch(A, true, Offset(155)));
     }

@@ -1,7 +1,8 @@
-//! Aborted transactions of the log. They are stored in `.txnindex` files and looked up by read_committed consumers.
+//! Aborted transactions of the log. They are stored in `.txnindex` files and looked up by
+//! read_committed consumers.
 //!
-//! A producer snapshot guarantees that all aborts below its offset are synced in these files, so recovery reads only
-//! the records after it.
+//! A producer snapshot guarantees that all aborts below its offset are synced in these files, so
+//! recovery reads only the records after it.
 
 use super::{Log, Shared, Slice};
 use crate::error::Error;
@@ -17,7 +18,8 @@ use std::path::PathBuf;
 /// Existing transaction index files.
 #[derive(Default)]
 pub(super) struct TxnIndexes {
-    /// Content of each index file, by the base offset of its segment. The segment may exist only in remote storage.
+    /// Content of each index file, by the base offset of its segment. The segment may exist only in
+    /// remote storage.
     pub(super) digests: BTreeMap<Offset, Digest>,
     unsynced: BTreeSet<Offset>,
 }
@@ -25,7 +27,10 @@ pub(super) struct TxnIndexes {
 impl TxnIndexes {
     pub(super) fn new(digests: BTreeMap<Offset, Digest>) -> Self {
         // Files of the previous process may be unsynced.
-        Self { unsynced: digests.keys().copied().collect(), digests }
+        Self {
+            unsynced: digests.keys().copied().collect(),
+            digests,
+        }
     }
 
     pub(super) fn forget(&mut self, base: Offset) {
@@ -35,26 +40,39 @@ impl TxnIndexes {
 }
 
 impl Log {
-    /// Stores transactions that were aborted by markers at the end of the log, in the order of their markers.
+    /// Stores transactions that were aborted by markers at the end of the log, in the order of
+    /// their markers.
     ///
     /// # Errors
-    /// I/O errors. The log then accepts no more writes, because read_committed consumers must not read past the
-    /// markers.
+    /// I/O errors. The log then accepts no more writes, because read_committed consumers must not
+    /// read past the markers.
     pub async fn add_aborted(&self, aborted: &[AbortedTxn]) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
-        self.0.append_aborted(aborted).await.inspect_err(|error| self.0.fail(error))
+        self.0
+            .append_aborted(aborted)
+            .await
+            .inspect_err(|error| self.0.fail(error))
     }
 
-    /// Returns the aborted transactions with records from `from` to `below` (exclusive), in the order of their markers.
+    /// Returns the aborted transactions with records from `from` to `below` (exclusive), in the
+    /// order of their markers.
     ///
     /// # Errors
     /// I/O errors, and [`Error::Format`] for a damaged index.
     pub async fn aborted(&self, from: Offset, below: Offset) -> Result<Vec<AbortedTxn>, Error> {
         let bases: Vec<Offset> = {
             let indexes = self.0.txn_indexes.lock();
-            let first = indexes.digests.range(..=from).next_back().map_or(Offset::ZERO, |(base, _)| *base);
-            indexes.digests.range(first..).map(|(base, _)| *base).collect()
+            let first = indexes
+                .digests
+                .range(..=from)
+                .next_back()
+                .map_or(Offset::ZERO, |(base, _)| *base);
+            indexes
+                .digests
+                .range(first..)
+                .map(|(base, _)| *base)
+                .collect()
         };
         let mut found = Vec::new();
         for base in bases {
@@ -64,7 +82,11 @@ impl Log {
                 return Err(Error::format(&self.0.txn_index(base), problem));
             }
             let is_settled = entries.iter().any(|entry| entry.last_stable >= below);
-            found.extend(entries.into_iter().filter(|entry| entry.last_offset >= from && entry.first_offset < below));
+            found.extend(
+                entries
+                    .into_iter()
+                    .filter(|entry| entry.last_offset >= from && entry.first_offset < below),
+            );
             if is_settled {
                 break;
             }
@@ -72,7 +94,8 @@ impl Log {
         Ok(found)
     }
 
-    /// Reads like [`Log::read`] and also returns the aborted transactions in the range, for read_committed consumers.
+    /// Reads like [`Log::read`] and also returns the aborted transactions in the range, for
+    /// read_committed consumers.
     ///
     /// # Errors
     /// The errors of [`Log::read`] and [`Log::aborted`].
@@ -83,9 +106,14 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<(Slice, Vec<AbortedTxn>), Error> {
-        // An abort is stored before its records become readable, and compaction removes both together.
+        // An abort is stored before its records become readable, and compaction removes both
+        // together.
         let has_aborted = !self.0.txn_indexes.lock().digests.is_empty();
-        let _swap_guard = if has_aborted { Some(self.0.swapping.read().await) } else { None };
+        let _swap_guard = if has_aborted {
+            Some(self.0.swapping.read().await)
+        } else {
+            None
+        };
         let slice = self.read(from, below, max_bytes, at_least_one).await?;
         let aborted = match has_aborted && slice.next_offset > from {
             true => self.aborted(from, slice.next_offset).await?,
@@ -94,11 +122,12 @@ impl Log {
         Ok((slice, aborted))
     }
 
-    /// Stores the aborted transactions of a segment that exists only in remote storage. `content` is the uploaded
-    /// `.txnindex` file.
+    /// Stores the aborted transactions of a segment that exists only in remote storage. `content`
+    /// is the uploaded `.txnindex` file.
     ///
     /// # Errors
-    /// [`Error::Format`] for malformed content; I/O errors, after which the log accepts no more writes.
+    /// [`Error::Format`] for malformed content; I/O errors, after which the log accepts no more
+    /// writes.
     pub async fn restore_aborted(&self, base: Offset, content: Bytes) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
@@ -108,11 +137,15 @@ impl Log {
                 "the copy in the object store is damaged; restore it from a copy of the bucket",
             ));
         }
-        self.0.replace_txn_index(base, content).await.inspect_err(|error| self.0.fail(error))
+        self.0
+            .replace_txn_index(base, content)
+            .await
+            .inspect_err(|error| self.0.fail(error))
     }
 
-    /// Removes aborts whose markers are at or after `from`, because the caller reads the log again from there. Returns
-    /// false and changes nothing if a file is damaged before `from`. The caller must then read the whole log again.
+    /// Removes aborts whose markers are at or after `from`, because the caller reads the log again
+    /// from there. Returns false and changes nothing if a file is damaged before `from`. The caller
+    /// must then read the whole log again.
     ///
     /// # Errors
     /// I/O errors.
@@ -127,8 +160,17 @@ impl Shared {
     async fn append_aborted(&self, aborted: &[AbortedTxn]) -> Result<(), Error> {
         let mut by_segment: BTreeMap<Offset, Vec<AbortedTxn>> = BTreeMap::new();
         for entry in aborted {
-            let base = self.state.lock().segments.range(..=entry.last_offset).next_back().map(|(base, _)| *base);
-            by_segment.entry(base.unwrap_or(Offset::ZERO)).or_default().push(*entry);
+            let base = self
+                .state
+                .lock()
+                .segments
+                .range(..=entry.last_offset)
+                .next_back()
+                .map(|(base, _)| *base);
+            by_segment
+                .entry(base.unwrap_or(Offset::ZERO))
+                .or_default()
+                .push(*entry);
         }
         for (base, entries) in by_segment {
             let path = self.txn_index(base);
@@ -137,8 +179,15 @@ impl Shared {
                 indexes.digests.entry(base).or_default();
                 indexes.unsynced.insert(base);
             }
-            let file = self.runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("open", &path))?;
-            file.append(&[txn_index::encode(&entries)]).await.map_err(Error::io("append to", &path))?;
+            let file = self
+                .runtime
+                .disk
+                .open(&path, OpenMode::Append)
+                .await
+                .map_err(Error::io("open", &path))?;
+            file.append(&[txn_index::encode(&entries)])
+                .await
+                .map_err(Error::io("append to", &path))?;
             let mut indexes = self.txn_indexes.lock();
             indexes.digests.entry(base).or_default().add(&entries);
             // A sync may have run since the file was opened.
@@ -161,8 +210,9 @@ impl Shared {
         }
     }
 
-    /// Removes aborts from `from` on. The caller holds `writer`. A file with a torn end is cut if only markers at or
-    /// after `from` can be missing. Returns false if an earlier marker may be missing.
+    /// Removes aborts from `from` on. The caller holds `writer`. A file with a torn end is cut if
+    /// only markers at or after `from` can be missing. Returns false if an earlier marker may be
+    /// missing.
     pub(super) async fn truncate_aborted(&self, from: Offset) -> Result<bool, Error> {
         let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         let mut cut = Vec::new();
@@ -189,8 +239,15 @@ impl Shared {
             return self.remove_txn_index(base).await;
         }
         let path = self.txn_index(base);
-        self.txn_indexes.lock().digests.insert(base, Digest::of(&txn_index::decode(content.clone()).0));
-        self.runtime.disk.write_atomic(&path, content).await.map_err(Error::io("write", &path))
+        self.txn_indexes
+            .lock()
+            .digests
+            .insert(base, Digest::of(&txn_index::decode(content.clone()).0));
+        self.runtime
+            .disk
+            .write_atomic(&path, content)
+            .await
+            .map_err(Error::io("write", &path))
     }
 
     pub(super) async fn remove_txn_index(&self, base: Offset) -> Result<(), Error> {
@@ -203,18 +260,29 @@ impl Shared {
         }
         let path = self.txn_index(base);
         match self.runtime.disk.remove_file(&path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", &path)(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(Error::io("remove", &path)(error))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Removes the index files of remote-only segments that are entirely below the log start offset.
+    /// Removes the index files of remote-only segments that are entirely below the log start
+    /// offset.
     pub(super) async fn drop_aborted_below(&self, start: Offset) -> Result<(), Error> {
         let bases: Vec<Offset> = self.txn_indexes.lock().digests.keys().copied().collect();
         for (place, base) in bases.iter().enumerate() {
             let (is_here, local_start) = {
                 let state = self.state.lock();
-                (state.segments.contains_key(base), state.segments.keys().next().copied().unwrap_or(state.log_start))
+                (
+                    state.segments.contains_key(base),
+                    state
+                        .segments
+                        .keys()
+                        .next()
+                        .copied()
+                        .unwrap_or(state.log_start),
+                )
             };
             let next = bases.get(place + 1).copied().unwrap_or(local_start);
             if !is_here && next <= start {
@@ -234,7 +302,9 @@ impl Shared {
 
     /// Syncs all index files that have changed.
     pub(super) async fn sync_aborted(&self) -> Result<(), Error> {
-        let unsynced: Vec<Offset> = std::mem::take(&mut self.txn_indexes.lock().unsynced).into_iter().collect();
+        let unsynced: Vec<Offset> = std::mem::take(&mut self.txn_indexes.lock().unsynced)
+            .into_iter()
+            .collect();
         if unsynced.is_empty() {
             return Ok(());
         }
@@ -255,6 +325,10 @@ impl Shared {
                 Err(error) => return Err(Error::io("open", &path)(error)),
             }
         }
-        self.runtime.disk.sync_dir(&self.folder).await.map_err(Error::io("sync", &self.folder))
+        self.runtime
+            .disk
+            .sync_dir(&self.folder)
+            .await
+            .map_err(Error::io("sync", &self.folder))
     }
 }

@@ -1,4 +1,5 @@
-//! Appends: assign offsets to batches and write them to the page cache. An append is written completely or not at all.
+//! Appends: assign offsets to batches and write them to the page cache. An append is written
+//! completely or not at all.
 
 use super::{Log, Shared};
 use crate::error::Error;
@@ -28,11 +29,12 @@ struct PlacedBatch {
 }
 
 impl Log {
-    /// Appends a client's batches as leader of `epoch`. Assigns offsets, and timestamps for topics with LogAppendTime.
-    /// Either all batches are appended or none.
+    /// Appends a client's batches as leader of `epoch`. Assigns offsets, and timestamps for topics
+    /// with LogAppendTime. Either all batches are appended or none.
     ///
     /// # Errors
-    /// [`Error::StaleEpoch`], [`Error::BatchTooLarge`], [`Error::Failed`], [`Error::Deleted`] and I/O errors.
+    /// [`Error::StaleEpoch`], [`Error::BatchTooLarge`], [`Error::Failed`], [`Error::Deleted`] and
+    /// I/O errors.
     pub async fn append(&self, batches: &[Batch], epoch: LeaderEpoch) -> Result<Appended, Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
@@ -52,27 +54,39 @@ impl Log {
                 epoch,
             };
             next = place.next;
-            placed.push(PlacedBatch { place, buffers: batch.with_offsets(place.base, epoch, append_time) });
+            placed.push(PlacedBatch {
+                place,
+                buffers: batch.with_offsets(place.base, epoch, append_time),
+            });
         }
         let rolled = self.0.append_all(placed, &config).await?;
-        Ok(Appended { base_offset: base, next_offset: next, append_time, rolled })
+        Ok(Appended {
+            base_offset: base,
+            next_offset: next,
+            append_time,
+            rolled,
+        })
     }
 
     /// Appends a leader's batches as a follower, with their original offsets and epochs.
     ///
     /// # Errors
-    /// [`Error::OutOfOrder`] for a batch that starts below the log end offset, and the errors of [`Log::append`].
-    /// Epochs must not decrease from batch to batch either.
+    /// [`Error::OutOfOrder`] for a batch that starts below the log end offset, and the errors of
+    /// [`Log::append`]. Epochs must not decrease from batch to batch either.
     pub async fn append_replicated(&self, batches: &[Batch]) -> Result<Appended, Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         let config = self.config();
-        let (mut next, mut newest) = (self.log_end(), self.latest_epoch());
+        let mut next = self.log_end();
+        let mut newest = self.latest_epoch();
         let base = batches.first().map_or(next, Batch::base_offset);
         let mut placed = Vec::with_capacity(batches.len());
         for batch in batches {
             if batch.base_offset() < next || batch.last_offset_delta() < 0 {
-                return Err(Error::OutOfOrder { expected: next, found: batch.base_offset() });
+                return Err(Error::OutOfOrder {
+                    expected: next,
+                    found: batch.base_offset(),
+                });
             }
             check_epoch(newest, batch.partition_leader_epoch())?;
             newest = Some(batch.partition_leader_epoch());
@@ -83,14 +97,20 @@ impl Log {
             });
         }
         let rolled = self.0.append_all(placed, &config).await?;
-        Ok(Appended { base_offset: base, next_offset: next, append_time: None, rolled })
+        Ok(Appended {
+            base_offset: base,
+            next_offset: next,
+            append_time: None,
+            rolled,
+        })
     }
 
-    /// Returns the base offset of the segment that [`Log::append`] would start for these batches, if any. The caller
-    /// should write a producer snapshot at that offset first.
+    /// Returns the base offset of the segment that [`Log::append`] would start for these batches,
+    /// if any. The caller should write a producer snapshot at that offset first.
     #[must_use]
     pub fn rolls_before(&self, batches: &[Batch]) -> Option<Offset> {
-        let (batch, active) = (batches.first()?, self.0.active().ok()?);
+        let batch = batches.first()?;
+        let active = self.0.active().ok()?;
         let base = self.log_end();
         let next = NextBatch {
             pending: 0,
@@ -99,10 +119,13 @@ impl Log {
             max_timestamp: batch.max_timestamp(),
             last_offset: base + i64::from(batch.last_offset_delta()),
         };
-        active.is_full_for(&next, &self.config(), self.0.runtime.clock.now()).then_some(base)
+        active
+            .is_full_for(&next, &self.config(), self.0.runtime.clock.now())
+            .then_some(base)
     }
 
-    /// Closes the active segment, unless it is empty, and starts a new one. Returns the base offset of the new segment.
+    /// Closes the active segment, unless it is empty, and starts a new one. Returns the base offset
+    /// of the new segment.
     ///
     /// # Errors
     /// I/O errors. The active segment then stays active.
@@ -121,17 +144,31 @@ impl Log {
 
 impl Shared {
     /// Returns whether a segment was started. The caller holds `writer`.
-    async fn append_all(self: &Arc<Self>, placed: Vec<PlacedBatch>, config: &TopicConfig) -> Result<bool, Error> {
-        let fits = |placed: &PlacedBatch| placed.place.size <= u64::try_from(config.segment_bytes).unwrap_or(0);
+    async fn append_all(
+        self: &Arc<Self>,
+        placed: Vec<PlacedBatch>,
+        config: &TopicConfig,
+    ) -> Result<bool, Error> {
+        let fits = |placed: &PlacedBatch| {
+            placed.place.size <= u64::try_from(config.segment_bytes).unwrap_or(0)
+        };
         if let Some(large) = placed.iter().find(|placed| !fits(placed)) {
             let bytes = usize::try_from(large.place.size).unwrap_or(usize::MAX);
-            return Err(Error::BatchTooLarge { bytes, segment_bytes: config.segment_bytes });
+            return Err(Error::BatchTooLarge {
+                bytes,
+                segment_bytes: config.segment_bytes,
+            });
         }
-        self.begin_epochs(placed.iter().map(|placed| (placed.place.epoch, placed.place.base)));
+        self.begin_epochs(
+            placed
+                .iter()
+                .map(|placed| (placed.place.epoch, placed.place.base)),
+        );
         let before = self.state.lock().log_end();
         let result = self.append_runs(placed, config).await;
         if result.is_err() && self.state.lock().log_end() > before {
-            // A part was written to an earlier segment. Remove it, so that a failed append leaves nothing in the log.
+            // A part was written to an earlier segment. Remove it, so that a failed append leaves
+            // nothing in the log.
             if let Err(error) = Box::pin(self.truncate_segments_to(before)).await {
                 self.fail(&error);
                 return Err(error);
@@ -141,7 +178,11 @@ impl Shared {
     }
 
     /// Writes the batches that go into the same segment with one call.
-    async fn append_runs(self: &Arc<Self>, mut placed: Vec<PlacedBatch>, config: &TopicConfig) -> Result<bool, Error> {
+    async fn append_runs(
+        self: &Arc<Self>,
+        mut placed: Vec<PlacedBatch>,
+        config: &TopicConfig,
+    ) -> Result<bool, Error> {
         let now = self.runtime.clock.now();
         let mut active = self.active()?;
         let mut rest = placed.as_mut_slice();
@@ -183,14 +224,20 @@ impl Shared {
         });
     }
 
-    /// Closes `active` and starts a segment at `base`. All steps that can fail come before the changes in memory.
-    pub(super) async fn roll_to(self: &Arc<Self>, active: &Arc<Segment>, base: Offset) -> Result<Arc<Segment>, Error> {
+    /// Closes `active` and starts a segment at `base`. All steps that can fail come before the
+    /// changes in memory.
+    pub(super) async fn roll_to(
+        self: &Arc<Self>,
+        active: &Arc<Segment>,
+        base: Offset,
+    ) -> Result<Arc<Segment>, Error> {
         if active.base == base {
             // The active segment is empty and already starts at `base`.
             return Ok(active.clone());
         }
         active.complete_files().await?;
-        let segment = Arc::new(Segment::create(&self.runtime, &self.folder, base, self.jitter_ms()).await?);
+        let segment =
+            Arc::new(Segment::create(&self.runtime, &self.folder, base, self.jitter_ms()).await?);
         let config = self.config.lock().clone();
         segment.preallocate(&config).await?;
         active.release_preallocation(&config).await;
@@ -205,8 +252,8 @@ impl Shared {
     }
 }
 
-/// Epochs in a log never decrease. Otherwise two replicas could have different batches with the same offset and epoch, and
-/// truncation by epoch would not find them.
+/// Epochs in a log never decrease. Otherwise two replicas could have different batches with the
+/// same offset and epoch, and truncation by epoch would not find them.
 fn check_epoch(newest: Option<LeaderEpoch>, given: LeaderEpoch) -> Result<(), Error> {
     match newest {
         Some(newest) if given < newest => Err(Error::StaleEpoch { given, newest }),
@@ -214,9 +261,15 @@ fn check_epoch(newest: Option<LeaderEpoch>, given: LeaderEpoch) -> Result<(), Er
     }
 }
 
-/// Returns the number of batches that fit into the segment. A segment that was started for the first batch always
-/// accepts it.
-fn fitting(segment: &Segment, batches: &[PlacedBatch], is_new: bool, config: &TopicConfig, now: TimestampMs) -> usize {
+/// Returns the number of batches that fit into the segment. A segment that was started for the
+/// first batch always accepts it.
+fn fitting(
+    segment: &Segment,
+    batches: &[PlacedBatch],
+    is_new: bool,
+    config: &TopicConfig,
+    now: TimestampMs,
+) -> usize {
     let pending_timestamp = batches.first().map(|first| first.place.max_timestamp.0);
     let mut pending = 0;
     let is_full = |(at, PlacedBatch { place, .. }): (usize, &PlacedBatch)| {
@@ -230,10 +283,18 @@ fn fitting(segment: &Segment, batches: &[PlacedBatch], is_new: bool, config: &To
         pending += place.size;
         !(is_new && at == 0) && segment.is_full_for(&next, config, now)
     };
-    batches.iter().enumerate().position(is_full).unwrap_or(batches.len())
+    batches
+        .iter()
+        .enumerate()
+        .position(is_full)
+        .unwrap_or(batches.len())
 }
 
-async fn write_run(segment: &Segment, run: &mut [PlacedBatch], config: &TopicConfig) -> Result<(), Error> {
+async fn write_run(
+    segment: &Segment,
+    run: &mut [PlacedBatch],
+    config: &TopicConfig,
+) -> Result<(), Error> {
     let written = match &mut *run {
         [] => return Ok(()),
         // Most appends have one batch and need no list of buffers.
@@ -242,16 +303,26 @@ async fn write_run(segment: &Segment, run: &mut [PlacedBatch], config: &TopicCon
             segment.append(&mut [head, rest, Bytes::new()]).await
         }
         several => {
-            let buffers = several.iter_mut().flat_map(|placed| std::mem::take(&mut placed.buffers));
-            segment.append(&mut buffers.chain([Bytes::new()]).collect::<Vec<_>>()).await
+            let buffers = several
+                .iter_mut()
+                .flat_map(|placed| std::mem::take(&mut placed.buffers));
+            segment
+                .append(&mut buffers.chain([Bytes::new()]).collect::<Vec<_>>())
+                .await
         }
     };
     let mut position = written.map_err(Error::io("append to", segment.path()))?;
     let positions = run.iter().map(|placed| {
-        let place = BatchPosition { position, ..placed.place };
+        let place = BatchPosition {
+            position,
+            ..placed.place
+        };
         position = place.end();
         place
     });
-    segment.grow(positions, u64::try_from(config.index_interval_bytes).unwrap_or(0));
+    segment.grow(
+        positions,
+        u64::try_from(config.index_interval_bytes).unwrap_or(0),
+    );
     Ok(())
 }

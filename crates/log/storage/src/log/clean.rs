@@ -2,7 +2,9 @@
 
 use super::swap::Replacement;
 use super::{Log, Shared};
-use crate::clean::{Cleaned, Cleaner, CleaningBudget, Dirty, KeyMap, LastRecord, LogSummary, Round, SegmentSummary};
+use crate::clean::{
+    Cleaned, Cleaner, CleaningBudget, Dirty, KeyMap, LastRecord, LogSummary, Round, SegmentSummary,
+};
 use crate::clean::{Sizes, Step, Stopped, Transactions, assess, group};
 use crate::error::Error;
 use crate::pace::Pace;
@@ -24,13 +26,15 @@ struct CompactionStart {
 impl CompactionStart {
     /// Returns the base offset of the next segment.
     fn next(&self, place: usize) -> Offset {
-        self.segments.get(place + 1).map_or(self.until, |after| after.base)
+        self.segments
+            .get(place + 1)
+            .map_or(self.until, |after| after.base)
     }
 }
 
 impl Log {
-    /// Returns the part of the log that can be compacted, if any. Records at or after `last_stable` are never
-    /// compacted.
+    /// Returns the part of the log that can be compacted, if any. Records at or after `last_stable`
+    /// are never compacted.
     ///
     /// # Errors
     /// I/O errors.
@@ -38,7 +42,9 @@ impl Log {
         let config = self.config();
         let (segments, log_start, log_end, cleaned_to) = {
             let state = self.0.state.lock();
-            let is_clean = state.active().is_none_or(|active| state.cleaned_to.is_some_and(|at| at >= active.base));
+            let is_clean = state
+                .active()
+                .is_none_or(|active| state.cleaned_to.is_some_and(|at| at >= active.base));
             if !config.compact || state.deleted || state.segments.len() < 2 || is_clean {
                 return Ok(None);
             }
@@ -48,12 +54,32 @@ impl Log {
         let mut facts = Vec::with_capacity(segments.len());
         for segment in &segments {
             // Read only the facts that the topic configuration depends on.
-            let largest = if config.min_compaction_lag_ms > 0 { segment.largest().await?.timestamp } else { -1 };
-            let first = if config.max_compaction_lag_ms < i64::MAX { segment.first_timestamp().await? } else { -1 };
-            let (base, size) = (segment.base, segment.size());
-            facts.push(SegmentSummary { base, size, largest_timestamp: largest, first_timestamp: first });
+            let largest = if config.min_compaction_lag_ms > 0 {
+                segment.largest().await?.timestamp
+            } else {
+                -1
+            };
+            let first = if config.max_compaction_lag_ms < i64::MAX {
+                segment.first_timestamp().await?
+            } else {
+                -1
+            };
+            let base = segment.base;
+            let size = segment.size();
+            facts.push(SegmentSummary {
+                base,
+                size,
+                largest_timestamp: largest,
+                first_timestamp: first,
+            });
         }
-        let facts = LogSummary { segments: &facts, log_start, log_end, last_stable, cleaned_to };
+        let facts = LogSummary {
+            segments: &facts,
+            log_start,
+            log_end,
+            last_stable,
+            cleaned_to,
+        };
         let dirty = assess(&facts, &config, self.0.runtime.clock.now());
         Ok(Some(dirty).filter(|dirty| dirty.cleanable_bytes > 0))
     }
@@ -69,12 +95,14 @@ impl Log {
         self.0.state.lock().cleaned_to = Some(offset);
     }
 
-    /// Compacts the log: keeps only the last record of each key in the dirty part, and no records of aborted
-    /// transactions. `producers` are the active producers and their last records. Reads and appends run concurrently.
-    /// Returns `None` if the node is stopping or the log was truncated. The log stays intact if the future is dropped.
+    /// Compacts the log: keeps only the last record of each key in the dirty part, and no records
+    /// of aborted transactions. `producers` are the active producers and their last records. Reads
+    /// and appends run concurrently. Returns `None` if the node is stopping or the log was
+    /// truncated. The log stays intact if the future is dropped.
     ///
     /// # Errors
-    /// I/O errors, and [`Error::Corrupt`] for damaged records. The records after the damage are not compacted.
+    /// I/O errors, and [`Error::Corrupt`] for damaged records. The records after the damage are not
+    /// compacted.
     pub async fn clean(
         &self,
         dirty: &Dirty,
@@ -82,18 +110,34 @@ impl Log {
         budget: CleaningBudget,
         pace: &Pace,
     ) -> Result<Option<Cleaned>, Error> {
-        // Above the recovery point, recovery treats a gap between segments as damage. Compaction also removes records
-        // because of later ones, such as the end of a transaction or a producer's next batch. A power failure must not
-        // remove those later records.
+        // Above the recovery point, recovery treats a gap between segments as damage. Compaction
+        // also removes records because of later ones, such as the end of a transaction or a
+        // producer's next batch. A power failure must not remove those later records.
         self.0.checkpoint_below(self.log_end()).await?;
         let clock = &self.0.runtime.clock;
-        let (begun_at, now) = (clock.elapsed(), clock.now());
+        let begun_at = clock.elapsed();
+        let now = clock.now();
         let begun = self.0.begin(dirty.until);
         let config = begun.config.clone();
         let mut cleaner = Cleaner::new(pace, budget, &config, dirty.first_dirty);
-        let Ok(keys) = self.map_keys(&mut cleaner, &begun, dirty.first_dirty).await? else { return Ok(None) };
-        let round = Round { keys: &keys, now, keeps_expired: dirty.keeps_expired, until: dirty.until, producers };
-        if self.rewrite_all(&mut cleaner, &begun, &round).await?.is_err() {
+        let Ok(keys) = self
+            .map_keys(&mut cleaner, &begun, dirty.first_dirty)
+            .await?
+        else {
+            return Ok(None);
+        };
+        let round = Round {
+            keys: &keys,
+            now,
+            keeps_expired: dirty.keeps_expired,
+            until: dirty.until,
+            producers,
+        };
+        if self
+            .rewrite_all(&mut cleaner, &begun, &round)
+            .await?
+            .is_err()
+        {
             return Ok(None);
         }
         let mut state = self.0.state.lock();
@@ -102,14 +146,28 @@ impl Log {
         }
         state.cleaned_to = Some(keys.mapped_to());
         drop(state);
-        let (to, memory_used, took) = (keys.mapped_to(), keys.utilization(), clock.elapsed() - begun_at);
-        Ok(Some(Cleaned { to, memory_used, took, ..cleaner.cleaned }))
+        let to = keys.mapped_to();
+        let memory_used = keys.utilization();
+        let took = clock.elapsed() - begun_at;
+        Ok(Some(Cleaned {
+            to,
+            memory_used,
+            took,
+            ..cleaner.cleaned
+        }))
     }
 
     /// Maps the keys of the dirty part to their last offsets until the map is full.
-    async fn map_keys(&self, cleaner: &mut Cleaner<'_>, begun: &CompactionStart, first_dirty: Offset) -> Step<KeyMap> {
+    async fn map_keys(
+        &self,
+        cleaner: &mut Cleaner<'_>,
+        begun: &CompactionStart,
+        first_dirty: Offset,
+    ) -> Step<KeyMap> {
         let records_max = u64::try_from(begun.until - first_dirty).unwrap_or(0);
-        let CleaningBudget { memory_bytes, load, .. } = cleaner.budget;
+        let CleaningBudget {
+            memory_bytes, load, ..
+        } = cleaner.budget;
         let mut keys = KeyMap::new(memory_bytes, load, records_max, first_dirty);
         let mut passed = Transactions::default();
         for (place, segment) in begun.segments.iter().enumerate() {
@@ -128,20 +186,37 @@ impl Log {
     }
 
     /// Replaces groups of segments from the log start to the end of the key map.
-    async fn rewrite_all(&self, cleaner: &mut Cleaner<'_>, begun: &CompactionStart, round: &Round<'_>) -> Step<()> {
+    async fn rewrite_all(
+        &self,
+        cleaner: &mut Cleaner<'_>,
+        begun: &CompactionStart,
+        round: &Round<'_>,
+    ) -> Step<()> {
         let mut sizes = Vec::new();
         for (place, segment) in begun.segments.iter().enumerate() {
             if segment.base < round.keys.mapped_to() {
                 let [index, time_index] = segment.index_bytes().await?;
-                let (base, next) = (segment.base, begun.next(place));
-                sizes.push(Sizes { base, next, log: segment.size(), index, time_index });
+                let base = segment.base;
+                let next = begun.next(place);
+                sizes.push(Sizes {
+                    base,
+                    next,
+                    log: segment.size(),
+                    index,
+                    time_index,
+                });
             }
         }
         let mut passed = Transactions::default();
         for range in group(&sizes, &begun.config) {
             let until = begun.next(range.end - 1);
-            let Some(first) = begun.segments.get(range.start) else { continue };
-            let written = match self.rewrite_group(cleaner, (begun, range.clone()), round, &mut passed).await {
+            let Some(first) = begun.segments.get(range.start) else {
+                continue;
+            };
+            let written = match self
+                .rewrite_group(cleaner, (begun, range.clone()), round, &mut passed)
+                .await
+            {
                 Ok(Ok(written)) => written,
                 given_up => {
                     self.0.drop_cleaned(first.base).await?;
@@ -150,7 +225,13 @@ impl Log {
             };
             let (segment, aborted) = written;
             let old = &begun.segments[range];
-            let replacement = Replacement { segment, old, until, aborted, truncations: begun.truncations };
+            let replacement = Replacement {
+                segment,
+                old,
+                until,
+                aborted,
+                truncations: begun.truncations,
+            };
             if !self.0.swap_in(replacement).await? {
                 return Ok(Err(Stopped));
             }
@@ -158,8 +239,8 @@ impl Log {
         Ok(Ok(()))
     }
 
-    /// Writes the remaining records of a segment group to a new segment. Returns it with the aborted transactions that
-    /// still have data.
+    /// Writes the remaining records of a segment group to a new segment. Returns it with the
+    /// aborted transactions that still have data.
     async fn rewrite_group(
         &self,
         cleaner: &mut Cleaner<'_>,
@@ -186,8 +267,17 @@ impl Log {
 impl Shared {
     fn begin(&self, until: Offset) -> CompactionStart {
         let state = self.state.lock();
-        let segments = state.segments.range(..until).map(|(_, segment)| segment.clone()).collect();
-        CompactionStart { segments, until, truncations: state.truncations, config: self.config.lock().clone() }
+        let segments = state
+            .segments
+            .range(..until)
+            .map(|(_, segment)| segment.clone())
+            .collect();
+        CompactionStart {
+            segments,
+            until,
+            truncations: state.truncations,
+            config: self.config.lock().clone(),
+        }
     }
 
     /// Syncs everything below `offset` and stores the recovery point.

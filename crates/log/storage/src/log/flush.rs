@@ -12,8 +12,8 @@ impl Log {
     /// Syncs all records that are in the log now. Concurrent callers share one sync.
     ///
     /// # Errors
-    /// I/O errors. After a failed sync the content of the disk is unknown, so the log accepts no more writes.
-    /// It stays writable if only a new leader epoch did not fit on the disk.
+    /// I/O errors. After a failed sync the content of the disk is unknown, so the log accepts no
+    /// more writes. It stays writable if only a new leader epoch did not fit on the disk.
     pub async fn flush(&self) -> Result<(), Error> {
         self.0.flush_below(self.log_end()).await
     }
@@ -30,12 +30,18 @@ impl Log {
     pub fn flush_due(&self) -> bool {
         let unflushed = self.unflushed_records();
         let config = self.config();
-        let waited = self.0.runtime.clock.elapsed().saturating_sub(self.0.state.lock().last_flush);
+        let waited = self
+            .0
+            .runtime
+            .clock
+            .elapsed()
+            .saturating_sub(self.0.state.lock().last_flush);
         let limit = Duration::from_millis(u64::try_from(config.flush_ms).unwrap_or(0));
         unflushed > 0 && (unflushed >= config.flush_messages || waited >= limit)
     }
 
-    /// Stores the recovery point, so that the next recovery starts there. Called periodically and by each roll.
+    /// Stores the recovery point, so that the next recovery starts there. Called periodically and
+    /// by each roll.
     ///
     /// # Errors
     /// I/O errors.
@@ -44,22 +50,30 @@ impl Log {
         self.0.store_checkpoint().await
     }
 
-    /// Truncates the file to its records if nothing was appended since the last call. While a log grows fast, its file
-    /// ends with zeros.
+    /// Truncates the file to its records if nothing was appended since the last call. While a log
+    /// grows fast, its file ends with zeros.
     ///
     /// # Errors
     /// I/O errors.
     pub async fn trim_preallocation(&self) -> Result<(), Error> {
-        if !self.0.active().is_ok_and(|active| active.is_idle_with_spare_space()) {
+        if !self
+            .0
+            .active()
+            .is_ok_and(|active| active.is_idle_with_spare_space())
+        {
             return Ok(());
         }
         let _writer = self.0.writer.lock().await;
         // Leave the files of a failed or deleted log unchanged.
-        if self.0.writable().is_err() { Ok(()) } else { self.0.active()?.trim_preallocation().await }
+        if self.0.writable().is_err() {
+            Ok(())
+        } else {
+            self.0.active()?.trim_preallocation().await
+        }
     }
 
-    /// Closes the log cleanly: syncs everything and completes the indexes. `producers` is written as the snapshot at
-    /// the log end offset. The log accepts no more writes afterwards.
+    /// Closes the log cleanly: syncs everything and completes the indexes. `producers` is written
+    /// as the snapshot at the log end offset. The log accepts no more writes afterwards.
     ///
     /// # Errors
     /// I/O errors. The next start then treats the log as not cleanly closed.
@@ -67,7 +81,8 @@ impl Log {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         if let Some(producers) = producers {
-            self.write_producer_snapshot(self.log_end(), producers).await?;
+            self.write_producer_snapshot(self.log_end(), producers)
+                .await?;
         }
         let active = self.0.active()?;
         active.complete_files().await?;
@@ -96,14 +111,26 @@ impl Shared {
                 .cloned()
                 .collect();
             let folder = state.folder_is_unsynced();
-            (state.truncations, state.recovery_point, state.log_end(), unsynced, folder, state.folder_changes)
+            (
+                state.truncations,
+                state.recovery_point,
+                state.log_end(),
+                unsynced,
+                folder,
+                state.folder_changes,
+            )
         };
         let synced = self.sync_all(&segments, folder).await;
         let is_synced = synced.is_ok();
-        let stored = if is_synced { self.store_epochs().await } else { synced };
+        let stored = if is_synced {
+            self.store_epochs().await
+        } else {
+            synced
+        };
         if let Err(error) = stored {
             let error = self.cause(error);
-            // A full disk leaves the old epochs file intact. The log stays writable, so that retention can make room.
+            // A full disk leaves the old epochs file intact. The log stays writable, so that
+            // retention can make room.
             let lacks_room = is_synced && error.kind() == ErrorKind::Exhausted;
             if !lacks_room && !matches!(error, Error::Deleted { .. }) {
                 self.fail(&error);
@@ -130,7 +157,11 @@ impl Shared {
             // The folder may be new, and its own name may be unsynced.
             self.sync_partition_metadata().await?;
             for path in [&self.folder, &self.id.dir] {
-                self.runtime.disk.sync_dir(path).await.map_err(Error::io("sync", path))?;
+                self.runtime
+                    .disk
+                    .sync_dir(path)
+                    .await
+                    .map_err(Error::io("sync", path))?;
             }
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Group commit: makes many logs durable at once. Each log has several files, and each fsync costs a disk access. For
-//! hundreds of logs a single sync of the whole file system is much cheaper.
+//! Group commit: makes many logs durable at once. Each log has several files, and each fsync costs
+//! a disk access. For hundreds of logs a single sync of the whole file system is much cheaper.
 //!
 //! ```text
 //!   for each log: write the new version of each small file next to the old one   --+
@@ -32,8 +32,13 @@ enum SyncOperation {
 /// A log that is being synced, with its locks.
 struct LockedLog<'a> {
     log: &'a Arc<Shared>,
-    _locks: (Option<MutexGuard<'a, ()>>, MutexGuard<'a, ()>, MutexGuard<'a, ()>),
-    /// Files in the order of their renames. The checkpoint is last, because it is valid only with the others.
+    _locks: (
+        Option<MutexGuard<'a, ()>>,
+        MutexGuard<'a, ()>,
+        MutexGuard<'a, ()>,
+    ),
+    /// Files in the order of their renames. The checkpoint is last, because it is valid only with
+    /// the others.
     files: Vec<(PathBuf, Bytes)>,
     temporary: Vec<PathBuf>,
     truncations: u64,
@@ -47,35 +52,53 @@ struct LockedLog<'a> {
 }
 
 impl Log {
-    /// Calls [`Log::flush`] for many logs of one data directory. The results are in the order of the logs.
+    /// Calls [`Log::flush`] for many logs of one data directory. The results are in the order of
+    /// the logs.
     pub async fn flush_all(logs: &[Self]) -> Vec<Result<(), Error>> {
         sync_group(logs, logs.iter().map(|_| SyncOperation::Flush)).await
     }
 
-    /// Calls [`Log::store_producer_state`], if there is state to store, and [`Log::checkpoint`] for many logs of one data
-    /// directory. The results are in the order of the logs.
-    pub async fn checkpoint_all(logs: &[Self], producers: Vec<Option<(Offset, Bytes)>>) -> Vec<Result<(), Error>> {
+    /// Calls [`Log::store_producer_state`], if there is state to store, and [`Log::checkpoint`] for
+    /// many logs of one data directory. The results are in the order of the logs.
+    pub async fn checkpoint_all(
+        logs: &[Self],
+        producers: Vec<Option<(Offset, Bytes)>>,
+    ) -> Vec<Result<(), Error>> {
         sync_group(logs, producers.into_iter().map(SyncOperation::Checkpoint)).await
     }
 
-    /// Calls [`Log::close`] for many logs of one data directory, each with its producer state. The results are in the
-    /// order of the logs.
+    /// Calls [`Log::close`] for many logs of one data directory, each with its producer state. The
+    /// results are in the order of the logs.
     pub async fn close_all(logs: &[Self], producers: Vec<Bytes>) -> Vec<Result<(), Error>> {
         sync_group(logs, producers.into_iter().map(SyncOperation::Close)).await
     }
 }
 
-async fn sync_group(logs: &[Log], operations: impl Iterator<Item = SyncOperation> + Send) -> Vec<Result<(), Error>> {
+async fn sync_group(
+    logs: &[Log],
+    operations: impl Iterator<Item = SyncOperation> + Send,
+) -> Vec<Result<(), Error>> {
     let mut locked_logs: Vec<Result<LockedLog<'_>, Error>> = Vec::with_capacity(logs.len());
     for (log, operation) in logs.iter().zip(operations) {
         let locked = match LockedLog::begin(&log.0, operation).await {
-            Ok(mut locked) => locked.write().await.map(|()| locked).map_err(|error| log.0.cause(error)),
+            Ok(mut locked) => locked
+                .write()
+                .await
+                .map(|()| locked)
+                .map_err(|error| log.0.cause(error)),
             Err(error) => Err(error),
         };
         locked_logs.push(locked);
     }
-    if locked_logs.iter().flatten().all(|locked| !locked.flushes && locked.files.is_empty()) {
-        return locked_logs.into_iter().map(|locked| locked.map(LockedLog::finish)).collect();
+    if locked_logs
+        .iter()
+        .flatten()
+        .all(|locked| !locked.flushes && locked.files.is_empty())
+    {
+        return locked_logs
+            .into_iter()
+            .map(|locked| locked.map(LockedLog::finish))
+            .collect();
     }
     sync(&mut locked_logs).await;
     let mut renamed = false;
@@ -90,14 +113,21 @@ async fn sync_group(logs: &[Log], operations: impl Iterator<Item = SyncOperation
     if renamed {
         sync(&mut locked_logs).await;
     }
-    locked_logs.into_iter().map(|locked| locked.map(LockedLog::finish)).collect()
+    locked_logs
+        .into_iter()
+        .map(|locked| locked.map(LockedLog::finish))
+        .collect()
 }
 
-/// Syncs the file system. After a failure the content of the disk is unknown, so no log of the group accepts more
-/// writes.
+/// Syncs the file system. After a failure the content of the disk is unknown, so no log of the
+/// group accepts more writes.
 async fn sync(locked_logs: &mut [Result<LockedLog<'_>, Error>]) {
-    let Some(Ok(any)) = locked_logs.iter().find(|locked| locked.is_ok()) else { return };
-    let Err(error) = any.log.runtime.disk.sync_all(&any.log.id.dir).await else { return };
+    let Some(Ok(any)) = locked_logs.iter().find(|locked| locked.is_ok()) else {
+        return;
+    };
+    let Err(error) = any.log.runtime.disk.sync_all(&any.log.id.dir).await else {
+        return;
+    };
     for locked in locked_logs {
         if let Ok(own) = locked {
             let same = io::Error::new(error.kind(), error.to_string());
@@ -114,8 +144,16 @@ impl<'a> LockedLog<'a> {
             SyncOperation::Close(producers) => (true, Some(producers.clone())),
             SyncOperation::Flush | SyncOperation::Checkpoint(_) => (false, None),
         };
-        let writer = if closes { Some(log.writer.lock().await) } else { None };
-        let locks = (writer, log.flusher.lock().await, log.checkpointer.lock().await);
+        let writer = if closes {
+            Some(log.writer.lock().await)
+        } else {
+            None
+        };
+        let locks = (
+            writer,
+            log.flusher.lock().await,
+            log.checkpointer.lock().await,
+        );
         if matches!(operation, SyncOperation::Checkpoint(_)) {
             log.usable()?
         } else {
@@ -138,22 +176,36 @@ impl<'a> LockedLog<'a> {
             closes,
         };
         if locked.flushes && state.epochs_unstored {
-            locked.files.push((Epochs::path(&log.folder), state.epochs.text().into()));
+            locked
+                .files
+                .push((Epochs::path(&log.folder), state.epochs.text().into()));
             locked.epochs = Some(state.epochs.clone());
         }
         if let SyncOperation::Checkpoint(Some((at, producers))) = &operation
             && state.should_store_state(*at)
         {
-            locked.files.push((producer_checkpoint::path(&log.folder), producer_checkpoint::encode(*at, producers)));
+            locked.files.push((
+                producer_checkpoint::path(&log.folder),
+                producer_checkpoint::encode(*at, producers),
+            ));
             locked.producer_state_offset = Some(*at);
         }
         if let Some(producers) = producers {
-            locked.files.push((names::file(&log.folder, locked.end, Suffix::Snapshot), producers));
+            locked.files.push((
+                names::file(&log.folder, locked.end, Suffix::Snapshot),
+                producers,
+            ));
         }
-        let recovery_point = if closes { locked.end } else { state.recovery_point };
+        let recovery_point = if closes {
+            locked.end
+        } else {
+            state.recovery_point
+        };
         let wanted = log.checkpoint_at(&state, recovery_point);
         if !matches!(operation, SyncOperation::Flush) && wanted != state.stored {
-            locked.files.push((Checkpoint::path(&log.folder), wanted.text().into()));
+            locked
+                .files
+                .push((Checkpoint::path(&log.folder), wanted.text().into()));
             locked.checkpoint = Some(wanted);
         }
         drop(state);
@@ -176,15 +228,26 @@ impl<'a> LockedLog<'a> {
 
     async fn write(&mut self) -> Result<(), Error> {
         for (path, content) in &self.files {
-            let written = self.log.runtime.disk.write_temporary(path, content.clone()).await;
-            self.temporary.push(written.map_err(Error::io("write", path))?);
+            let written = self
+                .log
+                .runtime
+                .disk
+                .write_temporary(path, content.clone())
+                .await;
+            self.temporary
+                .push(written.map_err(Error::io("write", path))?);
         }
         Ok(())
     }
 
     async fn rename(&mut self) -> Result<(), Error> {
         for (temporary, (path, _)) in self.temporary.iter().zip(&self.files) {
-            self.log.runtime.disk.rename(temporary, path).await.map_err(Error::io("rename", temporary))?;
+            self.log
+                .runtime
+                .disk
+                .rename(temporary, path)
+                .await
+                .map_err(Error::io("rename", temporary))?;
         }
         Ok(())
     }
@@ -201,7 +264,9 @@ impl<'a> LockedLog<'a> {
         if let Some(checkpoint) = self.checkpoint {
             state.stored = checkpoint;
         }
-        state.producer_state_offset = self.producer_state_offset.unwrap_or(state.producer_state_offset);
+        state.producer_state_offset = self
+            .producer_state_offset
+            .unwrap_or(state.producer_state_offset);
         // Records that were written after a concurrent truncation are not synced.
         if self.flushes && state.truncations == self.truncations {
             state.recovery_point = state.recovery_point.max(self.end);

@@ -1,4 +1,5 @@
-//! Directory listing of a partition's folder. It is read once at opening, which avoids a check for each file.
+//! Directory listing of a partition's folder. It is read once at opening, which avoids a check for
+//! each file.
 
 use crate::error::Error;
 use crate::names::{self, Suffix};
@@ -22,12 +23,16 @@ impl Listing {
         let entries = match disk.read_dir(folder).await {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                disk.create_dir_all(folder).await.map_err(Error::io("make", folder))?;
+                disk.create_dir_all(folder)
+                    .await
+                    .map_err(Error::io("make", folder))?;
                 return Ok(Self::default());
             }
             Err(error) => return Err(Error::io("list", folder)(error)),
         };
-        let files = entries.into_iter().filter(|(_, kind)| *kind == EntryKind::File);
+        let files = entries
+            .into_iter()
+            .filter(|(_, kind)| *kind == EntryKind::File);
         Ok(Self::from_names(files.map(|(name, _)| name).collect()))
     }
 
@@ -52,7 +57,10 @@ impl Listing {
     }
 
     fn of_kind(&self, wanted: Suffix) -> impl Iterator<Item = Offset> {
-        self.at_offsets.iter().filter(move |(_, kind)| *kind == wanted).map(|(at, _)| *at)
+        self.at_offsets
+            .iter()
+            .filter(move |(_, kind)| *kind == wanted)
+            .map(|(at, _)| *at)
     }
 
     pub fn snapshots(&self) -> impl Iterator<Item = Offset> {
@@ -61,22 +69,33 @@ impl Listing {
 
     /// Returns the base offsets of the offset and time indexes, including those without a segment.
     pub fn indexes(&self) -> impl Iterator<Item = Offset> {
-        self.of_kind(Suffix::Index).chain(self.of_kind(Suffix::TimeIndex))
+        self.of_kind(Suffix::Index)
+            .chain(self.of_kind(Suffix::TimeIndex))
     }
 
     /// Returns whether the segment at `base` has both indexes.
     pub fn has_indexes(&self, base: Offset) -> bool {
-        [Suffix::Index, Suffix::TimeIndex].into_iter().all(|kind| self.of_kind(kind).any(|at| at == base))
+        [Suffix::Index, Suffix::TimeIndex]
+            .into_iter()
+            .all(|kind| self.of_kind(kind).any(|at| at == base))
     }
 
     /// Returns the base offsets of the transaction indexes that [`Listing::tidy`] keeps.
     pub fn txn_indexes(&self, has_remote: bool) -> BTreeSet<Offset> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
-        self.of_kind(Suffix::TxnIndex).filter(|base| has_remote || bases.contains(base)).collect()
+        self.of_kind(Suffix::TxnIndex)
+            .filter(|base| has_remote || bases.contains(base))
+            .collect()
     }
 
-    /// Removes leftover files. With remote storage, keeps the transaction indexes of segments that exist only there.
-    pub async fn remove_leftovers(&self, runtime: &Runtime, folder: &Path, has_remote: bool) -> Result<(), Error> {
+    /// Removes leftover files. With remote storage, keeps the transaction indexes of segments that
+    /// exist only there.
+    pub async fn remove_leftovers(
+        &self,
+        runtime: &Runtime,
+        folder: &Path,
+        has_remote: bool,
+    ) -> Result<(), Error> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
         for name in &self.names {
             let is_orphan = match names::parse(name) {
@@ -86,7 +105,11 @@ impl Listing {
             };
             if is_orphan || names::is_leftover(name) {
                 let path = folder.join(name);
-                runtime.disk.remove_file(&path).await.map_err(Error::io("remove", &path))?;
+                runtime
+                    .disk
+                    .remove_file(&path)
+                    .await
+                    .map_err(Error::io("remove", &path))?;
             }
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Records whose files were deleted or lost while no node had them open. The log continues after them, so that no offset
-//! is used twice, and reads of the missing offsets fail.
+//! Records whose files were deleted or lost while no node had them open. The log continues after
+//! them, so that no offset is used twice, and reads of the missing offsets fail.
 //!
 //! ```text
 //! 0.log  500.log  1000.log   500.log is deleted: 500 to 999 are missing
@@ -26,8 +26,8 @@ pub struct ExpectedFiles {
     pub has_remote: bool,
 }
 
-/// Returns the offset ranges that are missing before or between the segments at `bases`. Lowers the log start offset
-/// of the checkpoint if missing files at the start of the log were restored.
+/// Returns the offset ranges that are missing before or between the segments at `bases`. Lowers the
+/// log start offset of the checkpoint if missing files at the start of the log were restored.
 pub fn find(
     listing: &Listing,
     bases: &[Offset],
@@ -46,14 +46,29 @@ pub fn find(
             }
         }
     }
-    let Some(&first) = bases.first() else { return missing };
+    let Some(&first) = bases.first() else {
+        return missing;
+    };
     if !expected.has_remote && stored.log_start < stored.recovery_point {
         add(&mut missing, stored.log_start..first);
     }
-    let listed = stored.segments.iter().copied().filter(|_| !expected.is_compacted).chain(stored.sizes.keys().copied());
-    let known: Vec<Offset> = listing.indexes().chain(listed).filter(|base| *base < stored.recovery_point).collect();
+    let listed = stored
+        .segments
+        .iter()
+        .copied()
+        .filter(|_| !expected.is_compacted)
+        .chain(stored.sizes.keys().copied());
+    let known: Vec<Offset> = listing
+        .indexes()
+        .chain(listed)
+        .filter(|base| *base < stored.recovery_point)
+        .collect();
     for pair in bases.windows(2) {
-        if let Some(lost) = known.iter().filter(|base| pair[0] < **base && **base < pair[1]).min() {
+        if let Some(lost) = known
+            .iter()
+            .filter(|base| pair[0] < **base && **base < pair[1])
+            .min()
+        {
             add(&mut missing, *lost..pair[1]);
         }
     }
@@ -77,26 +92,36 @@ pub fn add<T: Ord + Copy>(missing: &mut Vec<Range<T>>, mut range: Range<T>) {
 }
 
 impl Log {
-    /// Returns the offsets whose records are missing because their files were deleted or lost, in order. Reads of
-    /// offsets before the log start are out of range; all others fail with [`Error::Corrupt`].
+    /// Returns the offsets whose records are missing because their files were deleted or lost, in
+    /// order. Reads of offsets before the log start are out of range; all others fail with
+    /// [`Error::Corrupt`].
     #[must_use]
     pub fn missing(&self) -> Vec<Range<Offset>> {
         self.0.state.lock().missing.clone()
     }
 
-    /// Describes what is wrong with the log, and what to do about it: a failed disk, or missing or damaged records.
+    /// Describes what is wrong with the log, and what to do about it: a failed disk, or missing or
+    /// damaged records.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         if let Some(cause) = self.failure() {
             return Some(cause);
         }
         let ranges = |ranges: Vec<Range<Offset>>| {
-            let ranges: Vec<String> =
-                ranges.iter().map(|range| format!("{} to {}", range.start, range.end.0 - 1)).collect();
+            let ranges: Vec<String> = ranges
+                .iter()
+                .map(|range| format!("{} to {}", range.start, range.end.0 - 1))
+                .collect();
             ranges.join(", ")
         };
-        let damaged = self.0.segments().iter().flat_map(|segment| segment.damaged_offsets()).collect::<Vec<_>>();
-        let (missing, repair) = (self.missing(), format!("`millstream log repair {} --yes`", self.folder().display()));
+        let damaged = self
+            .0
+            .segments()
+            .iter()
+            .flat_map(|segment| segment.damaged_offsets())
+            .collect::<Vec<_>>();
+        let missing = self.missing();
+        let repair = format!("`millstream log repair {} --yes`", self.folder().display());
         match (missing.is_empty(), damaged.is_empty()) {
             (true, true) => None,
             (false, _) => Some(format!(
@@ -110,9 +135,9 @@ impl Log {
         }
     }
 
-    /// Continues the log at `end`, because a record at `end - 1` existed. Does nothing if the log ends there or later.
-    /// With `is_deleted` the records in between are reported as missing. Otherwise a power failure removed them before
-    /// they were synced, and readers skip them.
+    /// Continues the log at `end`, because a record at `end - 1` existed. Does nothing if the log
+    /// ends there or later. With `is_deleted` the records in between are reported as missing.
+    /// Otherwise a power failure removed them before they were synced, and readers skip them.
     ///
     /// # Errors
     /// I/O errors.
@@ -130,13 +155,19 @@ impl Log {
         self.0.continue_at(end).await
     }
 
-    /// Truncates the log before the first missing record, so that a follower can fetch everything after it from its
-    /// leader again. Returns the log end offset.
+    /// Truncates the log before the first missing record, so that a follower can fetch everything
+    /// after it from its leader again. Returns the log end offset.
     ///
     /// # Errors
     /// I/O errors. The log then accepts no more writes.
     pub async fn truncate_before_missing(&self) -> Result<Offset, Error> {
-        let first = self.0.state.lock().missing.first().map(|missing| missing.start);
+        let first = self
+            .0
+            .state
+            .lock()
+            .missing
+            .first()
+            .map(|missing| missing.start);
         match first {
             Some(first) => self.truncate_to(first).await,
             None => Ok(self.log_end()),
@@ -149,24 +180,36 @@ impl Log {
     /// [`Error::Corrupt`] with the first of these offsets whose records are missing.
     pub fn check_not_missing(&self, offsets: Range<Offset>) -> Result<(), Error> {
         let missing = self.missing_from(offsets.start);
-        let skipped = missing.map(|missing| missing.start.max(offsets.start)..missing.end.min(offsets.end));
-        skipped.filter(|skipped| !skipped.is_empty()).map_or(Ok(()), |skipped| Err(self.0.missing_error(skipped)))
+        let skipped =
+            missing.map(|missing| missing.start.max(offsets.start)..missing.end.min(offsets.end));
+        skipped
+            .filter(|skipped| !skipped.is_empty())
+            .map_or(Ok(()), |skipped| Err(self.0.missing_error(skipped)))
     }
 
     /// Returns the first missing range that ends after `offset`.
     pub(super) fn missing_from(&self, offset: Offset) -> Option<Range<Offset>> {
-        self.0.state.lock().missing.iter().find(|missing| missing.end > offset).cloned()
+        self.0
+            .state
+            .lock()
+            .missing
+            .iter()
+            .find(|missing| missing.end > offset)
+            .cloned()
     }
 }
 
 impl State {
-    /// Returns the sizes of the closed segments below a recovery point. A segment with missing records keeps its stored
-    /// size, so that the next start finds the loss again.
+    /// Returns the sizes of the closed segments below a recovery point. A segment with missing
+    /// records keeps its stored size, so that the next start finds the loss again.
     pub(super) fn closed_sizes(&self, recovery_point: Offset) -> BTreeMap<Offset, u64> {
         let mut sizes = BTreeMap::new();
         for ((base, segment), next) in self.segments.iter().zip(self.segments.keys().skip(1)) {
             if *next <= recovery_point && !self.replaced.contains(base) {
-                let lacks_records = self.missing.iter().any(|missing| (*base..*next).contains(&missing.start));
+                let lacks_records = self
+                    .missing
+                    .iter()
+                    .any(|missing| (*base..*next).contains(&missing.start));
                 let stored = self.stored.sizes.get(base).filter(|_| lacks_records);
                 sizes.insert(*base, stored.copied().unwrap_or_else(|| segment.size()));
             }
@@ -191,7 +234,8 @@ impl Shared {
         let active = self.active()?;
         self.roll_to(&active, end).await?;
         active.close_before(end);
-        let (is_vacant, has_remote) = (self.state.lock().is_vacant(), self.config.lock().remote_storage_enable);
+        let is_vacant = self.state.lock().is_vacant();
+        let has_remote = self.config.lock().remote_storage_enable;
         match is_vacant {
             false => Ok(()),
             // The records may still be in remote storage.
@@ -201,7 +245,8 @@ impl Shared {
     }
 
     pub(super) fn report_missing(&self, missing: &Range<Offset>) {
-        let (first, last) = (missing.start.0, missing.end.0 - 1);
+        let first = missing.start.0;
+        let last = missing.end.0 - 1;
         tracing::error!(folder = %self.folder.display(), first, last, "the files of these records were deleted or lost; their offsets are not used again. To get them back, stop the node and restore the files; to go on without them, run `millstream log repair`");
     }
 
@@ -216,7 +261,10 @@ impl Shared {
 
     /// Removes the missing ranges after `end` from the list, because the log is truncated there.
     pub(super) fn forget_missing_from(&self, end: Offset) {
-        self.state.lock().missing.retain(|missing| missing.end <= end);
+        self.state
+            .lock()
+            .missing
+            .retain(|missing| missing.end <= end);
     }
 }
 
@@ -228,11 +276,19 @@ mod tests {
     use super::*;
 
     fn offsets(ranges: &[(i64, i64)]) -> Vec<Range<Offset>> {
-        ranges.iter().map(|(start, end)| Offset(*start)..Offset(*end)).collect()
+        ranges
+            .iter()
+            .map(|(start, end)| Offset(*start)..Offset(*end))
+            .collect()
     }
 
-    /// Finds missing offsets in a folder with these files. Its checkpoint lists segments at 0, 10, 20 and 30.
-    fn found(files: &[&str], stored: (i64, i64), missing: &[(i64, i64)]) -> (Vec<Range<Offset>>, i64) {
+    /// Finds missing offsets in a folder with these files. Its checkpoint lists segments at 0, 10,
+    /// 20 and 30.
+    fn found(
+        files: &[&str],
+        stored: (i64, i64),
+        missing: &[(i64, i64)],
+    ) -> (Vec<Range<Offset>>, i64) {
         let names = files.iter().map(|name| {
             let (digits, suffix) = name.split_once('_').unwrap();
             format!("{digits:0>20}.{suffix}")
@@ -245,7 +301,10 @@ mod tests {
             missing: offsets(missing),
             ..Checkpoint::default()
         };
-        let expected = ExpectedFiles { is_compacted: false, has_remote: false };
+        let expected = ExpectedFiles {
+            is_compacted: false,
+            has_remote: false,
+        };
         let found = find(&listing, &listing.segments(), &mut stored, expected);
         (found, stored.log_start.0)
     }
@@ -255,18 +314,53 @@ mod tests {
         let all = ["0_log", "10_log", "20_log", "30_log"];
         assert_eq!(found(&all, (0, 35), &[]).0, []);
         assert_eq!(found(&all[1..], (0, 35), &[]).0, offsets(&[(0, 10)]));
-        assert_eq!(found(&all[1..], (10, 35), &[]).0, [], "retention deleted the first segment");
-        assert_eq!(found(&["0_log", "20_log", "30_log"], (0, 35), &[]).0, offsets(&[(10, 20)]));
-        assert_eq!(found(&["0_log", "30_log"], (0, 35), &[]).0, offsets(&[(10, 30)]));
-        assert_eq!(found(&["0_log", "5_index", "10_log"], (0, 35), &[]).0, offsets(&[(5, 10)]));
-        assert_eq!(found(&["0_log", "30_log"], (0, 0), &[]).0, [], "nothing had been synced");
+        assert_eq!(
+            found(&all[1..], (10, 35), &[]).0,
+            [],
+            "retention deleted the first segment"
+        );
+        assert_eq!(
+            found(&["0_log", "20_log", "30_log"], (0, 35), &[]).0,
+            offsets(&[(10, 20)])
+        );
+        assert_eq!(
+            found(&["0_log", "30_log"], (0, 35), &[]).0,
+            offsets(&[(10, 30)])
+        );
+        assert_eq!(
+            found(&["0_log", "5_index", "10_log"], (0, 35), &[]).0,
+            offsets(&[(5, 10)])
+        );
+        assert_eq!(
+            found(&["0_log", "30_log"], (0, 0), &[]).0,
+            [],
+            "nothing had been synced"
+        );
     }
 
     #[test]
     fn restored_files_are_not_missing_any_more() {
-        assert_eq!(found(&["0_log", "10_log", "20_log", "30_log"], (0, 35), &[(10, 20)]).0, []);
-        assert_eq!(found(&["30_log"], (30, 35), &[(0, 30)]), (offsets(&[(0, 30)]), 30));
-        assert_eq!(found(&["0_log", "10_log", "20_log", "30_log"], (30, 35), &[(0, 30)]), (vec![], 0));
+        assert_eq!(
+            found(
+                &["0_log", "10_log", "20_log", "30_log"],
+                (0, 35),
+                &[(10, 20)]
+            )
+            .0,
+            []
+        );
+        assert_eq!(
+            found(&["30_log"], (30, 35), &[(0, 30)]),
+            (offsets(&[(0, 30)]), 30)
+        );
+        assert_eq!(
+            found(
+                &["0_log", "10_log", "20_log", "30_log"],
+                (30, 35),
+                &[(0, 30)]
+            ),
+            (vec![], 0)
+        );
     }
 
     #[test]

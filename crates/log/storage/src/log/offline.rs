@@ -1,5 +1,5 @@
-//! Logs on a failed disk: report the failure, retire the log, and make sure that the disk has all data before the log
-//! is reopened.
+//! Logs on a failed disk: report the failure, retire the log, and make sure that the disk has all
+//! data before the log is reopened.
 
 use super::Log;
 use crate::error::Error;
@@ -17,11 +17,15 @@ impl Log {
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let state = self.0.state.lock();
-        if state.deleted || state.closed { None } else { state.failed.clone() }
+        if state.deleted || state.closed {
+            None
+        } else {
+            state.failed.clone()
+        }
     }
 
-    /// Stops accepting writes until the log is reopened, because its data directory has failed. Readable records stay
-    /// available.
+    /// Stops accepting writes until the log is reopened, because its data directory has failed.
+    /// Readable records stay available.
     pub fn take_offline(&self, cause: &str) {
         let mut state = self.0.state.lock();
         if !state.closed {
@@ -29,8 +33,8 @@ impl Log {
         }
     }
 
-    /// Retires this log without any I/O, so that its folder can be opened again. Returns when no operation is running,
-    /// except reads, which complete normally.
+    /// Retires this log without any I/O, so that its folder can be opened again. Returns when no
+    /// operation is running, except reads, which complete normally.
     pub async fn retire(&self) {
         let _writer = self.0.writer.lock().await;
         let _removal_guard = self.0.removal_lock.lock().await;
@@ -41,11 +45,13 @@ impl Log {
 
     /// Returns whether the log's folder is writable again.
     pub async fn is_disk_writable(&self) -> bool {
-        probe_folder(&*self.0.runtime.disk, &self.0.folder).await.is_ok()
+        probe_folder(&*self.0.runtime.disk, &self.0.folder)
+            .await
+            .is_ok()
     }
 
-    /// Rewrites and syncs all unsynced records. After a failed sync the operating system considers the pages clean, so
-    /// another sync alone would not write them.
+    /// Rewrites and syncs all unsynced records. After a failed sync the operating system considers
+    /// the pages clean, so another sync alone would not write them.
     ///
     /// # Errors
     /// I/O errors. The log then accepts no writes.
@@ -57,16 +63,24 @@ impl Log {
                 if segment.extent().next < self.recovery_point() {
                     continue;
                 }
-                let (file, path) = (segment.log(), segment.path());
-                let unsynced = segment.position_of(self.recovery_point().max(segment.base)).await?;
+                let file = segment.log();
+                let path = segment.path();
+                let unsynced = segment
+                    .position_of(self.recovery_point().max(segment.base))
+                    .await?;
                 let mut at = unsynced.map_or(file.len(), |place| place.position);
                 while at < file.len() {
-                    let bytes = file.read_at(at, RECOVERY_CHUNK_BYTES).await.map_err(Error::io("read", path))?;
+                    let bytes = file
+                        .read_at(at, RECOVERY_CHUNK_BYTES)
+                        .await
+                        .map_err(Error::io("read", path))?;
                     if bytes.is_empty() {
                         break;
                     }
                     let len = bytes.len() as u64;
-                    file.write_at(at, bytes).await.map_err(Error::io("write", path))?;
+                    file.write_at(at, bytes)
+                        .await
+                        .map_err(Error::io("write", path))?;
                     at += len;
                 }
             }
@@ -74,7 +88,10 @@ impl Log {
         };
         rewritten.await.inspect_err(|error| self.0.fail(error))?;
         self.0.flush_below(self.log_end()).await?;
-        self.0.store_checkpoint().await.inspect_err(|error| self.0.fail(error))
+        self.0
+            .store_checkpoint()
+            .await
+            .inspect_err(|error| self.0.fail(error))
     }
 }
 

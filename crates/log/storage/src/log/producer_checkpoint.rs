@@ -1,13 +1,15 @@
-//! `millstream.producers`: producer state at one offset, stored with each checkpoint, so that recovery after a kill
-//! reads only newer records. Kafka's snapshots exist only at segment boundaries and have one batch per producer. This
-//! file has all batches that are needed to recognize a retry.
+//! `millstream.producers`: producer state at one offset, stored with each checkpoint, so that
+//! recovery after a kill reads only newer records. Kafka's snapshots exist only at segment
+//! boundaries and have one batch per producer. This file has all batches that are needed to
+//! recognize a retry.
 //!
 //! ```text
 //! version i16 = 0 | crc-32c u32 of the rest | offset i64 | state, encoded by the owner      stored: never renumber
 //! ```
 //!
-//! The state describes the records below its offset, whether they are synced or not. If they are lost, the file is
-//! ignored. The aborted transactions below the offset are synced before the file is written.
+//! The state describes the records below its offset, whether they are synced or not. If they are
+//! lost, the file is ignored. The aborted transactions below the offset are synced before the file
+//! is written.
 
 use super::{Log, Shared, State};
 use crate::error::Error;
@@ -24,8 +26,8 @@ const OFFSET_AT: usize = 6;
 const CONTENT_AT: usize = 14;
 
 impl Log {
-    /// Stores the producer state at offset `at` for the next recovery, and replaces the state of an earlier offset.
-    /// Does nothing if the log does not have the offset.
+    /// Stores the producer state at offset `at` for the next recovery, and replaces the state of an
+    /// earlier offset. Does nothing if the log does not have the offset.
     ///
     /// # Errors
     /// I/O errors.
@@ -37,13 +39,19 @@ impl Log {
         }
         self.0.sync_aborted().await?;
         let path = path(&self.0.folder);
-        self.0.runtime.disk.write_atomic(&path, encode(at, &content)).await.map_err(Error::io("write", &path))?;
+        self.0
+            .runtime
+            .disk
+            .write_atomic(&path, encode(at, &content))
+            .await
+            .map_err(Error::io("write", &path))?;
         self.0.state.lock().producer_state_offset = at;
         Ok(())
     }
 
-    /// Takes the producer state that was stored when the log was opened, with its offset.
-    /// Returns `None` if there is none, if it is damaged, if its records were lost, or if it was already taken.
+    /// Takes the producer state that was stored when the log was opened, with its offset. Returns
+    /// `None` if there is none, if it is damaged, if its records were lost, or if it was already
+    /// taken.
     #[must_use]
     pub fn take_producer_state(&self) -> Option<(Offset, Bytes)> {
         self.0.kept.lock().take()
@@ -60,12 +68,22 @@ impl Log {
 }
 
 impl Shared {
-    /// Reads the stored producer state when the log is opened. State of lost records is deleted immediately, because
-    /// other records will get their offsets. A cleanly closed log has a snapshot at its end, so earlier state is not
-    /// needed.
-    pub(super) async fn read_producer_state(&self, end: Offset, was_closed: bool) -> Result<(), Error> {
+    /// Reads the stored producer state when the log is opened. State of lost records is deleted
+    /// immediately, because other records will get their offsets. A cleanly closed log has a
+    /// snapshot at its end, so earlier state is not needed.
+    pub(super) async fn read_producer_state(
+        &self,
+        end: Offset,
+        was_closed: bool,
+    ) -> Result<(), Error> {
         let path = path(&self.folder);
-        match decode(self.runtime.disk.read(&path).await.map_err(Error::io("read", &path))?) {
+        match decode(
+            self.runtime
+                .disk
+                .read(&path)
+                .await
+                .map_err(Error::io("read", &path))?,
+        ) {
             Ok((at, _)) if was_closed && at < end => {}
             Ok(kept) if kept.0 <= end => {
                 self.state.lock().producer_state_offset = kept.0;
@@ -79,8 +97,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes the stored producer state if its offset no longer exists, because other records will get that offset.
-    /// The removal is synced.
+    /// Removes the stored producer state if its offset no longer exists, because other records will
+    /// get that offset. The removal is synced.
     pub(super) async fn remove_producer_state(&self) -> Result<(), Error> {
         let _checkpointer = self.checkpointer.lock().await;
         self.state.lock().producer_state_offset = Offset::ZERO;
@@ -88,14 +106,19 @@ impl Shared {
         match self.runtime.disk.remove_file(&path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(Error::io("remove", &path)(error)),
-            Ok(()) => self.runtime.disk.sync_dir(&self.folder).await.map_err(Error::io("sync", &self.folder)),
+            Ok(()) => self
+                .runtime
+                .disk
+                .sync_dir(&self.folder)
+                .await
+                .map_err(Error::io("sync", &self.folder)),
         }
     }
 }
 
 impl State {
-    /// Returns whether the log has the offset and no state of a later offset is stored. The state for a new segment is
-    /// written in the background and may be late.
+    /// Returns whether the log has the offset and no state of a later offset is stored. The state
+    /// for a new segment is written in the background and may be late.
     pub(super) fn should_store_state(&self, at: Offset) -> bool {
         (self.producer_state_offset..=self.log_end()).contains(&at)
     }
@@ -129,7 +152,11 @@ fn decode(mut file: Bytes) -> Result<(Offset, Bytes), &'static str> {
         return Err("its CRC does not fit its bytes");
     }
     let at = Offset(file.get_i64());
-    if at < Offset::ZERO { Err("its offset is negative") } else { Ok((at, file)) }
+    if at < Offset::ZERO {
+        Err("its offset is negative")
+    } else {
+        Ok((at, file))
+    }
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub struct Slice {
     /// Location of the batches, or `None` if there is nothing to read yet or nothing that fits.
     pub records: Option<FileRange>,
-    /// Offset of the first record in `records`. It can be lower than the requested offset, which may be inside the
-    /// batch.
+    /// Offset of the first record in `records`. It can be lower than the requested offset, which
+    /// may be inside the batch.
     pub first_offset: Offset,
     /// Offset after the last record in `records`, where the next read continues.
     pub next_offset: Offset,
@@ -30,7 +30,11 @@ enum ReadScope {
 
 impl Slice {
     const fn empty(at: Offset) -> Self {
-        Self { records: None, first_offset: at, next_offset: at }
+        Self {
+            records: None,
+            first_offset: at,
+            next_offset: at,
+        }
     }
 
     /// Returns the size of the batches.
@@ -46,13 +50,14 @@ impl Slice {
 }
 
 impl Log {
-    /// Returns whole batches from the one that contains `from`, up to `below` (the high watermark or the last stable
-    /// offset) and `max_bytes`. With `at_least_one` the first batch is returned even if it is larger than `max_bytes`.
-    /// A slice ends at the end of its segment; continue from [`Slice::next_offset`].
+    /// Returns whole batches from the one that contains `from`, up to `below` (the high watermark
+    /// or the last stable offset) and `max_bytes`. With `at_least_one` the first batch is returned
+    /// even if it is larger than `max_bytes`. A slice ends at the end of its segment; continue from
+    /// [`Slice::next_offset`].
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] outside the log, [`Error::NotLocal`] for records that are only in remote storage,
-    /// [`Error::Corrupt`], and I/O errors.
+    /// [`Error::OutOfRange`] outside the log, [`Error::NotLocal`] for records that are only in
+    /// remote storage, [`Error::Corrupt`], and I/O errors.
     pub async fn read(
         &self,
         from: Offset,
@@ -60,16 +65,24 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Slice, Error> {
-        self.read_of(ReadScope::Log, (from, below), max_bytes, at_least_one).await
+        self.read_of(ReadScope::Log, (from, below), max_bytes, at_least_one)
+            .await
     }
 
-    /// Reads like [`Self::read`], but also returns records below the log start offset that still exist in the first
-    /// segment. The first readable offset is the first one of [`Log::segment_bases`].
+    /// Reads like [`Self::read`], but also returns records below the log start offset that still
+    /// exist in the first segment. The first readable offset is the first one of
+    /// [`Log::segment_bases`].
     ///
     /// # Errors
     /// The errors of [`Self::read`].
-    pub async fn read_with_deleted(&self, from: Offset, below: Offset, max_bytes: usize) -> Result<Slice, Error> {
-        self.read_of(ReadScope::Files, (from, below), max_bytes, true).await
+    pub async fn read_with_deleted(
+        &self,
+        from: Offset,
+        below: Offset,
+        max_bytes: usize,
+    ) -> Result<Slice, Error> {
+        self.read_of(ReadScope::Files, (from, below), max_bytes, true)
+            .await
     }
 
     async fn read_of(
@@ -79,9 +92,12 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Slice, Error> {
-        let (mut from, end) = (from, below);
+        let mut from = from;
+        let end = below;
         loop {
-            let Some((segment, extent)) = self.segment_for(reach, from, end)? else { return Ok(Slice::empty(from)) };
+            let Some((segment, extent)) = self.segment_for(reach, from, end)? else {
+                return Ok(Slice::empty(from));
+            };
             let below = match (self.missing_from(from), reach) {
                 (Some(missing), ReadScope::Log) if missing.contains(&from) => {
                     return Err(self.0.missing_error(missing));
@@ -95,8 +111,8 @@ impl Log {
             };
             match slice_of(&segment, extent, (from, below), max_bytes, at_least_one).await? {
                 Some(slice) => return Ok(slice),
-                // Compaction may have removed all records from `from` to the end of the segment. Continue with the next
-                // segment.
+                // Compaction may have removed all records from `from` to the end of the segment.
+                // Continue with the next segment.
                 None if extent.next > from => from = extent.next,
                 None => return Ok(Slice::empty(from)),
             }
@@ -112,21 +128,36 @@ impl Log {
     ) -> Result<Option<(Arc<Segment>, Extent)>, Error> {
         self.0.usable()?;
         let state = self.0.state.lock();
-        let (start, end) = (state.log_start, state.log_end());
+        let start = state.log_start;
+        let end = state.log_end();
         let (start, local_start) = match reach {
             ReadScope::Log => (start, state.local_start()),
-            ReadScope::Files => state.segments.first_key_value().map_or((start, start), |(base, _)| (*base, *base)),
+            ReadScope::Files => state
+                .segments
+                .first_key_value()
+                .map_or((start, start), |(base, _)| (*base, *base)),
         };
         if from < start || from > end {
-            return Err(Error::OutOfRange { offset: from, start, end });
+            return Err(Error::OutOfRange {
+                offset: from,
+                start,
+                end,
+            });
         }
         if from < local_start {
-            return Err(Error::NotLocal { offset: from, local_start });
+            return Err(Error::NotLocal {
+                offset: from,
+                local_start,
+            });
         }
         if from >= below.min(end) {
             return Ok(None);
         }
-        let found = state.segments.range(..=from).next_back().map(|(_, segment)| (segment.clone(), segment.extent()));
+        let found = state
+            .segments
+            .range(..=from)
+            .next_back()
+            .map(|(_, segment)| (segment.clone(), segment.extent()));
         Ok(found)
     }
 }
@@ -147,7 +178,9 @@ async fn slice_of(
             (None, None) => return Ok(None),
         },
         Err(error @ Error::Corrupt { .. }) => {
-            return Err(segment.damage_at(from).map_or(error, |damage| damage.error()));
+            return Err(segment
+                .damage_at(from)
+                .map_or(error, |damage| damage.error()));
         }
         Err(error) => return Err(error),
     };
@@ -155,8 +188,14 @@ async fn slice_of(
         extent
     } else {
         match segment.position_of(below).await? {
-            Some(hidden) => Extent { size: hidden.position, next: hidden.base.min(below) },
-            None => Extent { size: extent.size, next: below },
+            Some(hidden) => Extent {
+                size: hidden.position,
+                next: hidden.base.min(below),
+            },
+            None => Extent {
+                size: extent.size,
+                next: below,
+            },
         }
     };
     if start.end() > visible.size || (!at_least_one && start.size > max_bytes as u64) {
@@ -165,14 +204,25 @@ async fn slice_of(
     let max_bytes = segment.check_before_read(&start, max_bytes).await?;
     let visible = match segment.damage_from(&start) {
         Some(damage) if damage.bytes.start <= start.position => return Err(damage.error()),
-        Some(damage) if damage.bytes.start < visible.size => {
-            Extent { size: damage.bytes.start, next: damage.offsets.start }
-        }
+        Some(damage) if damage.bytes.start < visible.size => Extent {
+            size: damage.bytes.start,
+            next: damage.offsets.start,
+        },
         _ => visible,
     };
-    let limit = start.position.saturating_add((max_bytes as u64).max(start.size));
+    let limit = start
+        .position
+        .saturating_add((max_bytes as u64).max(start.size));
     let (end, next_offset) = segment.boundary(&start, limit, visible).await?;
     let len = usize::try_from(end - start.position).unwrap_or(usize::MAX);
-    let records = FileRange { file: segment.log().clone(), position: start.position, len };
-    Ok(Some(Slice { records: Some(records), first_offset: start.base, next_offset }))
+    let records = FileRange {
+        file: segment.log().clone(),
+        position: start.position,
+        len,
+    };
+    Ok(Some(Slice {
+        records: Some(records),
+        first_offset: start.base,
+        next_offset,
+    }))
 }

@@ -8,17 +8,20 @@ use millstream_types::{Offset, TimestampMs};
 use std::sync::Arc;
 
 impl Log {
-    /// Returns the log start offset after retention by time and size. Only segments that are entirely below `below`
-    /// (the high watermark) can be deleted. [`Log::delete_before`] applies the result. For topics with remote storage
-    /// it returns the current log start offset, because the tier decides about their records
-    /// ([`Log::delete_local_before`]).
+    /// Returns the log start offset after retention by time and size. Only segments that are
+    /// entirely below `below` (the high watermark) can be deleted. [`Log::delete_before`] applies
+    /// the result. For topics with remote storage it returns the current log start offset, because
+    /// the tier decides about their records ([`Log::delete_local_before`]).
     ///
     /// # Errors
     /// I/O errors.
     pub async fn retained_from(&self, now: TimestampMs, below: Offset) -> Result<Offset, Error> {
-        let (config, start) = (self.config(), self.log_start());
-        // Without uploads, local segments expire here, but only after the tier has expired the earlier remote ones.
-        let is_tiered = config.remote_storage_enable && (!config.remote_log_copy_disable || start < self.local_start());
+        let config = self.config();
+        let start = self.log_start();
+        // Without uploads, local segments expire here, but only after the tier has expired the
+        // earlier remote ones.
+        let is_tiered = config.remote_storage_enable
+            && (!config.remote_log_copy_disable || start < self.local_start());
         if !config.delete || is_tiered {
             return Ok(start);
         }
@@ -26,24 +29,30 @@ impl Log {
         Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
     }
 
-    /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if the log already starts
-    /// later. Returns the log start offset.
+    /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if
+    /// the log already starts later. Returns the log start offset.
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `start` is after the log end offset, and I/O errors.
     pub async fn delete_before(&self, start: Offset) -> Result<Offset, Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
-        let (log_start, end) = (self.log_start(), self.log_end());
+        let log_start = self.log_start();
+        let end = self.log_end();
         if start > end {
-            return Err(Error::OutOfRange { offset: start, start: log_start, end });
+            return Err(Error::OutOfRange {
+                offset: start,
+                start: log_start,
+                end,
+            });
         }
         self.0.start_at(start.max(log_start)).await?;
         Ok(self.log_start())
     }
 
-    /// Deletes local closed segments that are entirely below `offset`. The log start offset does not change, because
-    /// the records remain in remote storage. Returns the number of deleted segments.
+    /// Deletes local closed segments that are entirely below `offset`. The log start offset does
+    /// not change, because the records remain in remote storage. Returns the number of deleted
+    /// segments.
     ///
     /// # Errors
     /// I/O errors.
@@ -54,8 +63,8 @@ impl Log {
     }
 }
 
-/// Returns the base offset of the first segment that stays, or the end offset of the last segment if all can be
-/// deleted.
+/// Returns the base offset of the first segment that stays, or the end offset of the last segment
+/// if all can be deleted.
 async fn first_retained_base(
     segments: &[Arc<Segment>],
     now: TimestampMs,
@@ -90,8 +99,8 @@ async fn first_retained_base(
 }
 
 impl Shared {
-    /// Raises the log start offset. The caller holds `writer`. The new offset is stored before any file is deleted, so
-    /// segments that a crash restores are below it.
+    /// Raises the log start offset. The caller holds `writer`. The new offset is stored before any
+    /// file is deleted, so segments that a crash restores are below it.
     pub(super) async fn start_at(self: &Arc<Self>, start: Offset) -> Result<(), Error> {
         let is_unstored = {
             let mut state = self.state.lock();
@@ -105,7 +114,8 @@ impl Shared {
         };
         if is_unstored {
             self.store_checkpoint().await?;
-            self.change_epochs(|epochs| epochs.truncate_start(start)).await?;
+            self.change_epochs(|epochs| epochs.truncate_start(start))
+                .await?;
         }
         let active = self.active()?;
         if active.size() > 0 && active.extent().next <= start {
@@ -115,13 +125,21 @@ impl Shared {
         self.drop_aborted_below(start).await
     }
 
-    /// Deletes closed segments that are entirely below `offset`, oldest first, so that a crash leaves no gap. With
-    /// `stays_remote` the transaction indexes stay, because the records are still readable from remote storage.
-    pub(super) async fn drop_below(&self, offset: Offset, stays_remote: bool) -> Result<usize, Error> {
+    /// Deletes closed segments that are entirely below `offset`, oldest first, so that a crash
+    /// leaves no gap. With `stays_remote` the transaction indexes stay, because the records are
+    /// still readable from remote storage.
+    pub(super) async fn drop_below(
+        &self,
+        offset: Offset,
+        stays_remote: bool,
+    ) -> Result<usize, Error> {
         let _removal_guard = self.removal_lock.lock().await;
         let segments = self.segments();
-        let bases: Vec<Offset> =
-            segments.windows(2).take_while(|pair| pair[1].base <= offset).map(|pair| pair[0].base).collect();
+        let bases: Vec<Offset> = segments
+            .windows(2)
+            .take_while(|pair| pair[1].base <= offset)
+            .map(|pair| pair[0].base)
+            .collect();
         for base in &bases {
             self.state.lock().segments.remove(base);
             match stays_remote {

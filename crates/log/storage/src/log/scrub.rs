@@ -17,9 +17,9 @@ pub struct Scrubbed {
 }
 
 impl Log {
-    /// Reads the closed segments and checks each batch. Damaged batches are no longer served. Appends and reads run
-    /// concurrently; segments that are compacted or deleted meanwhile are skipped. Returns `None` if the node is
-    /// stopping.
+    /// Reads the closed segments and checks each batch. Damaged batches are no longer served.
+    /// Appends and reads run concurrently; segments that are compacted or deleted meanwhile are
+    /// skipped. Returns `None` if the node is stopping.
     ///
     /// # Errors
     /// I/O errors.
@@ -28,20 +28,29 @@ impl Log {
         let mut after = None;
         while let Some(segment) = self.closed_after(after) {
             after = Some(segment.base);
-            let Some(damages) = segment.scrub(pace).await? else { return Ok(None) };
+            let Some(damages) = segment.scrub(pace).await? else {
+                return Ok(None);
+            };
             scrubbed.bytes += segment.size();
             scrubbed.damages.extend(damages);
         }
         Ok(Some(scrubbed))
     }
 
-    /// Checks the batches near `from` after a reader found a damaged one. Returns newly found damage, which is no
-    /// longer served.
+    /// Checks the batches near `from` after a reader found a damaged one. Returns newly found
+    /// damage, which is no longer served.
     ///
     /// # Errors
     /// I/O errors.
     pub async fn check_near(&self, from: Offset, max_bytes: usize) -> Result<Vec<Damage>, Error> {
-        let found = self.0.state.lock().segments.range(..=from).next_back().map(|(_, segment)| segment.clone());
+        let found = self
+            .0
+            .state
+            .lock()
+            .segments
+            .range(..=from)
+            .next_back()
+            .map(|(_, segment)| segment.clone());
         match found {
             Some(segment) => segment.check_near(from, max_bytes).await,
             None => Ok(Vec::new()),
@@ -51,28 +60,42 @@ impl Log {
     /// Returns the number of known damaged ranges.
     #[must_use]
     pub fn damage_count(&self) -> usize {
-        self.0.segments().iter().map(|segment| segment.damage_count()).sum()
+        self.0
+            .segments()
+            .iter()
+            .map(|segment| segment.damage_count())
+            .sum()
     }
 
     /// Returns whether the log still has records that were not checked since it was opened.
     #[must_use]
     pub fn has_unchecked(&self) -> bool {
-        self.0.segments().iter().any(|segment| segment.unchecked().size > 0)
+        self.0
+            .segments()
+            .iter()
+            .any(|segment| segment.unchecked().size > 0)
     }
 
     /// Returns whether the log has known damage or unchecked records.
     #[must_use]
     pub fn needs_scrub(&self) -> bool {
-        self.0.segments().iter().any(|segment| segment.unchecked().size > 0 || segment.damage_count() > 0)
+        self.0
+            .segments()
+            .iter()
+            .any(|segment| segment.unchecked().size > 0 || segment.damage_count() > 0)
     }
 
-    /// Marks all current records as unchecked, because they were copied from a log with damage or unchecked records.
+    /// Marks all current records as unchecked, because they were copied from a log with damage or
+    /// unchecked records.
     pub fn mark_unchecked(&self) {
-        self.0.segments().iter().for_each(|segment| segment.set_unchecked(segment.extent()));
+        self.0
+            .segments()
+            .iter()
+            .for_each(|segment| segment.set_unchecked(segment.extent()));
     }
 
-    /// Checks the records that were not checked when the log was opened. Until then reads check them.
-    /// Returns `None` if the node is stopping.
+    /// Checks the records that were not checked when the log was opened. Until then reads check
+    /// them. Returns `None` if the node is stopping.
     ///
     /// # Errors
     /// I/O errors.
@@ -81,7 +104,9 @@ impl Log {
         for segment in self.0.segments() {
             let size = segment.unchecked().size;
             if size > 0 {
-                let Some(damages) = segment.scrub_unchecked(pace).await? else { return Ok(None) };
+                let Some(damages) = segment.scrub_unchecked(pace).await? else {
+                    return Ok(None);
+                };
                 scrubbed.bytes += size;
                 scrubbed.damages.extend(damages);
             }

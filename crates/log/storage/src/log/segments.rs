@@ -25,7 +25,8 @@ impl Log {
     pub async fn local_segments(&self) -> Result<Vec<LocalSegment>, Error> {
         let mut found = Vec::new();
         for segment in self.0.segments() {
-            let (extent, largest) = (segment.extent(), segment.largest().await?);
+            let extent = segment.extent();
+            let largest = segment.largest().await?;
             found.push(LocalSegment {
                 base: segment.base,
                 next: extent.next,

@@ -1,5 +1,5 @@
-//! Producer snapshots. The owner of the producer state provides the bytes, which are stored at the base offset of a
-//! segment.
+//! Producer snapshots. The owner of the producer state provides the bytes, which are stored at the
+//! base offset of a segment.
 
 use super::{Log, Shared};
 use crate::error::Error;
@@ -11,14 +11,20 @@ use millstream_types::Offset;
 pub(super) struct Newest(Option<(Offset, Bytes)>);
 
 impl Shared {
-    /// Reads the newest snapshot when the log is opened. The caller needs it next, and this saves a second listing of
-    /// the folder.
+    /// Reads the newest snapshot when the log is opened. The caller needs it next, and this saves a
+    /// second listing of the folder.
     pub(super) async fn read_newest_snapshot(&self, at: Option<Offset>) {
         let newest = match at {
             None => Newest(None),
-            Some(at) => match self.runtime.disk.read(&names::file(&self.folder, at, Suffix::Snapshot)).await {
+            Some(at) => match self
+                .runtime
+                .disk
+                .read(&names::file(&self.folder, at, Suffix::Snapshot))
+                .await
+            {
                 Ok(content) => Newest(Some((at, content))),
-                // The snapshot was deleted or cannot be read. The next request for it reports the error.
+                // The snapshot was deleted or cannot be read. The next request for it reports the
+                // error.
                 Err(_) => return,
             },
         };
@@ -27,8 +33,8 @@ impl Shared {
 }
 
 impl Log {
-    /// Syncs the aborted transactions below `at` and stores the producer state as a snapshot. Call it at the offset
-    /// from [`Log::rolls_before`] and at a clean close.
+    /// Syncs the aborted transactions below `at` and stores the producer state as a snapshot. Call
+    /// it at the offset from [`Log::rolls_before`] and at a clean close.
     ///
     /// # Errors
     /// I/O errors.
@@ -37,11 +43,16 @@ impl Log {
         self.0.sync_aborted().await?;
         *self.0.newest_snapshot.lock() = None;
         let path = names::file(&self.0.folder, at, Suffix::Snapshot);
-        self.0.runtime.disk.write_atomic(&path, content).await.map_err(Error::io("write", &path))
+        self.0
+            .runtime
+            .disk
+            .write_atomic(&path, content)
+            .await
+            .map_err(Error::io("write", &path))
     }
 
-    /// Returns the newest snapshot at or below `at` and its offset. If it cannot be parsed, the caller should remove it
-    /// and call again.
+    /// Returns the newest snapshot at or below `at` and its offset. If it cannot be parsed, the
+    /// caller should remove it and call again.
     ///
     /// # Errors
     /// I/O errors.
@@ -52,11 +63,23 @@ impl Log {
         {
             return Ok(newest);
         }
-        let Some(offset) = self.producer_snapshots().await?.into_iter().rev().find(|offset| *offset <= at) else {
+        let Some(offset) = self
+            .producer_snapshots()
+            .await?
+            .into_iter()
+            .rev()
+            .find(|offset| *offset <= at)
+        else {
             return Ok(None);
         };
         let path = names::file(&self.0.folder, offset, Suffix::Snapshot);
-        let content = self.0.runtime.disk.read(&path).await.map_err(Error::io("read", &path))?;
+        let content = self
+            .0
+            .runtime
+            .disk
+            .read(&path)
+            .await
+            .map_err(Error::io("read", &path))?;
         Ok(Some((offset, content)))
     }
 
@@ -65,7 +88,13 @@ impl Log {
     /// # Errors
     /// I/O errors.
     pub async fn producer_snapshots(&self) -> Result<Vec<Offset>, Error> {
-        let entries = self.0.runtime.disk.read_dir(&self.0.folder).await.map_err(Error::io("list", &self.0.folder))?;
+        let entries = self
+            .0
+            .runtime
+            .disk
+            .read_dir(&self.0.folder)
+            .await
+            .map_err(Error::io("list", &self.0.folder))?;
         Ok(entries
             .iter()
             .filter_map(|(name, _)| names::parse(name))
@@ -78,11 +107,24 @@ impl Log {
     ///
     /// # Errors
     /// I/O errors.
-    pub async fn remove_producer_snapshots(&self, gone: impl Fn(Offset) -> bool) -> Result<(), Error> {
+    pub async fn remove_producer_snapshots(
+        &self,
+        gone: impl Fn(Offset) -> bool,
+    ) -> Result<(), Error> {
         *self.0.newest_snapshot.lock() = None;
-        for offset in self.producer_snapshots().await?.into_iter().filter(|offset| gone(*offset)) {
+        for offset in self
+            .producer_snapshots()
+            .await?
+            .into_iter()
+            .filter(|offset| gone(*offset))
+        {
             let path = names::file(&self.0.folder, offset, Suffix::Snapshot);
-            self.0.runtime.disk.remove_file(&path).await.map_err(Error::io("remove", &path))?;
+            self.0
+                .runtime
+                .disk
+                .remove_file(&path)
+                .await
+                .map_err(Error::io("remove", &path))?;
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Replaces segments by a compacted one. The replacement is a sequence of renames. After a crash at any point it is
-//! either completed or undone.
+//! Replaces segments by a compacted one. The replacement is a sequence of renames. After a crash at
+//! any point it is either completed or undone.
 //!
 //! ```text
 //!   1. B.log.cleaned, B.index.cleaned, ...     written and synced; deleted after a crash
@@ -8,8 +8,9 @@
 //!   4. delete the files of segments after B and below U, replace B's indexes
 //!   5. B.log
 //! ```
-//! The names are Kafka's, so that Kafka and Millstream can each complete a swap of the other. Kafka derives U from the
-//! last record of the swapped segment and would keep old segments after that record, which is why step 2 stores U.
+//! The names are Kafka's, so that Kafka and Millstream can each complete a swap of the other. Kafka
+//! derives U from the last record of the swapped segment and would keep old segments after that
+//! record, which is why step 2 stores U.
 
 use super::Shared;
 use crate::error::Error;
@@ -52,12 +53,22 @@ pub(super) struct Replacement<'a> {
 }
 
 impl Shared {
-    /// Swaps in a compacted segment. Returns false and deletes it if the log was truncated or segments were deleted
-    /// meanwhile.
+    /// Swaps in a compacted segment. Returns false and deletes it if the log was truncated or
+    /// segments were deleted meanwhile.
     pub(super) async fn swap_in(&self, replacement: Replacement<'_>) -> Result<bool, Error> {
-        let Replacement { segment, old, until, aborted, truncations } = replacement;
+        let Replacement {
+            segment,
+            old,
+            until,
+            aborted,
+            truncations,
+        } = replacement;
         let base = segment.base;
-        let swap = Swap { base, until, has_txn_index: !aborted.is_empty() };
+        let swap = Swap {
+            base,
+            until,
+            has_txn_index: !aborted.is_empty(),
+        };
         let _removal_guard = self.removal_lock.lock().await;
         if !self.is_unchanged(old, truncations) {
             self.drop_cleaned(base).await?;
@@ -74,10 +85,12 @@ impl Shared {
             return Err(error);
         }
         let settled = async {
-            let (disk, folder) = (&*self.runtime.disk, &self.folder);
+            let disk = &*self.runtime.disk;
+            let folder = &self.folder;
             rename(disk, folder, base, Suffix::Log, [CLEANED, SWAP]).await?;
             sync(disk, folder).await?;
-            // Readers of committed records need a consistent pair of segment and aborted transactions.
+            // Readers of committed records need a consistent pair of segment and aborted
+            // transactions.
             let _swapping = self.swapping.write().await;
             self.replace_segments(segment, old, &aborted);
             finish(disk, folder, &swap).await
@@ -90,7 +103,8 @@ impl Shared {
     fn replace_segments(&self, segment: Segment, old: &[Arc<Segment>], aborted: &[AbortedTxn]) {
         let base = segment.base;
         let mut state = self.state.lock();
-        old.iter().for_each(|segment| drop(state.segments.remove(&segment.base)));
+        old.iter()
+            .for_each(|segment| drop(state.segments.remove(&segment.base)));
         state.segments.insert(base, Arc::new(segment));
         let mut indexes = self.txn_indexes.lock();
         old.iter().for_each(|segment| indexes.forget(segment.base));
@@ -101,23 +115,40 @@ impl Shared {
 
     fn is_unchanged(&self, old: &[Arc<Segment>], truncations: u64) -> bool {
         let state = self.state.lock();
-        let is_there =
-            |segment: &Arc<Segment>| state.segments.get(&segment.base).is_some_and(|known| Arc::ptr_eq(known, segment));
-        !state.deleted && state.failed.is_none() && state.truncations == truncations && old.iter().all(is_there)
+        let is_there = |segment: &Arc<Segment>| {
+            state
+                .segments
+                .get(&segment.base)
+                .is_some_and(|known| Arc::ptr_eq(known, segment))
+        };
+        !state.deleted
+            && state.failed.is_none()
+            && state.truncations == truncations
+            && old.iter().all(is_there)
     }
 
-    /// Performs step 2, and step 3 except for the `.log` file. Nothing has changed until that file is renamed.
+    /// Performs step 2, and step 3 except for the `.log` file. Nothing has changed until that file
+    /// is renamed.
     async fn prepare(&self, swap: &Swap, aborted: &[AbortedTxn]) -> Result<(), Error> {
-        let (disk, folder) = (&*self.runtime.disk, &self.folder);
+        let disk = &*self.runtime.disk;
+        let folder = &self.folder;
         if swap.has_txn_index {
             let path = names::file_ending(folder, swap.base, Suffix::TxnIndex, CLEANED);
-            let file = disk.open(&path, OpenMode::Append).await.map_err(Error::io("make", &path))?;
+            let file = disk
+                .open(&path, OpenMode::Append)
+                .await
+                .map_err(Error::io("make", &path))?;
             file.truncate(0).await.map_err(Error::io("empty", &path))?;
-            file.append(&[txn_index::encode(aborted)]).await.map_err(Error::io("write", &path))?;
+            file.append(&[txn_index::encode(aborted)])
+                .await
+                .map_err(Error::io("write", &path))?;
             file.sync().await.map_err(Error::io("sync", &path))?;
         }
         swap.write(disk, folder).await?;
-        for suffix in INDEXES.into_iter().filter(|suffix| swap.has_txn_index || *suffix != Suffix::TxnIndex) {
+        for suffix in INDEXES
+            .into_iter()
+            .filter(|suffix| swap.has_txn_index || *suffix != Suffix::TxnIndex)
+        {
             rename(disk, folder, swap.base, suffix, [CLEANED, SWAP]).await?;
         }
         sync(disk, folder).await
@@ -125,9 +156,18 @@ impl Shared {
 
     /// Removes the files of an abandoned compaction.
     pub(super) async fn drop_cleaned(&self, base: Offset) -> Result<(), Error> {
-        for suffix in [Suffix::Log, Suffix::Index, Suffix::TimeIndex, Suffix::TxnIndex] {
+        for suffix in [
+            Suffix::Log,
+            Suffix::Index,
+            Suffix::TimeIndex,
+            Suffix::TxnIndex,
+        ] {
             for ending in [CLEANED, SWAP] {
-                remove(&*self.runtime.disk, &names::file_ending(&self.folder, base, suffix, ending)).await?;
+                remove(
+                    &*self.runtime.disk,
+                    &names::file_ending(&self.folder, base, suffix, ending),
+                )
+                .await?;
             }
         }
         Ok(())
@@ -136,26 +176,42 @@ impl Shared {
 
 impl Swap {
     fn text(self) -> String {
-        format!("{VERSION}\n{} {} {}\n", self.base, self.until, self.has_txn_index)
+        format!(
+            "{VERSION}\n{} {} {}\n",
+            self.base, self.until, self.has_txn_index
+        )
     }
 
     fn parse(content: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(content).ok()?.lines();
-        let mut words = (lines.next()? == VERSION).then(|| lines.next())??.split(' ');
+        let mut words = (lines.next()? == VERSION)
+            .then(|| lines.next())??
+            .split(' ');
         let mut offset = || words.next()?.parse().ok().map(Offset);
-        let (base, until) = (offset()?, offset()?);
-        Some(Self { base, until, has_txn_index: words.next()?.parse().ok()? })
+        let base = offset()?;
+        let until = offset()?;
+        Some(Self {
+            base,
+            until,
+            has_txn_index: words.next()?.parse().ok()?,
+        })
     }
 
     async fn write(self, disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
         let path = folder.join(NAME);
-        disk.write_atomic(&path, Bytes::from(self.text())).await.map_err(Error::io("write", &path))
+        disk.write_atomic(&path, Bytes::from(self.text()))
+            .await
+            .map_err(Error::io("write", &path))
     }
 }
 
-/// Completes the swaps that a crash interrupted after step 3. `names` are the files of the folder. Returns whether
-/// there were any.
-pub(super) async fn recover(disk: &dyn Disk, folder: &Path, names: &BTreeSet<String>) -> Result<bool, Error> {
+/// Completes the swaps that a crash interrupted after step 3. `names` are the files of the folder.
+/// Returns whether there were any.
+pub(super) async fn recover(
+    disk: &dyn Disk,
+    folder: &Path,
+    names: &BTreeSet<String>,
+) -> Result<bool, Error> {
     let is_log = |name: &&String| name.ends_with(".log.swap");
     let bases: Vec<Offset> = names
         .iter()
@@ -184,26 +240,53 @@ pub(super) async fn recover(disk: &dyn Disk, folder: &Path, names: &BTreeSet<Str
     Ok(!bases.is_empty())
 }
 
-/// Computes the replaced range by Kafka's rule: a swapped segment replaces those that start before its end.
-async fn infer_swap(disk: &dyn Disk, folder: &Path, base: Offset, names: &BTreeSet<String>) -> Result<Swap, Error> {
+/// Computes the replaced range by Kafka's rule: a swapped segment replaces those that start before
+/// its end.
+async fn infer_swap(
+    disk: &dyn Disk,
+    folder: &Path,
+    base: Offset,
+    names: &BTreeSet<String>,
+) -> Result<Swap, Error> {
     let path = names::file_ending(folder, base, Suffix::Log, SWAP);
-    let file = disk.open(&path, OpenMode::Read).await.map_err(Error::io("open", &path))?;
+    let file = disk
+        .open(&path, OpenMode::Read)
+        .await
+        .map_err(Error::io("open", &path))?;
     let mut scan = Scan::new(&file, &path, 0, file.len(), base);
     let mut until = base + 1;
     while let Some(place) = scan.next().await? {
         until = place.next;
     }
     let txn_index = names::file_ending(folder, base, Suffix::TxnIndex, SWAP);
-    let name = txn_index.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    Ok(Swap { base, until, has_txn_index: names.contains(name) })
+    let name = txn_index
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    Ok(Swap {
+        base,
+        until,
+        has_txn_index: names.contains(name),
+    })
 }
 
 /// Performs steps 4 and 5. Skips what has already been done.
 async fn finish(disk: &dyn Disk, folder: &Path, swap: &Swap) -> Result<(), Error> {
-    let entries = disk.read_dir(folder).await.map_err(Error::io("list", folder))?;
-    let files: Vec<(Offset, Suffix)> = entries.iter().filter_map(|(name, _)| names::parse(name)).collect();
-    let has_later_snapshot = files.iter().any(|(at, suffix)| *suffix == Suffix::Snapshot && *at >= swap.until);
-    for (at, suffix) in files.into_iter().filter(|(at, _)| *at > swap.base && *at < swap.until) {
+    let entries = disk
+        .read_dir(folder)
+        .await
+        .map_err(Error::io("list", folder))?;
+    let files: Vec<(Offset, Suffix)> = entries
+        .iter()
+        .filter_map(|(name, _)| names::parse(name))
+        .collect();
+    let has_later_snapshot = files
+        .iter()
+        .any(|(at, suffix)| *suffix == Suffix::Snapshot && *at >= swap.until);
+    for (at, suffix) in files
+        .into_iter()
+        .filter(|(at, _)| *at > swap.base && *at < swap.until)
+    {
         // Without a later snapshot, this one holds the only state of the producers.
         if suffix != Suffix::Snapshot || has_later_snapshot {
             remove(disk, &names::file(folder, at, suffix)).await?;
@@ -225,20 +308,33 @@ async fn finish(disk: &dyn Disk, folder: &Path, swap: &Swap) -> Result<(), Error
     remove(disk, &folder.join(NAME)).await
 }
 
-async fn rename(disk: &dyn Disk, folder: &Path, base: Offset, suffix: Suffix, endings: [&str; 2]) -> Result<(), Error> {
-    let [from, to]: [PathBuf; 2] = endings.map(|ending| names::file_ending(folder, base, suffix, ending));
-    disk.rename(&from, &to).await.map_err(Error::io("rename", &from))
+async fn rename(
+    disk: &dyn Disk,
+    folder: &Path,
+    base: Offset,
+    suffix: Suffix,
+    endings: [&str; 2],
+) -> Result<(), Error> {
+    let [from, to]: [PathBuf; 2] =
+        endings.map(|ending| names::file_ending(folder, base, suffix, ending));
+    disk.rename(&from, &to)
+        .await
+        .map_err(Error::io("rename", &from))
 }
 
 async fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     match disk.remove_file(path).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::io("remove", path)(error))
+        }
         _ => Ok(()),
     }
 }
 
 async fn sync(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
-    disk.sync_dir(folder).await.map_err(Error::io("sync", folder))
+    disk.sync_dir(folder)
+        .await
+        .map_err(Error::io("sync", folder))
 }
 
 #[cfg(test)]
@@ -248,10 +344,21 @@ mod tests {
     #[test]
     fn the_stored_form_round_trips() {
         for has_txn_index in [true, false] {
-            let swap = Swap { base: Offset(7), until: Offset(900), has_txn_index };
+            let swap = Swap {
+                base: Offset(7),
+                until: Offset(900),
+                has_txn_index,
+            };
             assert_eq!(Swap::parse(swap.text().as_bytes()), Some(swap));
         }
-        for wrong in ["", "0\n", "1\n7 900 true\n", "0\n7 900\n", "0\n7 x true\n", "0\n7 900 1\n"] {
+        for wrong in [
+            "",
+            "0\n",
+            "1\n7 900 true\n",
+            "0\n7 900\n",
+            "0\n7 x true\n",
+            "0\n7 900 1\n",
+        ] {
             assert_eq!(Swap::parse(wrong.as_bytes()), None, "{wrong:?}");
         }
     }

@@ -9,8 +9,9 @@ use millstream_types::Offset;
 use std::sync::Arc;
 
 impl Log {
-    /// Truncates the log to `end`, or to the start of the batch that contains `end`. Removes no records if the log already
-    /// ends there, but always removes epochs without records. Returns the log end offset.
+    /// Truncates the log to `end`, or to the start of the batch that contains `end`. Removes no
+    /// records if the log already ends there, but always removes epochs without records. Returns
+    /// the log end offset.
     ///
     /// # Errors
     /// I/O errors. The log then accepts no more writes, because it is unknown how much was removed.
@@ -19,19 +20,29 @@ impl Log {
         self.0.writable()?;
         self.0.forget_missing_from(end);
         if end < self.local_start() {
-            self.0.restart_at(end).await.inspect_err(|error| self.0.fail(error))?;
+            self.0
+                .restart_at(end)
+                .await
+                .inspect_err(|error| self.0.fail(error))?;
         } else if end < self.log_end() {
-            self.0.truncate_segments_to(end).await.inspect_err(|error| self.0.fail(error))?;
+            self.0
+                .truncate_segments_to(end)
+                .await
+                .inspect_err(|error| self.0.fail(error))?;
         }
         // A leader that appended nothing in its epoch has started the epoch at the log end.
         let end = self.log_end();
-        self.0.change_epochs(|epochs| epochs.truncate_end(end)).await?;
+        self.0
+            .change_epochs(|epochs| epochs.truncate_end(end))
+            .await?;
         self.0.remove_producer_state().await?;
-        self.remove_producer_snapshots(|offset| offset > end).await?;
+        self.remove_producer_snapshots(|offset| offset > end)
+            .await?;
         Ok(self.log_end())
     }
 
-    /// Deletes all records and restarts the log at `start`, for a follower whose leader has none of its records.
+    /// Deletes all records and restarts the log at `start`, for a follower whose leader has none of
+    /// its records.
     ///
     /// # Errors
     /// I/O errors. The log then accepts no more writes.
@@ -39,22 +50,31 @@ impl Log {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         self.0.forget_missing_from(Offset::ZERO);
-        self.0.restart_at(start).await.inspect_err(|error| self.0.fail(error))?;
+        self.0
+            .restart_at(start)
+            .await
+            .inspect_err(|error| self.0.fail(error))?;
         self.0.remove_producer_state().await?;
         self.remove_producer_snapshots(|_| true).await
     }
 
-    /// Resets the log of a partition that was recovered from remote storage, which holds the records from `start` to
-    /// `end`. Local records are deleted, and the next record gets offset `end`. The topic must have remote storage
-    /// enabled, or the next start of the node raises the log start offset.
+    /// Resets the log of a partition that was recovered from remote storage, which holds the
+    /// records from `start` to `end`. Local records are deleted, and the next record gets offset
+    /// `end`. The topic must have remote storage enabled, or the next start of the node raises the
+    /// log start offset.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `start` is after `end`; I/O errors, after which the log accepts no more writes.
+    /// [`Error::OutOfRange`] if `start` is after `end`; I/O errors, after which the log accepts no
+    /// more writes.
     pub async fn restore(&self, start: Offset, end: Offset, epochs: &Epochs) -> Result<(), Error> {
         let _writer = self.0.writer.lock().await;
         self.0.writable()?;
         if start > end {
-            return Err(Error::OutOfRange { offset: start, start: Offset::ZERO, end });
+            return Err(Error::OutOfRange {
+                offset: start,
+                start: Offset::ZERO,
+                end,
+            });
         }
         self.0.forget_missing_from(Offset::ZERO);
         let restored = async {
@@ -80,26 +100,42 @@ impl Shared {
         self.forget_synced_from(end).await?;
         let gone: Vec<Arc<Segment>> = {
             let mut state = self.state.lock();
-            let floor = state.segments.range(..=end).next_back().map(|(base, _)| *base);
-            let later: Vec<Offset> =
-                state.segments.keys().copied().filter(|base| floor.is_some_and(|floor| *base > floor)).collect();
-            later.iter().rev().filter_map(|base| state.segments.remove(base)).collect()
+            let floor = state
+                .segments
+                .range(..=end)
+                .next_back()
+                .map(|(base, _)| *base);
+            let later: Vec<Offset> = state
+                .segments
+                .keys()
+                .copied()
+                .filter(|base| floor.is_some_and(|floor| *base > floor))
+                .collect();
+            later
+                .iter()
+                .rev()
+                .filter_map(|base| state.segments.remove(base))
+                .collect()
         };
         // Delete the newest segment first, so that a crash leaves no gap.
         for segment in &gone {
             self.remove_files(segment.base).await?;
         }
         if !gone.is_empty() {
-            // Sync before the active segment is truncated. Otherwise a power failure could restore later segments after
-            // a gap.
-            self.runtime.disk.sync_dir(&self.folder).await.map_err(Error::io("sync", &self.folder))?;
+            // Sync before the active segment is truncated. Otherwise a power failure could restore
+            // later segments after a gap.
+            self.runtime
+                .disk
+                .sync_dir(&self.folder)
+                .await
+                .map_err(Error::io("sync", &self.folder))?;
         }
         let active = self.active()?;
         if !gone.is_empty() {
             active.activate().await?;
         }
-        // The segment may end before `end`, at the start of a batch, and a flush may have moved the recovery point
-        // meanwhile.
+        // The segment may end before `end`, at the start of a batch, and a flush may have moved the
+        // recovery point meanwhile.
         let end = active.truncate(end).await?;
         if !self.truncate_aborted(end).await? {
             tracing::warn!(folder = %self.folder.display(), "an index of aborted transactions is damaged; the next start rebuilds it");
@@ -122,8 +158,13 @@ impl Shared {
         }
         self.remove_txn_indexes().await?;
         let segment = Segment::create(&self.runtime, &self.folder, start, self.jitter_ms()).await?;
-        // Sync before anything is appended. Otherwise a power failure could restore old records before the new ones.
-        self.runtime.disk.sync_dir(&self.folder).await.map_err(Error::io("sync", &self.folder))?;
+        // Sync before anything is appended. Otherwise a power failure could restore old records
+        // before the new ones.
+        self.runtime
+            .disk
+            .sync_dir(&self.folder)
+            .await
+            .map_err(Error::io("sync", &self.folder))?;
         {
             let mut state = self.state.lock();
             state.segments.clear();
@@ -132,12 +173,13 @@ impl Shared {
             state.recovery_point = start;
             state.folder_changes += 1;
         }
-        self.change_epochs(|epochs| epochs.truncate_end(Offset::ZERO)).await?;
+        self.change_epochs(|epochs| epochs.truncate_end(Offset::ZERO))
+            .await?;
         self.store_checkpoint().await
     }
 
-    /// Lowers the recovery point to `end`. It must be stored before new records are appended there, or the next
-    /// recovery would treat an unfinished append as corruption.
+    /// Lowers the recovery point to `end`. It must be stored before new records are appended there,
+    /// or the next recovery would treat an unfinished append as corruption.
     async fn forget_synced_from(&self, end: Offset) -> Result<(), Error> {
         {
             let mut state = self.state.lock();
@@ -145,16 +187,22 @@ impl Shared {
             state.recovery_point = state.recovery_point.min(end);
             state.cleaned_to = state.cleaned_to.map(|to| to.min(end));
         }
-        if self.state.lock().stored.recovery_point > end { self.store_checkpoint().await } else { Ok(()) }
+        if self.state.lock().stored.recovery_point > end {
+            self.store_checkpoint().await
+        } else {
+            Ok(())
+        }
     }
 
-    /// Deletes the files of a segment. Open file handles, such as those of a running fetch, stay readable.
+    /// Deletes the files of a segment. Open file handles, such as those of a running fetch, stay
+    /// readable.
     pub(super) async fn remove_files(&self, base: Offset) -> Result<(), Error> {
         self.remove_txn_index(base).await?;
         self.remove_log_files(base).await
     }
 
-    /// Deletes the files of a segment except its transaction index, because the records remain in remote storage.
+    /// Deletes the files of a segment except its transaction index, because the records remain in
+    /// remote storage.
     pub(super) async fn remove_log_files(&self, base: Offset) -> Result<(), Error> {
         for suffix in [Suffix::Log, Suffix::Index, Suffix::TimeIndex] {
             let path = names::file(&self.folder, base, suffix);

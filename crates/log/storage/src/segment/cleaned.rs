@@ -16,10 +16,18 @@ use std::sync::Arc;
 
 impl Segment {
     /// Creates an empty segment whose files end in `.cleaned` until they are swapped in.
-    pub async fn create_cleaned(runtime: &Runtime, folder: &Path, base: Offset) -> Result<Self, Error> {
+    pub async fn create_cleaned(
+        runtime: &Runtime,
+        folder: &Path,
+        base: Offset,
+    ) -> Result<Self, Error> {
         let create = |suffix| async move {
             let path = names::file_ending(folder, base, suffix, CLEANED);
-            let file = runtime.disk.open(&path, OpenMode::Append).await.map_err(Error::io("make", &path))?;
+            let file = runtime
+                .disk
+                .open(&path, OpenMode::Append)
+                .await
+                .map_err(Error::io("make", &path))?;
             if !file.is_empty() {
                 // The file may be left over from an abandoned compaction.
                 file.truncate(0).await.map_err(Error::io("empty", &path))?;
@@ -30,7 +38,10 @@ impl Segment {
             size: 0,
             preallocation: Preallocation::none(0),
             next: base,
-            largest: Some(MaxTimestamp { timestamp: -1, offset: base }),
+            largest: Some(MaxTimestamp {
+                timestamp: -1,
+                offset: base,
+            }),
             first_timestamp: None,
             created: runtime.clock.now(),
             bytes_since_entry: 0,
@@ -42,12 +53,23 @@ impl Segment {
             jitter_ms: 0,
             path: names::file(folder, base, Suffix::Log),
             log: create(Suffix::Log).await?,
-            offsets: Index::writing(runtime.disk.clone(), index(Suffix::Index), create(Suffix::Index).await?),
-            times: Index::writing(runtime.disk.clone(), index(Suffix::TimeIndex), create(Suffix::TimeIndex).await?),
+            offsets: Index::writing(
+                runtime.disk.clone(),
+                index(Suffix::Index),
+                create(Suffix::Index).await?,
+            ),
+            times: Index::writing(
+                runtime.disk.clone(),
+                index(Suffix::TimeIndex),
+                create(Suffix::TimeIndex).await?,
+            ),
             tail: Mutex::new(tail),
             damages: Mutex::default(),
             verified: Mutex::default(),
-            unchecked: Mutex::new(Extent { size: 0, next: base }),
+            unchecked: Mutex::new(Extent {
+                size: 0,
+                next: base,
+            }),
         })
     }
 
@@ -58,8 +80,15 @@ impl Segment {
         positions: &[BatchPosition],
         index_interval: u64,
     ) -> Result<(), Error> {
-        let at = self.log.append(&bytes).await.map_err(Error::io("append to", &self.path))?;
-        let positions = positions.iter().map(|place| BatchPosition { position: place.position + at, ..*place });
+        let at = self
+            .log
+            .append(&bytes)
+            .await
+            .map_err(Error::io("append to", &self.path))?;
+        let positions = positions.iter().map(|place| BatchPosition {
+            position: place.position + at,
+            ..*place
+        });
         self.grow(positions, index_interval);
         Ok(())
     }
@@ -73,10 +102,13 @@ impl Segment {
         Ok(())
     }
 
-    /// Returns the size of both indexes of a closed segment. The index files stay open from now on, so readers of this
-    /// segment can continue when a compaction replaces the files.
+    /// Returns the size of both indexes of a closed segment. The index files stay open from now on,
+    /// so readers of this segment can continue when a compaction replaces the files.
     pub async fn index_bytes(&self) -> Result<[u64; 2], Error> {
-        Ok([self.offsets.stored_bytes().await?, self.times.stored_bytes().await?])
+        Ok([
+            self.offsets.stored_bytes().await?,
+            self.times.stored_bytes().await?,
+        ])
     }
 
     /// Returns the largest timestamp of the first batch, or -1 if there is none.
@@ -84,12 +116,17 @@ impl Segment {
         if let Some(first) = self.tail.lock().first_timestamp {
             return Ok(first);
         }
-        let first = self.scan(0, self.size()).next().await?.map_or(-1, |place| place.max_timestamp.0);
+        let first = self
+            .scan(0, self.size())
+            .next()
+            .await?
+            .map_or(-1, |place| place.max_timestamp.0);
         self.tail.lock().first_timestamp = Some(first);
         Ok(first)
     }
 
-    /// Iterates over the batches of a closed segment from the one that contains `from`, with reads of `chunk_bytes`.
+    /// Iterates over the batches of a closed segment from the one that contains `from`, with reads
+    /// of `chunk_bytes`.
     pub async fn batches_from(&self, from: Offset, chunk_bytes: usize) -> Result<Scan<'_>, Error> {
         let start = match from > self.base {
             true => self.position_of(from).await?,

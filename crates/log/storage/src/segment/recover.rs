@@ -1,4 +1,5 @@
-//! Recovery of segments after an unclean stop: checks batches, truncates unfinished ones and rebuilds indexes.
+//! Recovery of segments after an unclean stop: checks batches, truncates unfinished ones and
+//! rebuilds indexes.
 
 use super::preallocation::{LARGE_PIECE_BYTES, Preallocation};
 use super::{Extent, MaxTimestamp, Segment};
@@ -46,8 +47,8 @@ pub struct Cut {
 }
 
 impl Segment {
-    /// Opens the active segment after a clean stop. Reads only the batches after the last index entry. Returns `None`
-    /// if the files are not in the state that a clean stop leaves.
+    /// Opens the active segment after a clean stop. Reads only the batches after the last index
+    /// entry. Returns `None` if the files are not in the state that a clean stop leaves.
     pub async fn open_clean(
         runtime: &Runtime,
         folder: &Path,
@@ -58,14 +59,16 @@ impl Segment {
         let size = segment.size();
         let entries = segment.offsets.activate().await?;
         let times = segment.times.activate().await?;
-        let ordered = entries.is_sorted_by(|a, b| a.relative < b.relative && a.position < b.position)
+        let ordered = entries
+            .is_sorted_by(|a, b| a.relative < b.relative && a.position < b.position)
             && times.is_sorted_by(|a, b| a.timestamp < b.timestamp && a.relative <= b.relative);
         let start = entries.last().map_or(0, |entry| u64::from(entry.position));
         if !ordered || start > size {
             return Ok(None);
         }
         let mut scan = Scan::new(&segment.log, &segment.path, start, size, base);
-        let (mut first_seen, mut last) = (None, None);
+        let mut first_seen = None;
+        let mut last = None;
         while let Ok(place) = scan.next().await {
             let Some(place) = place else { break };
             first_seen.get_or_insert(place);
@@ -75,7 +78,11 @@ impl Segment {
             return Ok(None);
         }
         segment.tail.lock().next = last.map_or(base, |place| place.next);
-        let first = if start == 0 { first_seen } else { segment.scan(0, size).next().await? };
+        let first = if start == 0 {
+            first_seen
+        } else {
+            segment.scan(0, size).next().await?
+        };
         segment.prepare_for_appends(first).await?;
         Ok(Some(segment))
     }
@@ -100,12 +107,14 @@ impl Segment {
         }
     }
 
-    /// Opens a segment after an unclean stop: checks batches, truncates unfinished ones, completes both indexes, and
-    /// adds leader epochs that the checkpoint lacks. The segment is active afterwards.
+    /// Opens a segment after an unclean stop: checks batches, truncates unfinished ones, completes
+    /// both indexes, and adds leader epochs that the checkpoint lacks. The segment is active
+    /// afterwards.
     ///
-    /// After a power failure every batch is checked. After a kill all synced records are intact, so the check starts at
-    /// the last indexed batch below the recovery point. Earlier batches are checked before they are read, and by the
-    /// scrubber. If the recovery point or the index files do not match the records, every batch is checked.
+    /// After a power failure every batch is checked. After a kill all synced records are intact, so
+    /// the check starts at the last indexed batch below the recovery point. Earlier batches are
+    /// checked before they are read, and by the scrubber. If the recovery point or the index files
+    /// do not match the records, every batch is checked.
     pub async fn recover(
         runtime: &Runtime,
         folder: &Path,
@@ -115,10 +124,16 @@ impl Segment {
     ) -> Result<(Self, Cut), Error> {
         let segment = Self::open(runtime, folder, base, jitter_ms).await?;
         segment.tail.lock().preallocation = Preallocation::after_kill(segment.log.len());
-        let known = if scope.is_resumable { segment.resume(scope.recovery_point).await? } else { None };
+        let known = if scope.is_resumable {
+            segment.resume(scope.recovery_point).await?
+        } else {
+            None
+        };
         if let Some(known) = known {
             let mut found = epochs.clone();
-            let checked = segment.check_from(known.size, (scope, config), &mut found).await?;
+            let checked = segment
+                .check_from(known.size, (scope, config), &mut found)
+                .await?;
             if checked.meets_recovery_point {
                 *epochs = found;
                 segment.set_unchecked(known);
@@ -133,8 +148,8 @@ impl Segment {
         segment.reset();
         let checked = segment.check_from(0, (scope, config), epochs).await?;
         let cut = segment.truncate_torn_tail(checked, scope).await?;
-        // Index files without entries do not speed up the next recovery, so they are not written here. They are written
-        // before a recovery point is stored, as for any growing segment.
+        // Index files without entries do not speed up the next recovery, so they are not written
+        // here. They are written before a recovery point is stored, as for any growing segment.
         if !scope.is_last || segment.offsets.active_len() > 0 {
             segment.complete_files().await?;
         }
@@ -150,7 +165,9 @@ impl Segment {
     ) -> Result<Checked, Error> {
         let interval = u64::try_from(config.index_interval_bytes).unwrap_or(0);
         let mut meets_recovery_point = false;
-        let mut scan = self.scan(valid, self.log.len()).chunks(RECOVERY_CHUNK_BYTES);
+        let mut scan = self
+            .scan(valid, self.log.len())
+            .chunks(RECOVERY_CHUNK_BYTES);
         let problem = loop {
             match self.next_checked(&mut scan).await {
                 Ok(None) => break None,
@@ -164,34 +181,60 @@ impl Segment {
                 Err(error) => return Err(error),
             }
         };
-        Ok(Checked { valid, problem, meets_recovery_point })
+        Ok(Checked {
+            valid,
+            problem,
+            meets_recovery_point,
+        })
     }
 
-    async fn truncate_torn_tail(&self, mut checked: Checked, scope: RecoveryScope) -> Result<Cut, Error> {
-        let (size, next) = (self.log.len(), self.extent().next);
+    async fn truncate_torn_tail(
+        &self,
+        mut checked: Checked,
+        scope: RecoveryScope,
+    ) -> Result<Cut, Error> {
+        let size = self.log.len();
+        let next = self.extent().next;
         if let Some(problem) = &checked.problem {
-            if self.is_preallocated_tail(checked.valid, size, scope).await? {
+            if self
+                .is_preallocated_tail(checked.valid, size, scope)
+                .await?
+            {
                 // The records are complete. Only the zeros of a fast-growing file follow.
                 checked.problem = None;
                 self.trim_preallocation().await?;
             } else {
-                self.check_is_torn_write(checked.valid, size, problem, scope).await?;
+                self.check_is_torn_write(checked.valid, size, problem, scope)
+                    .await?;
                 self.truncate_file(checked.valid).await?;
             }
         }
         // Reset the bytes since the last index entry, as every other way of opening a segment does.
         self.tail.lock().bytes_since_entry = 0;
-        Ok(Cut { next, bytes: size - checked.valid, problem: checked.problem })
+        Ok(Cut {
+            next,
+            bytes: size - checked.valid,
+            problem: checked.problem,
+        })
     }
 
-    /// Returns whether only the zeros of a preallocated file follow the records, and no synced record is
-    /// missing.
-    async fn is_preallocated_tail(&self, valid: u64, size: u64, scope: RecoveryScope) -> Result<bool, Error> {
+    /// Returns whether only the zeros of a preallocated file follow the records, and no synced
+    /// record is missing.
+    async fn is_preallocated_tail(
+        &self,
+        valid: u64,
+        size: u64,
+        scope: RecoveryScope,
+    ) -> Result<bool, Error> {
         if size - valid > LARGE_PIECE_BYTES || !(scope.same_boot || self.has_synced(scope)) {
             return Ok(false);
         }
         let len = usize::try_from(size - valid).unwrap_or(usize::MAX);
-        let rest = self.log.read_at(valid, len).await.map_err(Error::io("read", &self.path))?;
+        let rest = self
+            .log
+            .read_at(valid, len)
+            .await
+            .map_err(Error::io("read", &self.path))?;
         Ok(rest.iter().all(|byte| *byte == 0))
     }
 
@@ -199,20 +242,32 @@ impl Segment {
         self.extent().next.max(scope.log_start) >= scope.recovery_point
     }
 
-    /// Restores the state of the segment from the index files, up to the last indexed batch below the recovery point.
-    /// Returns the start of that batch, or `None` if the files do not match the records.
+    /// Restores the state of the segment from the index files, up to the last indexed batch below
+    /// the recovery point. Returns the start of that batch, or `None` if the files do not match the
+    /// records.
     async fn resume(&self, recovery_point: Offset) -> Result<Option<Extent>, Error> {
-        let (mut entries, mut times) = (self.offsets.activate().await?, self.times.activate().await?);
+        let mut entries = self.offsets.activate().await?;
+        let mut times = self.times.activate().await?;
         let is_below = |entry: &OffsetEntry| self.base + i64::from(entry.relative) < recovery_point;
         entries.truncate(entries.iter().take_while(|entry| is_below(entry)).count());
-        let Some(last) = entries.last().copied() else { return Ok(None) };
-        times.truncate(times.iter().take_while(|entry| entry.relative <= last.relative).count());
+        let Some(last) = entries.last().copied() else {
+            return Ok(None);
+        };
+        times.truncate(
+            times
+                .iter()
+                .take_while(|entry| entry.relative <= last.relative)
+                .count(),
+        );
         let is_valid = self.offsets.is_whole()
             && self.times.is_whole()
             && entries.is_sorted_by(|a, b| a.relative < b.relative && a.position < b.position)
             && times.is_sorted_by(|a, b| a.timestamp < b.timestamp && a.relative <= b.relative);
-        let (first, indexed) = (self.header_at(0).await?, self.header_at(u64::from(last.position)).await?);
-        let (Some(first), Some(indexed)) = (first, indexed) else { return Ok(None) };
+        let first = self.header_at(0).await?;
+        let indexed = self.header_at(u64::from(last.position)).await?;
+        let (Some(first), Some(indexed)) = (first, indexed) else {
+            return Ok(None);
+        };
         if !is_valid
             || self.relative(indexed.last()) != last.relative
             || !self.matches_batch(times.last(), &entries).await?
@@ -221,27 +276,44 @@ impl Segment {
         }
         self.offsets.cut(|entry| entry.relative > last.relative);
         self.times.cut(|entry| entry.relative > last.relative);
-        let known = Extent { size: indexed.position, next: indexed.base };
+        let known = Extent {
+            size: indexed.position,
+            next: indexed.base,
+        };
         let mut tail = self.tail.lock();
         (tail.size, tail.next) = (known.size, known.next);
         tail.first_timestamp = Some(first.max_timestamp.0);
-        tail.largest = Some(times.last().map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| {
-            MaxTimestamp { timestamp: entry.timestamp, offset: self.base + i64::from(entry.relative) }
-        }));
+        tail.largest = Some(times.last().map_or(
+            MaxTimestamp {
+                timestamp: -1,
+                offset: self.base,
+            },
+            |entry| MaxTimestamp {
+                timestamp: entry.timestamp,
+                offset: self.base + i64::from(entry.relative),
+            },
+        ));
         Ok(Some(known))
     }
 
     /// Returns whether the batch of a time index entry has that timestamp.
-    async fn matches_batch(&self, time: Option<&TimeEntry>, entries: &[OffsetEntry]) -> Result<bool, Error> {
+    async fn matches_batch(
+        &self,
+        time: Option<&TimeEntry>,
+        entries: &[OffsetEntry],
+    ) -> Result<bool, Error> {
         let Some(time) = time else { return Ok(true) };
-        let near = entries.partition_point(|entry| entry.relative <= time.relative).checked_sub(1);
+        let near = entries
+            .partition_point(|entry| entry.relative <= time.relative)
+            .checked_sub(1);
         let from = near.map_or(0, |at| u64::from(entries[at].position));
         let mut scan = self.scan(from, self.log.len()).chunks(BATCH_HEADER_BYTES);
         loop {
             match scan.next().await {
                 Ok(Some(place)) if self.relative(place.last()) < time.relative => {}
                 Ok(Some(place)) => {
-                    return Ok(self.relative(place.last()) == time.relative && place.max_timestamp.0 == time.timestamp);
+                    return Ok(self.relative(place.last()) == time.relative
+                        && place.max_timestamp.0 == time.timestamp);
                 }
                 Ok(None) | Err(Error::Corrupt { .. }) => return Ok(false),
                 Err(error) => return Err(error),
@@ -251,7 +323,12 @@ impl Segment {
 
     /// Reads the header of the batch at `position`, if there is a valid one.
     async fn header_at(&self, position: u64) -> Result<Option<BatchPosition>, Error> {
-        match self.scan(position, self.log.len()).chunks(BATCH_HEADER_BYTES).next().await {
+        match self
+            .scan(position, self.log.len())
+            .chunks(BATCH_HEADER_BYTES)
+            .next()
+            .await
+        {
             Err(Error::Corrupt { .. }) => Ok(None),
             place => place,
         }
@@ -273,7 +350,8 @@ impl Segment {
         }
     }
 
-    /// Returns the offset after the last batch before any damage, for a segment whose end is unknown.
+    /// Returns the offset after the last batch before any damage, for a segment whose end is
+    /// unknown.
     pub async fn scanned_end(&self) -> Result<Offset, Error> {
         let mut scan = self.scan(0, self.size()).chunks(BATCH_HEADER_BYTES);
         let mut end = self.base;
@@ -286,8 +364,9 @@ impl Segment {
         }
     }
 
-    /// Returns the offset after the last batch if the file has fewer than `size` bytes and ends with a whole batch.
-    /// Nothing else reveals such a truncation: it looks like a gap that compaction has left.
+    /// Returns the offset after the last batch if the file has fewer than `size` bytes and ends
+    /// with a whole batch. Nothing else reveals such a truncation: it looks like a gap that
+    /// compaction has left.
     pub async fn end_if_shorter(&self, size: u64) -> Result<Option<Offset>, Error> {
         if self.size() >= size {
             return Ok(None);
@@ -311,14 +390,19 @@ impl Segment {
         let mut tail = self.tail.lock();
         tail.size = 0;
         tail.next = self.base;
-        tail.largest = Some(MaxTimestamp { timestamp: -1, offset: self.base });
+        tail.largest = Some(MaxTimestamp {
+            timestamp: -1,
+            offset: self.base,
+        });
         tail.first_timestamp = None;
         tail.bytes_since_entry = 0;
         tail.recent.clear();
     }
 
     async fn next_checked(&self, scan: &mut Scan<'_>) -> Result<Option<BatchPosition>, Error> {
-        let Some(place) = scan.next().await? else { return Ok(None) };
+        let Some(place) = scan.next().await? else {
+            return Ok(None);
+        };
         if place.last() - self.base > i64::from(i32::MAX) {
             return Err(Error::corrupt(
                 &self.path,
@@ -330,8 +414,8 @@ impl Segment {
         Ok(Some(place))
     }
 
-    /// Returns an error if an unclean stop cannot have caused the damage at `valid`. Truncation would then remove valid
-    /// records.
+    /// Returns an error if an unclean stop cannot have caused the damage at `valid`. Truncation
+    /// would then remove valid records.
     async fn check_is_torn_write(
         &self,
         valid: u64,
@@ -340,23 +424,33 @@ impl Segment {
         scope: RecoveryScope,
     ) -> Result<(), Error> {
         if !self.has_synced(scope) {
-            let detail = format!("{problem}; records below offset {} had been synced", scope.recovery_point);
+            let detail = format!(
+                "{problem}; records below offset {} had been synced",
+                scope.recovery_point
+            );
             return Err(Error::corrupt(&self.path, valid, detail));
         }
         if scope.same_boot && (!scope.is_last || self.valid_batch_follows(valid, size).await?) {
-            return Err(Error::corrupt(&self.path, valid, format!("{problem}; good records follow")));
+            return Err(Error::corrupt(
+                &self.path,
+                valid,
+                format!("{problem}; good records follow"),
+            ));
         }
         Ok(())
     }
 
-    /// Returns whether a valid batch follows the damaged one at `position`, according to the length in its header.
+    /// Returns whether a valid batch follows the damaged one at `position`, according to the length
+    /// in its header.
     async fn valid_batch_follows(&self, position: u64, size: u64) -> Result<bool, Error> {
         let mut scan = Scan::new(&self.log, &self.path, position, size, self.base);
         let broken = scan.next().await;
         if !matches!(broken, Ok(Some(_))) {
             return Ok(false);
         }
-        let Ok(Some(place)) = scan.next().await else { return Ok(false) };
+        let Ok(Some(place)) = scan.next().await else {
+            return Ok(false);
+        };
         match scan.check_crc(&place).await {
             Ok(()) => Ok(true),
             Err(Error::Corrupt { .. }) => Ok(false),

@@ -28,10 +28,15 @@ impl Segment {
             _ => now.0.saturating_sub(tail.created.0),
         };
         let bytes_max = u64::try_from(config.segment_bytes).unwrap_or(0);
-        // Only closed segments are compacted, so the segment must be closed before `max.compaction.lag.ms` ends.
-        let segment_ms =
-            if config.compact { config.segment_ms.min(config.max_compaction_lag_ms) } else { config.segment_ms };
-        size > 0 && (size.saturating_add(next.bytes) > bytes_max || waited > segment_ms - self.jitter_ms)
+        // Only closed segments are compacted, so the segment must be closed before
+        // `max.compaction.lag.ms` ends.
+        let segment_ms = if config.compact {
+            config.segment_ms.min(config.max_compaction_lag_ms)
+        } else {
+            config.segment_ms
+        };
+        size > 0
+            && (size.saturating_add(next.bytes) > bytes_max || waited > segment_ms - self.jitter_ms)
             || self.indexes_are_full(config)
             || next.last_offset - self.base > i64::from(i32::MAX)
     }
@@ -39,9 +44,11 @@ impl Segment {
     /// Preallocates disk space for a whole segment if the topic has `preallocate`.
     pub async fn preallocate(&self, config: &TopicConfig) -> Result<(), Error> {
         match u64::try_from(config.segment_bytes) {
-            Ok(bytes) if config.preallocate => {
-                self.log.reserve(bytes).await.map_err(Error::io("preallocate space for", &self.path))
-            }
+            Ok(bytes) if config.preallocate => self
+                .log
+                .reserve(bytes)
+                .await
+                .map_err(Error::io("preallocate space for", &self.path)),
             _ => Ok(()),
         }
     }
@@ -57,8 +64,10 @@ impl Segment {
 
     fn indexes_are_full(&self, config: &TopicConfig) -> bool {
         let bytes = usize::try_from(config.segment_index_bytes).unwrap_or(0);
-        let (offsets_max, times_max) = (bytes / OffsetEntry::BYTES, bytes / TimeEntry::BYTES);
-        let (offsets, times) = (self.offsets.active_len(), self.times.active_len());
+        let offsets_max = bytes / OffsetEntry::BYTES;
+        let times_max = bytes / TimeEntry::BYTES;
+        let offsets = self.offsets.active_len();
+        let times = self.times.active_len();
         // Closing the segment needs one more entry in the time index.
         offsets > 0 && (offsets >= offsets_max || times + 1 >= times_max)
     }

@@ -1,5 +1,5 @@
-//! Checks the time index against the batches. A zeroed or truncated index would give wrong offsets for timestamps, and
-//! retention would keep or delete the wrong segments.
+//! Checks the time index against the batches. A zeroed or truncated index would give wrong offsets
+//! for timestamps, and retention would keep or delete the wrong segments.
 
 use super::{MaxTimestamp, Segment};
 use crate::error::Error;
@@ -12,8 +12,8 @@ use millstream_types::TimestampMs;
 const INTERVAL_BYTES: u64 = 4096;
 
 impl Segment {
-    /// Returns the largest timestamp from the end of the time index. Rebuilds the index if its last entry is not the
-    /// largest timestamp.
+    /// Returns the largest timestamp from the end of the time index. Rebuilds the index if its last
+    /// entry is not the largest timestamp.
     pub(super) async fn indexed_largest(&self) -> Result<MaxTimestamp, Error> {
         let last = self.times.last().await?;
         match self.ends_with(last).await {
@@ -27,25 +27,39 @@ impl Segment {
         }
     }
 
-    /// Returns the time of the last write to the segment, or the time of its opening if the file has no modification time.
+    /// Returns the time of the last write to the segment, or the time of its opening if the file
+    /// has no modification time.
     pub fn modified(&self) -> TimestampMs {
         let stat = self.log.fd().and_then(|file| rustix::fs::fstat(file).ok());
-        let modified = stat.and_then(|stat| stat.st_mtime.checked_mul(1_000)).map(TimestampMs);
+        let modified = stat
+            .and_then(|stat| stat.st_mtime.checked_mul(1_000))
+            .map(TimestampMs);
         modified.unwrap_or(self.tail.lock().created)
     }
 
     fn largest_of(&self, last: Option<TimeEntry>) -> MaxTimestamp {
-        last.map_or(MaxTimestamp { timestamp: -1, offset: self.base }, |entry| MaxTimestamp {
-            timestamp: entry.timestamp,
-            offset: self.base + i64::from(entry.relative),
-        })
+        last.map_or(
+            MaxTimestamp {
+                timestamp: -1,
+                offset: self.base,
+            },
+            |entry| MaxTimestamp {
+                timestamp: entry.timestamp,
+                offset: self.base + i64::from(entry.relative),
+            },
+        )
     }
 
     /// Returns whether `last` is the largest timestamp of the segment.
     async fn ends_with(&self, last: Option<TimeEntry>) -> Result<bool, Error> {
         let mut from = 0;
         if let Some(entry) = last {
-            let Some(place) = self.position_of(self.base + i64::from(entry.relative)).await? else { return Ok(false) };
+            let Some(place) = self
+                .position_of(self.base + i64::from(entry.relative))
+                .await?
+            else {
+                return Ok(false);
+            };
             if !is_entry_of(&entry, &place, self) {
                 return Ok(false);
             }
@@ -65,8 +79,11 @@ impl Segment {
     pub(super) async fn rebuild_times(&self) -> Result<(), Error> {
         tracing::warn!(file = %self.times.path().display(), "the time index does not fit its log; it is rebuilt");
         let mut entries: Vec<TimeEntry> = Vec::new();
-        let (mut largest, mut bytes) = (None, 0);
-        let mut scan = self.scan(0, self.extent().size).chunks(RECOVERY_CHUNK_BYTES.min(BATCH_HEADER_BYTES));
+        let mut largest = None;
+        let mut bytes = 0;
+        let mut scan = self
+            .scan(0, self.extent().size)
+            .chunks(RECOVERY_CHUNK_BYTES.min(BATCH_HEADER_BYTES));
         loop {
             let place = match scan.next().await {
                 Ok(place) => place,
@@ -77,10 +94,15 @@ impl Segment {
             bytes += place.map_or(u64::MAX / 2, |place| place.size);
             if let Some(place) = place
                 && place.max_timestamp
-                    > largest.map_or(TimestampMs::NONE, |entry: TimeEntry| TimestampMs(entry.timestamp))
+                    > largest.map_or(TimestampMs::NONE, |entry: TimeEntry| {
+                        TimestampMs(entry.timestamp)
+                    })
             {
                 let relative = self.relative(place.last());
-                largest = Some(TimeEntry { timestamp: place.max_timestamp.0, relative });
+                largest = Some(TimeEntry {
+                    timestamp: place.max_timestamp.0,
+                    relative,
+                });
             }
             if bytes > INTERVAL_BYTES && largest != entries.last().copied() {
                 entries.extend(largest);

@@ -67,9 +67,19 @@ impl Model {
 
     pub fn last_records(&self) -> BTreeMap<ProducerId, LastRecord> {
         let last = |(producer, offset): (&i64, &i64)| {
-            (ProducerId(*producer), LastRecord { offset: Some(Offset(*offset)), epoch: ProducerEpoch(0) })
+            (
+                ProducerId(*producer),
+                LastRecord {
+                    offset: Some(Offset(*offset)),
+                    epoch: ProducerEpoch(0),
+                },
+            )
         };
-        self.last.iter().filter(|(producer, _)| **producer >= 0).map(last).collect()
+        self.last
+            .iter()
+            .filter(|(producer, _)| **producer >= 0)
+            .map(last)
+            .collect()
     }
 
     /// Removes the records from `end` on, which a power failure has lost.
@@ -83,25 +93,39 @@ impl Model {
             self.last.insert(record.producer, *offset);
         }
         // The transactions whose markers were lost are open again.
-        for (offset, record) in self.records.iter_mut().filter(|(_, record)| record.producer >= 10) {
-            let ended = self.markers.range(offset..).any(|(_, marker)| marker.producer == record.producer);
+        for (offset, record) in self
+            .records
+            .iter_mut()
+            .filter(|(_, record)| record.producer >= 10)
+        {
+            let ended = self
+                .markers
+                .range(offset..)
+                .any(|(_, marker)| marker.producer == record.producer);
             if !ended {
                 record.outcome = TxnOutcome::Open;
             }
         }
         self.open.clear();
-        for (offset, record) in self.records.iter().filter(|(_, record)| record.outcome == TxnOutcome::Open) {
+        for (offset, record) in self
+            .records
+            .iter()
+            .filter(|(_, record)| record.outcome == TxnOutcome::Open)
+        {
             self.open.entry(record.producer).or_insert(*offset);
         }
     }
 
-    /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events for the statistics.
+    /// Checks a scan of a log that was compacted below `cleaned_to`. Returns the observed events
+    /// for the statistics.
     pub fn check(&mut self, scan: &LogScan, cleaned_to: i64, context: &str) -> Vec<&'static str> {
         let mut did = Vec::new();
         self.check_records(scan, context);
         let mut latest: BTreeMap<&[u8], i64> = BTreeMap::new();
-        for (offset, written) in
-            self.records.range(..cleaned_to).filter(|(_, written)| written.outcome == TxnOutcome::Committed)
+        for (offset, written) in self
+            .records
+            .range(..cleaned_to)
+            .filter(|(_, written)| written.outcome == TxnOutcome::Committed)
         {
             if let Some(key) = &written.key {
                 latest.insert(key, *offset);
@@ -117,16 +141,33 @@ impl Model {
                 let must = written.outcome != TxnOutcome::Aborted
                     && !self.has_later(*offset, written)
                     && written.key.is_some();
-                assert!(is_there || !must || is_tombstone, "{context}: {offset} is missing");
+                assert!(
+                    is_there || !must || is_tombstone,
+                    "{context}: {offset} is missing"
+                );
             } else if !latest.contains(offset) {
-                assert!(!is_there, "{context}: {offset} {written:?} is still there below {cleaned_to}");
-                did.push(if written.outcome == TxnOutcome::Aborted { "aborted data gone" } else { "overwritten gone" });
+                assert!(
+                    !is_there,
+                    "{context}: {offset} {written:?} is still there below {cleaned_to}"
+                );
+                did.push(if written.outcome == TxnOutcome::Aborted {
+                    "aborted data gone"
+                } else {
+                    "overwritten gone"
+                });
                 did.extend(written.key.is_none().then_some("record without key gone"));
             } else {
                 // An interrupted compaction may have known a later record of the key.
                 let must = !is_tombstone && !self.has_later(*offset, written);
-                assert!(is_there || !must, "{context}: the latest of its key, {offset}, is missing");
-                did.extend(is_tombstone.then_some(if is_there { "tombstone kept" } else { "tombstone gone" }));
+                assert!(
+                    is_there || !must,
+                    "{context}: the latest of its key, {offset}, is missing"
+                );
+                did.extend(is_tombstone.then_some(if is_there {
+                    "tombstone kept"
+                } else {
+                    "tombstone gone"
+                }));
             }
             if !is_there {
                 gone.push(*offset);
@@ -137,7 +178,10 @@ impl Model {
         }
         self.check_markers(scan, context, &mut did);
         for (producer, last) in self.last.iter().filter(|(producer, _)| **producer >= 0) {
-            assert!(scan.batch_ends.contains(&(*producer, *last)), "{context}: the last batch of {producer}, {last}");
+            assert!(
+                scan.batch_ends.contains(&(*producer, *last)),
+                "{context}: the last batch of {producer}, {last}"
+            );
         }
         did
     }
@@ -145,9 +189,16 @@ impl Model {
     /// Checks that each record in the log is as it was written.
     fn check_records(&self, scan: &LogScan, context: &str) {
         for (offset, seen) in &scan.records {
-            let written = self.records.get(offset).unwrap_or_else(|| panic!("{context}: {offset} was never written"));
+            let written = self
+                .records
+                .get(offset)
+                .unwrap_or_else(|| panic!("{context}: {offset} was never written"));
             assert!(!written.is_gone, "{context}: {offset} came back");
-            let known = ReadRecord { time: written.time, key: written.key.clone(), value: written.value.clone() };
+            let known = ReadRecord {
+                time: written.time,
+                key: written.key.clone(),
+                value: written.value.clone(),
+            };
             assert_eq!(*seen, known, "{context}: {offset} changed");
             let is_given_out = scan.committed.contains(offset);
             assert_eq!(
@@ -167,7 +218,10 @@ impl Model {
 
     fn check_markers(&mut self, scan: &LogScan, context: &str, did: &mut Vec<&'static str>) {
         for offset in &scan.markers {
-            assert!(!self.markers[offset].is_gone, "{context}: marker {offset} came back");
+            assert!(
+                !self.markers[offset].is_gone,
+                "{context}: marker {offset} came back"
+            );
         }
         let mut before: BTreeMap<i64, i64> = BTreeMap::new();
         for (offset, marker) in &mut self.markers {
@@ -177,7 +231,10 @@ impl Model {
             }
             marker.is_gone = true;
             did.push("marker gone");
-            let mut data = scan.records.range(since..*offset).map(|(at, _)| &self.records[at]);
+            let mut data = scan
+                .records
+                .range(since..*offset)
+                .map(|(at, _)| &self.records[at]);
             assert!(
                 !data.any(|record| record.producer == marker.producer),
                 "{context}: marker {offset} is gone and its data is not"

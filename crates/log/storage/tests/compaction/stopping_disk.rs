@@ -1,4 +1,5 @@
-//! Disk that blocks all operations after a given number of changes, to simulate a kill in the middle of an operation.
+//! Disk that blocks all operations after a given number of changes, to simulate a kill in the
+//! middle of an operation.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -23,8 +24,12 @@ impl Fuse {
         if self.left.load(Ordering::SeqCst) < 0 {
             return;
         }
-        let before =
-            self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| Some((left - 1).max(0))).unwrap();
+        let before = self
+            .left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                Some((left - 1).max(0))
+            })
+            .unwrap();
         if before == 0 {
             self.blown.notify_one();
             std::future::pending::<()>().await;
@@ -39,7 +44,13 @@ pub struct StoppingDisk {
 
 impl StoppingDisk {
     pub fn new(disk: Arc<SimDisk>) -> Self {
-        Self { disk, fuse: Arc::new(Fuse { left: AtomicI64::new(-1), blown: Notify::new() }) }
+        Self {
+            disk,
+            fuse: Arc::new(Fuse {
+                left: AtomicI64::new(-1),
+                blown: Notify::new(),
+            }),
+        }
     }
 
     /// Blocks all operations after this number of changes.
@@ -59,7 +70,10 @@ impl Disk for StoppingDisk {
             self.fuse.pass().await;
         }
         let file = self.disk.open(path, mode).await?;
-        Ok(Arc::new(StoppingFile { file, fuse: self.fuse.clone() }))
+        Ok(Arc::new(StoppingFile {
+            file,
+            fuse: self.fuse.clone(),
+        }))
     }
 
     async fn read_dir(&self, path: &Path) -> io::Result<Vec<(String, EntryKind)>> {

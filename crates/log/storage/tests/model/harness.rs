@@ -5,7 +5,8 @@ use millstream_record::{Batch, BatchBuilder, Codec, Limits, split};
 use millstream_runtime::{Disk, Fault, Random, Runtime, SeededRandom, SimDisk};
 use millstream_storage::{Error, Log, LogId, Recovery};
 use millstream_types::{
-    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId,
+    TopicPartition,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,9 +40,15 @@ pub struct Harness {
 }
 
 fn id() -> LogId {
-    let partition =
-        TopicPartition::new(TopicId("KIi5gVZMTOuxI9qTbIoNWA".parse::<TopicId>().unwrap().0), PartitionIndex(0));
-    LogId { dir: PathBuf::from("data"), topic: "t".to_owned(), partition }
+    let partition = TopicPartition::new(
+        TopicId("KIi5gVZMTOuxI9qTbIoNWA".parse::<TopicId>().unwrap().0),
+        PartitionIndex(0),
+    );
+    LogId {
+        dir: PathBuf::from("data"),
+        topic: "t".to_owned(),
+        partition,
+    }
 }
 
 impl Harness {
@@ -61,7 +68,9 @@ impl Harness {
         let runtime = Runtime::simulated(seed, disk.clone());
         // The owner of the data directory creates and syncs it before any log exists.
         disk.create_dir_durable(&id().dir).await.unwrap();
-        let log = Log::open(runtime.clone(), id(), config.clone(), Recovery::CLEAN).await.unwrap();
+        let log = Log::open(runtime.clone(), id(), config.clone(), Recovery::CLEAN)
+            .await
+            .unwrap();
         Self {
             seed,
             random,
@@ -142,8 +151,9 @@ impl Harness {
         for _ in 0..1 + self.random.below(8) {
             self.clock += self.below(400);
             let time = self.clock - self.below(1000);
-            let value: Vec<u8> =
-                (0..self.random.below(300)).map(|_| u8::try_from(self.random.below(256)).unwrap()).collect();
+            let value: Vec<u8> = (0..self.random.below(300))
+                .map(|_| u8::try_from(self.random.below(256)).unwrap())
+                .collect();
             builder.push(TimestampMs(time), None, Some(&value), []);
             times.push(time);
         }
@@ -154,9 +164,15 @@ impl Harness {
         if self.random.below(20) == 0 {
             self.epoch += 1;
         }
-        let made: Vec<_> = (0..1 + self.random.below(3)).map(|_| self.batch()).collect();
+        let made: Vec<_> = (0..1 + self.random.below(3))
+            .map(|_| self.batch())
+            .collect();
         let batches: Vec<Batch> = made.iter().map(|(batch, _)| batch.clone()).collect();
-        let appended = self.log.append(&batches, LeaderEpoch(self.epoch)).await.unwrap();
+        let appended = self
+            .log
+            .append(&batches, LeaderEpoch(self.epoch))
+            .await
+            .unwrap();
         assert_eq!(appended.base_offset.0, self.end);
         self.note(made);
         assert_eq!(appended.next_offset.0, self.end);
@@ -165,9 +181,19 @@ impl Harness {
 
     fn note(&mut self, made: Vec<(Batch, Vec<i64>)>) {
         for (batch, times) in made {
-            let bytes = Bytes::from(batch.with_offsets(Offset(self.end), LeaderEpoch(self.epoch), None).concat());
+            let bytes = Bytes::from(
+                batch
+                    .with_offsets(Offset(self.end), LeaderEpoch(self.epoch), None)
+                    .concat(),
+            );
             let next = self.end + i64::from(batch.record_count());
-            self.batches.push(Stored { base: self.end, next, epoch: self.epoch, bytes, times });
+            self.batches.push(Stored {
+                base: self.end,
+                next,
+                epoch: self.epoch,
+                bytes,
+                times,
+            });
             self.end = next;
         }
     }
@@ -189,9 +215,14 @@ impl Harness {
     async fn read(&mut self) {
         let from = self.start - 1 + self.below(self.end - self.start + 3);
         let below = self.start + self.below(self.end - self.start + 1);
-        let below = if self.random.below(2) == 0 { self.end } else { below };
+        let below = if self.random.below(2) == 0 {
+            self.end
+        } else {
+            below
+        };
         let max_bytes = usize::try_from(self.random.below(8000)).unwrap();
-        self.read_once(from, below, max_bytes, self.random.below(2) == 0).await;
+        self.read_once(from, below, max_bytes, self.random.below(2) == 0)
+            .await;
         self.did("read");
     }
 
@@ -202,23 +233,39 @@ impl Harness {
                 self.seed, self.start, self.end
             )
         };
-        let result = self.log.read(Offset(from), Offset(below), max_bytes, at_least_one).await;
+        let result = self
+            .log
+            .read(Offset(from), Offset(below), max_bytes, at_least_one)
+            .await;
         if from < self.start || from > self.end {
-            assert!(matches!(result, Err(Error::OutOfRange { .. })), "{}: {result:?}", context());
+            assert!(
+                matches!(result, Err(Error::OutOfRange { .. })),
+                "{}: {result:?}",
+                context()
+            );
             return from;
         }
         let slice = result.unwrap_or_else(|error| panic!("{}: {error}", context()));
-        let visible: Vec<&Stored> =
-            self.batches.iter().filter(|batch| batch.next > from && batch.next <= below).collect();
-        let first_fits =
-            visible.first().is_some_and(|first| from < below && (at_least_one || first.bytes.len() <= max_bytes));
+        let visible: Vec<&Stored> = self
+            .batches
+            .iter()
+            .filter(|batch| batch.next > from && batch.next <= below)
+            .collect();
+        let first_fits = visible
+            .first()
+            .is_some_and(|first| from < below && (at_least_one || first.bytes.len() <= max_bytes));
         if !first_fits {
             assert!(slice.is_empty(), "{}: {slice:?}", context());
             return from;
         }
         let bytes = slice.records.as_ref().unwrap().read().await.unwrap();
         let batches = split(bytes.clone()).unwrap();
-        assert_eq!(batches.iter().map(Batch::size).sum::<usize>(), bytes.len(), "{}: not whole batches", context());
+        assert_eq!(
+            batches.iter().map(Batch::size).sum::<usize>(),
+            bytes.len(),
+            "{}: not whole batches",
+            context()
+        );
         assert_eq!(slice.first_offset.0, visible[0].base, "{}", context());
         for (read, wanted) in batches.iter().zip(&visible) {
             assert_eq!(read.bytes(), &wanted.bytes, "{}", context());
@@ -228,9 +275,20 @@ impl Harness {
             "{}",
             context()
         );
-        assert_eq!(slice.next_offset.0, visible[batches.len() - 1].next, "{}", context());
+        assert_eq!(
+            slice.next_offset.0,
+            visible[batches.len() - 1].next,
+            "{}",
+            context()
+        );
         if let Some(more) = visible.get(batches.len()) {
-            let is_segment = self.log.closed_segments().await.unwrap().iter().any(|closed| closed.next.0 == more.base);
+            let is_segment = self
+                .log
+                .closed_segments()
+                .await
+                .unwrap()
+                .iter()
+                .any(|closed| closed.next.0 == more.base);
             assert!(
                 is_segment || bytes.len() + more.bytes.len() > max_bytes,
                 "{}: a batch that fits was left out",
@@ -243,24 +301,50 @@ impl Harness {
     async fn offset_for_time(&mut self) {
         let time = self.clock - self.below(50_000);
         let found = self.log.offset_for_time(TimestampMs(time)).await.unwrap();
-        let wanted = self.records().find(|(offset, at)| *offset >= self.start && *at >= time);
-        assert_eq!(found.map(|(offset, at)| (offset.0, at.0)), wanted, "seed {}: time {time}", self.seed);
-        // Records below the log start offset count if their segment still exists, because the log tracks whole batches.
+        let wanted = self
+            .records()
+            .find(|(offset, at)| *offset >= self.start && *at >= time);
+        assert_eq!(
+            found.map(|(offset, at)| (offset.0, at.0)),
+            wanted,
+            "seed {}: time {time}",
+            self.seed
+        );
+        // Records below the log start offset count if their segment still exists, because the log
+        // tracks whole batches.
         let largest = self.log.offset_of_max_timestamp().await.unwrap();
-        let live = self.records().filter(|(offset, _)| *offset >= self.start).map(|(_, at)| at).max();
-        assert!(largest.map(|(_, at)| at.0) >= live, "seed {}: largest {largest:?}, model {live:?}", self.seed);
+        let live = self
+            .records()
+            .filter(|(offset, _)| *offset >= self.start)
+            .map(|(_, at)| at)
+            .max();
+        assert!(
+            largest.map(|(_, at)| at.0) >= live,
+            "seed {}: largest {largest:?}, model {live:?}",
+            self.seed
+        );
         self.did("offset for time");
     }
 
     fn records(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
-        self.batches.iter().flat_map(|batch| (batch.base..).zip(batch.times.iter().copied()))
+        self.batches
+            .iter()
+            .flat_map(|batch| (batch.base..).zip(batch.times.iter().copied()))
     }
 
     async fn truncate(&mut self) {
         let to = self.start + self.below(self.end - self.start + 1);
         let end = self.log.truncate_to(Offset(to)).await.unwrap().0;
-        let kept = self.batches.iter().take_while(|batch| batch.next <= to).count();
-        let wanted = self.batches.get(kept).map_or(to, |cut| cut.base.min(to)).max(self.start);
+        let kept = self
+            .batches
+            .iter()
+            .take_while(|batch| batch.next <= to)
+            .count();
+        let wanted = self
+            .batches
+            .get(kept)
+            .map_or(to, |cut| cut.base.min(to))
+            .max(self.start);
         assert_eq!(end, wanted, "seed {}: truncated to {to}", self.seed);
         self.batches.truncate(kept);
         self.end = end;
@@ -284,9 +368,17 @@ impl Harness {
 
     async fn retain(&mut self) {
         let below = self.end - self.below(20).min(self.end - self.start);
-        let kept = self.log.retained_from(TimestampMs(self.clock), Offset(below)).await.unwrap();
+        let kept = self
+            .log
+            .retained_from(TimestampMs(self.clock), Offset(below))
+            .await
+            .unwrap();
         let start = self.log.delete_before(kept).await.unwrap().0;
-        assert!(start >= self.start && start <= below.max(self.start), "seed {}", self.seed);
+        assert!(
+            start >= self.start && start <= below.max(self.start),
+            "seed {}",
+            self.seed
+        );
         if start > self.start {
             self.start = start;
             self.did("retain");
@@ -297,11 +389,19 @@ impl Harness {
     async fn disk_full(&mut self) {
         self.disk.set_fault(Some(Fault::Full));
         let batch = self.batch();
-        let error = self.log.append(&[batch.0.clone(), batch.0], LeaderEpoch(self.epoch)).await.unwrap_err();
+        let error = self
+            .log
+            .append(&[batch.0.clone(), batch.0], LeaderEpoch(self.epoch))
+            .await
+            .unwrap_err();
         self.disk.set_fault(None);
         // The background sync after a roll may hit the full disk first. The log is offline then.
         let is_offline = self.log.failure().is_some();
-        let expected = if is_offline { ErrorKind::Unavailable } else { ErrorKind::Exhausted };
+        let expected = if is_offline {
+            ErrorKind::Unavailable
+        } else {
+            ErrorKind::Exhausted
+        };
         assert_eq!(error.kind(), expected, "seed {}: {error}", self.seed);
         if is_offline {
             assert!(self.log.is_disk_writable().await, "seed {}", self.seed);
@@ -316,7 +416,12 @@ impl Harness {
     }
 
     async fn reopen(&mut self, recovery: Recovery) {
-        assert!(self.runtime.tasks.stop_and_wait(Duration::from_secs(10)).await);
+        assert!(
+            self.runtime
+                .tasks
+                .stop_and_wait(Duration::from_secs(10))
+                .await
+        );
         self.runtime = Runtime::simulated(self.seed, self.disk.clone());
         let log = Log::open(self.runtime.clone(), id(), self.config.clone(), recovery).await;
         self.log = log.unwrap_or_else(|error| panic!("seed {}: {recovery:?}: {error}", self.seed));
@@ -325,7 +430,12 @@ impl Harness {
     async fn restart_clean(&mut self) {
         self.log.close(None).await.unwrap();
         self.reopen(Recovery::CLEAN).await;
-        assert_eq!(self.log.recovery_report().segments_checked, 0, "seed {}: a clean start scans nothing", self.seed);
+        assert_eq!(
+            self.log.recovery_report().segments_checked,
+            0,
+            "seed {}: a clean start scans nothing",
+            self.seed
+        );
         self.flushed = self.end;
         self.did("clean restart");
     }
@@ -339,10 +449,16 @@ impl Harness {
 
     /// Simulates a power failure. Unsynced records may be lost from some offset on, and no others.
     async fn power_cut(&mut self) {
-        assert!(self.runtime.tasks.stop_and_wait(Duration::from_secs(10)).await);
+        assert!(
+            self.runtime
+                .tasks
+                .stop_and_wait(Duration::from_secs(10))
+                .await
+        );
         let synced = self.log.recovery_point().0.min(self.end).max(self.flushed);
         let random = &self.random;
-        self.disk.crash(|bound| random.below(bound.saturating_add(1)).min(bound));
+        self.disk
+            .crash(|bound| random.below(bound.saturating_add(1)).min(bound));
         self.reopen(Recovery::POWER_LOST).await;
         let end = self.log.log_end().0;
         assert!(
@@ -377,8 +493,16 @@ impl Harness {
         let epochs = self.log.epochs();
         for batch in &self.batches {
             let at = epochs.at(Offset(batch.base.max(self.start)));
-            assert_eq!(at, Some(LeaderEpoch(batch.epoch)), "seed {}: epoch at {}", self.seed, batch.base);
-            let read = split(batch.bytes.clone()).unwrap()[0].records(&Limits::default()).unwrap();
+            assert_eq!(
+                at,
+                Some(LeaderEpoch(batch.epoch)),
+                "seed {}: epoch at {}",
+                self.seed,
+                batch.base
+            );
+            let read = split(batch.bytes.clone()).unwrap()[0]
+                .records(&Limits::default())
+                .unwrap();
             assert_eq!(read.timestamps, batch.times);
         }
     }

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use millstream_record::{Batch, BatchBuilder, Codec, split};
 use millstream_runtime::{Disk, OpenMode, Runtime, SimDisk};
 use millstream_storage::{Error, Log, LogId, Recovery};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +25,8 @@ pub struct Node {
     interval: i32,
 }
 
-/// Results of all queries on a log: start and end, epochs, largest timestamp, offsets by time, and a read at each
-/// offset.
+/// Results of all queries on a log: start and end, epochs, largest timestamp, offsets by time, and
+/// a read at each offset.
 #[derive(Debug, PartialEq)]
 pub struct Facts {
     ends: (Offset, Offset),
@@ -36,7 +38,11 @@ pub struct Facts {
 
 pub fn id(dir: &Path) -> LogId {
     let topic: TopicId = "KIi5gVZMTOuxI9qTbIoNWA".parse().unwrap();
-    LogId { dir: dir.to_owned(), topic: "t".to_owned(), partition: TopicPartition::new(topic, PartitionIndex(0)) }
+    LogId {
+        dir: dir.to_owned(),
+        topic: "t".to_owned(),
+        partition: TopicPartition::new(topic, PartitionIndex(0)),
+    }
 }
 
 impl Node {
@@ -46,13 +52,20 @@ impl Node {
 
     pub fn with_interval(interval: i32) -> Self {
         let disk = Arc::new(SimDisk::new());
-        Self { runtime: Runtime::simulated(1, disk.clone()), disk, interval }
+        Self {
+            runtime: Runtime::simulated(1, disk.clone()),
+            disk,
+            interval,
+        }
     }
 
     pub async fn try_open(&self, recovery: Recovery) -> Result<Log, Error> {
         let id = id(Path::new("data"));
         self.disk.create_dir_durable(&id.dir).await.unwrap();
-        let config = TopicConfig { index_interval_bytes: self.interval, ..TopicConfig::default() };
+        let config = TopicConfig {
+            index_interval_bytes: self.interval,
+            ..TopicConfig::default()
+        };
         Log::open(self.runtime.clone(), id, Arc::new(config), recovery).await
     }
 
@@ -61,7 +74,12 @@ impl Node {
     }
 
     pub async fn background_ends(&mut self) {
-        assert!(self.runtime.tasks.stop_and_wait(Duration::from_secs(10)).await);
+        assert!(
+            self.runtime
+                .tasks
+                .stop_and_wait(Duration::from_secs(10))
+                .await
+        );
         self.runtime = Runtime::simulated(1, self.disk.clone());
     }
 
@@ -78,7 +96,11 @@ impl Node {
     }
 
     pub fn file(&self, path: &str) -> Option<u64> {
-        self.disk.files().into_iter().find(|(known, _)| known == Path::new(path)).map(|(_, len)| len)
+        self.disk
+            .files()
+            .into_iter()
+            .find(|(known, _)| known == Path::new(path))
+            .map(|(_, len)| len)
     }
 
     pub fn len(&self, path: &str) -> u64 {
@@ -90,7 +112,11 @@ impl Node {
     }
 
     pub async fn replace(&self, path: &str, content: Bytes) {
-        let file = self.disk.open(Path::new(path), OpenMode::Append).await.unwrap();
+        let file = self
+            .disk
+            .open(Path::new(path), OpenMode::Append)
+            .await
+            .unwrap();
         file.truncate(0).await.unwrap();
         file.append(&[content]).await.unwrap();
     }
@@ -98,7 +124,8 @@ impl Node {
     /// Opens the log, runs all queries, and leaves it as a kill does.
     pub async fn facts(&mut self, recovery: Recovery) -> Facts {
         let log = self.open(recovery).await;
-        let (start, end) = (log.log_start(), log.log_end());
+        let start = log.log_start();
+        let end = log.log_end();
         let mut times = Vec::new();
         for time in (900..5_000).step_by(37) {
             times.push(log.offset_for_time(TimestampMs(time)).await.unwrap());
@@ -106,10 +133,20 @@ impl Node {
         let mut reads = Vec::new();
         for offset in (start.0..end.0).step_by(3) {
             let slice = log.read(Offset(offset), end, 400, true).await.unwrap();
-            reads.push((slice.first_offset, slice.next_offset, slice.records.unwrap().read().await.unwrap()));
+            reads.push((
+                slice.first_offset,
+                slice.next_offset,
+                slice.records.unwrap().read().await.unwrap(),
+            ));
         }
         let largest = log.offset_of_max_timestamp().await.unwrap();
-        let facts = Facts { ends: (start, end), epochs: log.epochs().text(), largest, times, reads };
+        let facts = Facts {
+            ends: (start, end),
+            epochs: log.epochs().text(),
+            largest,
+            times,
+            reads,
+        };
         self.background_ends().await;
         facts
     }
@@ -119,7 +156,12 @@ impl Node {
 fn batch(number: i64) -> Batch {
     let mut builder = BatchBuilder::new(Codec::None);
     for record in 0..RECORDS {
-        builder.push(TimestampMs(1000 + number + (number * 7 + record * 13) % 50), None, Some(&[7; 50]), []);
+        builder.push(
+            TimestampMs(1000 + number + (number * 7 + record * 13) % 50),
+            None,
+            Some(&[7; 50]),
+            [],
+        );
     }
     builder.build(Offset(0), LeaderEpoch(0)).unwrap()
 }
@@ -127,13 +169,17 @@ fn batch(number: i64) -> Batch {
 pub async fn fill(log: &Log, count: i64, epoch: LeaderEpoch) {
     let epoch = log.latest_epoch().map_or(epoch, |latest| latest.max(epoch));
     for _ in 0..count {
-        log.append(&[batch(log.log_end().0 / RECORDS)], epoch).await.unwrap();
+        log.append(&[batch(log.log_end().0 / RECORDS)], epoch)
+            .await
+            .unwrap();
     }
 }
 
 /// Returns the base offsets of all readable batches. Skips damaged ones.
 pub async fn served(log: &Log) -> Vec<i64> {
-    let (mut at, end, mut served) = (log.log_start(), log.log_end(), Vec::new());
+    let mut at = log.log_start();
+    let end = log.log_end();
+    let mut served = Vec::new();
     while at < end {
         match log.read(at, end, 10_000, true).await {
             Ok(slice) => {

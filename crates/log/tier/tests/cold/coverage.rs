@@ -1,4 +1,5 @@
-//! Stores that do not fit the log: emptied, older, newer, or another node's. No record is skipped or dropped in silence.
+//! Stores that do not fit the log: emptied, older, newer, or another node's. No record is skipped
+//! or dropped in silence.
 
 use crate::harness::{Harness, TOPIC, first_offset, id, open, read_all};
 use millstream_storage::Recovery;
@@ -29,18 +30,35 @@ async fn lost_records_stop_reads_and_uploads_until_their_loss_is_accepted() {
         harness.offloaded().await;
         harness.delete(gone).await;
         harness.segments(1, 10).await;
-        let (tier, remote) = (harness.new_tier("restarted"), Offset(0)..Offset(60));
+        let tier = harness.new_tier("restarted");
+        let remote = Offset(0)..Offset(60);
         let expected = format!("orders-0: records {first} to 59 are neither");
         let upload = tier.maintain(&harness.source).await.unwrap_err();
-        let read = tier.check_coverage(id(), remote.clone(), Offset(first + 1)).await.unwrap_err();
-        assert!([&upload, &read].iter().all(|error| error.to_string().starts_with(&expected)), "{upload} {read}");
-        tier.check_coverage(id(), remote.clone(), Offset(first)).await.unwrap();
+        let read = tier
+            .check_coverage(id(), remote.clone(), Offset(first + 1))
+            .await
+            .unwrap_err();
+        assert!(
+            [&upload, &read]
+                .iter()
+                .all(|error| error.to_string().starts_with(&expected)),
+            "{upload} {read}"
+        );
+        tier.check_coverage(id(), remote.clone(), Offset(first))
+            .await
+            .unwrap();
 
         let accepted = tier.accept_loss(&harness.source).await.unwrap();
-        assert_eq!((accepted.len(), &accepted[0]), (1, &(Offset(first)..Offset(60))));
+        assert_eq!(
+            (accepted.len(), &accepted[0]),
+            (1, &(Offset(first)..Offset(60)))
+        );
         assert_eq!(tier.offload(&harness.source).await.unwrap().segments, 1);
         tier.check_coverage(id(), remote, Offset(60)).await.unwrap();
-        assert_eq!(first_offset(tier.read(id(), Offset(first), 1).await.unwrap()), Some(60));
+        assert_eq!(
+            first_offset(tier.read(id(), Offset(first), 1).await.unwrap()),
+            Some(60)
+        );
     }
 }
 
@@ -50,8 +68,14 @@ async fn a_new_leader_with_an_old_manifest_finds_the_newer_one() {
     let other = harness.new_tier("other");
     other.load(TOPIC, id()).await.unwrap();
     harness.offloaded().await;
-    other.check_coverage(id(), Offset(0)..Offset(30), Offset(1)).await.unwrap();
-    assert_eq!(first_offset(other.read(id(), Offset(0), 1).await.unwrap()), Some(0));
+    other
+        .check_coverage(id(), Offset(0)..Offset(30), Offset(1))
+        .await
+        .unwrap();
+    assert_eq!(
+        first_offset(other.read(id(), Offset(0), 1).await.unwrap()),
+        Some(0)
+    );
 }
 
 #[tokio::test]
@@ -60,36 +84,55 @@ async fn a_local_segment_stays_if_its_copy_has_gone() {
     harness.segments(1, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
     harness.delete(".log").await;
-    assert!(matches!(harness.tier.drop_local(&harness.source).await, Err(Error::Missing { .. })));
+    assert!(matches!(
+        harness.tier.drop_local(&harness.source).await,
+        Err(Error::Missing { .. })
+    ));
     assert_eq!(harness.source.log.local_start(), Offset(0));
 }
 
 #[tokio::test]
 async fn a_follower_drops_only_segments_in_its_own_store() {
-    let (leader, follower) = (Harness::new(&[]).await, Harness::new(&[]).await);
+    let leader = Harness::new(&[]).await;
+    let follower = Harness::new(&[]).await;
     leader.offloaded().await;
     follower.segments(2, 10).await;
     let refused = follower.tier.follow(&follower.source, Offset(30)).await;
-    assert!(matches!(refused, Err(Error::NotShared { .. })), "{refused:?}");
-    assert_eq!(leader.new_tier("shared").follow(&follower.source, Offset(30)).await.unwrap(), 1);
+    assert!(
+        matches!(refused, Err(Error::NotShared { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(
+        leader
+            .new_tier("shared")
+            .follow(&follower.source, Offset(30))
+            .await
+            .unwrap(),
+        1
+    );
     assert_eq!(follower.source.log.local_start(), Offset(30));
 }
 
 #[tokio::test]
 async fn a_larger_segment_of_a_new_leader_replaces_the_ones_that_it_contains() {
-    let (old, new) = (Harness::new(&[]).await, Harness::new(&[]).await);
+    let old = Harness::new(&[]).await;
+    let new = Harness::new(&[]).await;
     old.offloaded().await;
     old.offloaded().await;
     new.segments(1, 30).await;
     old.new_tier("new").offload(&new.source).await.unwrap();
     let reader = old.new_tier("reader");
     assert_eq!(reader.load(TOPIC, id()).await.unwrap().segments.len(), 1);
-    assert_eq!(read_all(&reader, Offset(0), 1 << 20).await, new.local().await);
+    assert_eq!(
+        read_all(&reader, Offset(0), 1 << 20).await,
+        new.local().await
+    );
 }
 
 #[tokio::test]
 async fn a_log_with_other_records_in_the_same_epoch_is_refused() {
-    let (original, restored) = (Harness::new(&[]).await, Harness::new(&[]).await);
+    let original = Harness::new(&[]).await;
+    let restored = Harness::new(&[]).await;
     // This one has checked the store before the other node writes to it.
     let running = original.new_tier("running");
     running.offload(&restored.source).await.unwrap();
@@ -97,10 +140,18 @@ async fn a_log_with_other_records_in_the_same_epoch_is_refused() {
     let mut other = millstream_record::BatchBuilder::new(millstream_record::Codec::None);
     other.push(TimestampMs(0), None, Some(b"written after the restore"), []);
     let epoch = millstream_types::LeaderEpoch(0);
-    restored.source.log.append(&[other.build(Offset(0), epoch).unwrap()], epoch).await.unwrap();
+    restored
+        .source
+        .log
+        .append(&[other.build(Offset(0), epoch).unwrap()], epoch)
+        .await
+        .unwrap();
     restored.segments(2, 10).await;
     for tier in [original.new_tier("restored"), running] {
-        assert!(matches!(tier.offload(&restored.source).await, Err(Error::Diverged { .. })));
+        assert!(matches!(
+            tier.offload(&restored.source).await,
+            Err(Error::Diverged { .. })
+        ));
     }
 }
 
@@ -111,12 +162,31 @@ async fn cold_records_outlive_the_end_of_uploads_and_a_deleted_checkpoint() {
     harness.append(1, 0).await;
     harness.source.log.close(None).await.unwrap();
     std::fs::remove_file(harness.source.log.folder().join("millstream.checkpoint")).unwrap();
-    harness.options.insert("retention.ms".to_owned(), "1000".to_owned());
-    harness.options.insert("remote.log.copy.disable".to_owned(), "true".to_owned());
-    let log = open(&harness.runtime, harness.dir.path(), &harness.options, Recovery::CLEAN).await;
-    assert_eq!((log.log_start(), log.local_start()), (Offset(0), Offset(30)));
-    // The local records have expired at the later time, but only the tier knows the times of the remote ones.
+    harness
+        .options
+        .insert("retention.ms".to_owned(), "1000".to_owned());
+    harness
+        .options
+        .insert("remote.log.copy.disable".to_owned(), "true".to_owned());
+    let log = open(
+        &harness.runtime,
+        harness.dir.path(),
+        &harness.options,
+        Recovery::CLEAN,
+    )
+    .await;
+    assert_eq!(
+        (log.log_start(), log.local_start()),
+        (Offset(0), Offset(30))
+    );
+    // The local records have expired at the later time, but only the tier knows the times of the
+    // remote ones.
     for now in [0, 1_000_000] {
-        assert_eq!(log.retained_from(TimestampMs(now), log.log_end()).await.unwrap(), Offset(0));
+        assert_eq!(
+            log.retained_from(TimestampMs(now), log.log_end())
+                .await
+                .unwrap(),
+            Offset(0)
+        );
     }
 }

@@ -11,9 +11,19 @@ async fn reads_continue_after_local_retention() {
     harness.segments(3, 10).await;
     let local = harness.local().await;
     let tended = harness.tier.maintain(&harness.source).await.unwrap();
-    assert_eq!((tended.offloaded.segments, tended.dropped_local, tended.deleted_remote), (3, 3, 0));
+    assert_eq!(
+        (
+            tended.offloaded.segments,
+            tended.dropped_local,
+            tended.deleted_remote
+        ),
+        (3, 3, 0)
+    );
     let log = &harness.source.log;
-    assert_eq!((log.log_start(), log.local_start(), log.size()), (Offset(0), Offset(90), 0));
+    assert_eq!(
+        (log.log_start(), log.local_start(), log.size()),
+        (Offset(0), Offset(90), 0)
+    );
     assert_eq!(read_all(&harness.tier, Offset(0), 1 << 20).await, local);
 }
 
@@ -30,15 +40,31 @@ async fn drop_local_removes_only_uploaded_segments() {
 
 #[tokio::test]
 async fn retention_covers_the_store_and_moves_the_log_start() {
-    let harness = Harness::new(&[("retention.bytes", "6000"), ("local.retention.bytes", "0")]).await;
+    let harness =
+        Harness::new(&[("retention.bytes", "6000"), ("local.retention.bytes", "0")]).await;
     harness.segments(4, 10).await;
     let tended = harness.tier.maintain(&harness.source).await.unwrap();
     let one = harness.tier.status_of(id()).unwrap().bytes / 2;
-    assert_eq!((tended.deleted_remote, tended.dropped_local), (2, 2), "{one} bytes a segment");
-    assert_eq!((harness.source.log.log_start(), harness.tier.log_start(id())), (Offset(60), Some(Offset(60))));
+    assert_eq!(
+        (tended.deleted_remote, tended.dropped_local),
+        (2, 2),
+        "{one} bytes a segment"
+    );
+    assert_eq!(
+        (harness.source.log.log_start(), harness.tier.log_start(id())),
+        (Offset(60), Some(Offset(60)))
+    );
     assert_eq!(harness.objects(".log").await.len(), 2);
     // A node with an outdated manifest finds that objects are gone and reloads it.
-    assert_eq!(harness.tier.read(id(), Offset(0), 1).await.map(crate::harness::first_offset).unwrap(), Some(60));
+    assert_eq!(
+        harness
+            .tier
+            .read(id(), Offset(0), 1)
+            .await
+            .map(crate::harness::first_offset)
+            .unwrap(),
+        Some(60)
+    );
 }
 
 #[tokio::test]
@@ -60,7 +86,10 @@ async fn records_deleted_by_request_are_gone_from_the_store_too() {
     harness.tier.offload(&harness.source).await.unwrap();
     harness.source.log.delete_before(Offset(45)).await.unwrap();
     let tended = harness.tier.maintain(&harness.source).await.unwrap();
-    assert_eq!((tended.deleted_remote, harness.tier.log_start(id())), (1, Some(Offset(45))));
+    assert_eq!(
+        (tended.deleted_remote, harness.tier.log_start(id())),
+        (1, Some(Offset(45)))
+    );
     let records = harness.tier.read(id(), Offset(0), 1).await.unwrap();
     assert_eq!(crate::harness::first_offset(records), Some(45));
     let restored = harness.new_tier("other").recover(TOPIC).await.unwrap();
@@ -73,14 +102,20 @@ async fn deleting_a_topic_removes_only_its_objects() {
     harness.segments(2, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
     let mut other = harness.source.clone();
-    other.topic = TopicDescription { name: "orders.v2".to_owned(), ..other.topic };
+    other.topic = TopicDescription {
+        name: "orders.v2".to_owned(),
+        ..other.topic
+    };
     harness.new_tier("other").offload(&other).await.unwrap();
     let before = harness.objects("").await.len();
     let deleted = harness.tier.delete_topic(TOPIC, id().topic).await.unwrap();
     assert_eq!(deleted * 2, before);
     assert!(harness.objects("one/orders/").await.is_empty());
     assert_eq!(harness.tier.status_of(id()), None);
-    assert!(matches!(harness.tier.recover(TOPIC).await, Err(Error::UnknownTopic { .. })));
+    assert!(matches!(
+        harness.tier.recover(TOPIC).await,
+        Err(Error::UnknownTopic { .. })
+    ));
 }
 
 /// A node that has lost leadership and does not know it yet.
@@ -143,6 +178,19 @@ async fn nothing_is_deleted_before_the_leadership_is_confirmed() {
     let tended = harness.tier.maintain(&deposed).await.unwrap();
     assert_eq!((tended.dropped_local, tended.deleted_remote), (0, 0));
     assert_eq!(harness.tier.drop_local(&deposed).await.unwrap(), 0);
-    assert_eq!(harness.tier.sweep(&deposed, std::time::Duration::ZERO).await.unwrap(), 0);
-    assert_eq!((harness.source.log.local_start(), harness.objects(".log").await.len()), (Offset(0), 2));
+    assert_eq!(
+        harness
+            .tier
+            .sweep(&deposed, std::time::Duration::ZERO)
+            .await
+            .unwrap(),
+        0
+    );
+    assert_eq!(
+        (
+            harness.source.log.local_start(),
+            harness.objects(".log").await.len()
+        ),
+        (Offset(0), 2)
+    );
 }

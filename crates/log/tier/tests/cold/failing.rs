@@ -1,4 +1,5 @@
-//! Failing stores (refused and torn writes, lost responses, damaged reads, outages) and changed objects.
+//! Failing stores (refused and torn writes, lost responses, damaged reads, outages) and changed
+//! objects.
 
 use crate::faulty::Fault;
 use crate::harness::{Harness, TOPIC, id, read_all};
@@ -7,15 +8,22 @@ use millstream_types::{ErrorKind, Offset};
 
 #[tokio::test]
 async fn an_upload_that_fails_is_tried_again_within_the_round() {
-    for (name, fault) in
-        [(".log", Fault::Refuse), (".log", Fault::Tear), (".chunks", Fault::Refuse), (".index", Fault::LoseAnswer)]
-    {
+    for (name, fault) in [
+        (".log", Fault::Refuse),
+        (".log", Fault::Tear),
+        (".chunks", Fault::Refuse),
+        (".index", Fault::LoseAnswer),
+    ] {
         let harness = Harness::new(&[]).await;
         harness.segments(1, 10).await;
         let local = harness.local().await;
         harness.faults.puts(name, 2, fault);
         harness.tier.offload(&harness.source).await.unwrap();
-        assert_eq!(read_all(&harness.tier, Offset(0), 1 << 20).await, local, "{name} {fault:?}");
+        assert_eq!(
+            read_all(&harness.tier, Offset(0), 1 << 20).await,
+            local,
+            "{name} {fault:?}"
+        );
     }
 }
 
@@ -47,8 +55,25 @@ async fn rounds_back_off_after_a_failure_but_explicit_requests_do_not() {
     harness.faults.set_unavailable(true);
     harness.tier.maintain(&harness.source).await.unwrap_err();
     harness.faults.set_unavailable(false);
-    assert_eq!(harness.tier.maintain(&harness.source).await.unwrap().offloaded.segments, 0);
-    assert_eq!(harness.tier.offload(&harness.source).await.unwrap().segments, 1);
+    assert_eq!(
+        harness
+            .tier
+            .maintain(&harness.source)
+            .await
+            .unwrap()
+            .offloaded
+            .segments,
+        0
+    );
+    assert_eq!(
+        harness
+            .tier
+            .offload(&harness.source)
+            .await
+            .unwrap()
+            .segments,
+        1
+    );
     assert_eq!(harness.tier.status_of(id()).unwrap().error, None);
 }
 
@@ -72,15 +97,25 @@ async fn a_crash_between_upload_and_manifest_leaves_garbage_that_a_sweep_removes
     harness.tier.offload(&harness.source).await.unwrap_err();
 
     let restarted = harness.new_tier("other");
-    assert_eq!(restarted.load(TOPIC, id()).await.unwrap().end(), Some(Offset(30)));
+    assert_eq!(
+        restarted.load(TOPIC, id()).await.unwrap().end(),
+        Some(Offset(30))
+    );
     let local = harness.local().await;
     restarted.offload(&harness.source).await.unwrap();
     let objects = harness.objects("/segments/").await.len();
     // A young object may belong to an upload in progress.
     let day = std::time::Duration::from_secs(86_400);
     assert_eq!(restarted.sweep(&harness.source, day).await.unwrap(), 0);
-    let removed = restarted.sweep(&harness.source, std::time::Duration::ZERO).await.unwrap();
-    assert_eq!((removed, objects - removed), (5, 10), "five objects of each segment");
+    let removed = restarted
+        .sweep(&harness.source, std::time::Duration::ZERO)
+        .await
+        .unwrap();
+    assert_eq!(
+        (removed, objects - removed),
+        (5, 10),
+        "five objects of each segment"
+    );
     assert_eq!(read_all(&restarted, Offset(0), 1 << 20).await, local);
 }
 
@@ -92,10 +127,16 @@ async fn an_unavailable_store_recovers() {
     harness.tier.offload(&harness.source).await.unwrap();
     let restarted = harness.new_tier("other");
     // Until the partition is registered, "not found" would make consumers reset their position.
-    assert_eq!(restarted.read(id(), Offset(0), 1).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(
+        restarted.read(id(), Offset(0), 1).await.unwrap_err().kind(),
+        ErrorKind::Unavailable
+    );
     restarted.register(TOPIC, id());
     harness.faults.set_unavailable(true);
-    assert_eq!(restarted.load(TOPIC, id()).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(
+        restarted.load(TOPIC, id()).await.unwrap_err().kind(),
+        ErrorKind::Unavailable
+    );
     let error = restarted.read(id(), Offset(0), 100).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("the test's store"), "{error}");
@@ -130,7 +171,10 @@ async fn a_corrupt_object_is_refused_by_name() {
         restarted.register(TOPIC, id());
         let error = restarted.read(id(), Offset(15), 1 << 20).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
-        assert!(error.to_string().contains(name.filename().unwrap()), "{error}");
+        assert!(
+            error.to_string().contains(name.filename().unwrap()),
+            "{error}"
+        );
     }
 }
 
@@ -143,7 +187,10 @@ async fn a_missing_object_is_refused_by_name() {
     let [name] = harness.objects(".log").await.try_into().unwrap();
     harness.store.delete(&name).await.unwrap();
     let error = harness.tier.read(id(), Offset(0), 1).await.unwrap_err();
-    assert!(matches!(&error, Error::Missing { object, .. } if *object == name.to_string()), "{error}");
+    assert!(
+        matches!(&error, Error::Missing { object, .. } if *object == name.to_string()),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -157,6 +204,9 @@ async fn a_local_segment_that_is_corrupt_is_not_copied() {
     std::fs::write(&path, bytes).unwrap();
     let error = harness.tier.offload(&harness.source).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Corrupt);
-    assert!(error.to_string().contains("00000000000000000000.log"), "{error}");
+    assert!(
+        error.to_string().contains("00000000000000000000.log"),
+        "{error}"
+    );
     assert!(harness.objects("/manifest/").await.is_empty());
 }

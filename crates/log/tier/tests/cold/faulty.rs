@@ -1,12 +1,13 @@
-//! An object store with injected faults: refused puts, lost responses, torn uploads, damaged reads, outages.
+//! An object store with injected faults: refused puts, lost responses, torn uploads, damaged reads,
+//! outages.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -47,19 +48,28 @@ impl Faults {
     }
 
     fn check_available(&self) -> Result<()> {
-        if self.unavailable.load(Ordering::SeqCst) { Err(refused("connection refused")) } else { Ok(()) }
+        if self.unavailable.load(Ordering::SeqCst) {
+            Err(refused("connection refused"))
+        } else {
+            Ok(())
+        }
     }
 
     fn of_put(&self, name: &str) -> Option<Fault> {
         let mut puts = self.puts.lock();
-        let (_, times, fault) = puts.iter_mut().find(|(text, times, _)| *times > 0 && name.contains(text.as_str()))?;
+        let (_, times, fault) = puts
+            .iter_mut()
+            .find(|(text, times, _)| *times > 0 && name.contains(text.as_str()))?;
         *times -= 1;
         Some(*fault)
     }
 }
 
 fn refused(why: &str) -> Error {
-    Error::Generic { store: "Faulty", source: why.to_owned().into() }
+    Error::Generic {
+        store: "Faulty",
+        source: why.to_owned().into(),
+    }
 }
 
 #[derive(Debug)]
@@ -76,7 +86,12 @@ impl std::fmt::Display for Faulty {
 
 #[async_trait]
 impl ObjectStore for Faulty {
-    async fn put_opts(&self, location: &Path, payload: PutPayload, opts: PutOptions) -> Result<PutResult> {
+    async fn put_opts(
+        &self,
+        location: &Path,
+        payload: PutPayload,
+        opts: PutOptions,
+    ) -> Result<PutResult> {
         self.faults.check_available()?;
         self.faults.puts_done.fetch_add(1, Ordering::SeqCst);
         match self.faults.of_put(location.as_ref()) {
@@ -88,12 +103,18 @@ impl ObjectStore for Faulty {
             }
             Some(Fault::Tear) => {
                 let whole = Bytes::from(payload);
-                self.inner.put_opts(location, whole.slice(..whole.len() / 2).into(), opts).await
+                self.inner
+                    .put_opts(location, whole.slice(..whole.len() / 2).into(), opts)
+                    .await
             }
         }
     }
 
-    async fn put_multipart_opts(&self, location: &Path, opts: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        opts: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
         self.faults.check_available()?;
         if self.faults.of_put(location.as_ref()).is_some() {
             return Err(refused("503 slow down"));
@@ -109,20 +130,33 @@ impl ObjectStore for Faulty {
             && self
                 .faults
                 .damaged_reads
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                    left.checked_sub(1)
+                })
                 .is_ok();
         if !is_damaged {
             return Ok(found);
         }
-        let (meta, range, attributes) = (found.meta.clone(), found.range.clone(), found.attributes.clone());
+        let meta = found.meta.clone();
+        let range = found.range.clone();
+        let attributes = found.attributes.clone();
         let mut bytes = found.bytes().await?.to_vec();
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
-        let payload = GetResultPayload::Stream(Box::pin(futures::stream::iter([Ok(Bytes::from(bytes))])));
-        Ok(GetResult { payload, meta, range, attributes })
+        let payload =
+            GetResultPayload::Stream(Box::pin(futures::stream::iter([Ok(Bytes::from(bytes))])));
+        Ok(GetResult {
+            payload,
+            meta,
+            range,
+            attributes,
+        })
     }
 
-    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+    fn delete_stream(
+        &self,
+        locations: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
         self.inner.delete_stream(locations)
     }
 

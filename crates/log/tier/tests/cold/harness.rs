@@ -7,7 +7,9 @@ use millstream_runtime::{Runtime, SeededRandom};
 use millstream_storage::{Log, LogId, Recovery};
 use millstream_telemetry::Metrics;
 use millstream_tier::{Config, LogSource, Tier, TierStore, TopicDescription};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition};
+use millstream_types::{
+    LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicConfig, TopicId, TopicPartition,
+};
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -60,25 +62,51 @@ impl Harness {
 
     async fn over(store: Arc<dyn ObjectStore>, options: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let runtime = Runtime { random: Arc::new(SeededRandom::new(3)), ..Runtime::real() };
-        let defaults = [("remote.storage.enable", "true"), ("index.interval.bytes", "512"), ("retention.ms", "-1")];
-        let options: BTreeMap<String, String> =
-            defaults.iter().chain(options).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let runtime = Runtime {
+            random: Arc::new(SeededRandom::new(3)),
+            ..Runtime::real()
+        };
+        let defaults = [
+            ("remote.storage.enable", "true"),
+            ("index.interval.bytes", "512"),
+            ("retention.ms", "-1"),
+        ];
+        let options: BTreeMap<String, String> = defaults
+            .iter()
+            .chain(options)
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         let log = open(&runtime, dir.path(), &options, Recovery::CLEAN).await;
-        let topic =
-            TopicDescription { name: TOPIC.to_owned(), id: id().topic, partitions: 1, configs: options.clone() };
+        let topic = TopicDescription {
+            name: TOPIC.to_owned(),
+            id: id().topic,
+            partitions: 1,
+            configs: options.clone(),
+        };
         let faults = Arc::new(Faults::default());
         let tier = tier(&runtime, &store, &faults, config(dir.path()));
-        Self { runtime, dir, store, faults, source: LogSource { log, topic }, tier, options }
+        Self {
+            runtime,
+            dir,
+            store,
+            faults,
+            source: LogSource { log, topic },
+            tier,
+            options,
+        }
     }
 
     /// Creates cold storage of another node over the same store.
     pub fn new_tier(&self, cache: &str) -> Tier {
-        let config = Config { cache_dir: self.dir.path().join(cache), ..config(self.dir.path()) };
+        let config = Config {
+            cache_dir: self.dir.path().join(cache),
+            ..config(self.dir.path())
+        };
         tier(&self.runtime, &self.store, &self.faults, config)
     }
 
-    /// Appends `batches` of three records of about 250 bytes each. Timestamps are the offsets in seconds.
+    /// Appends `batches` of three records of about 250 bytes each. Timestamps are the offsets in
+    /// seconds.
     pub async fn append(&self, batches: usize, epoch: i32) {
         for _ in 0..batches {
             let base = self.source.log.log_end();
@@ -86,10 +114,19 @@ impl Harness {
             for record in 0..3 {
                 let offset = base + record;
                 let value = format!("{offset}-{}", "x".repeat(75));
-                builder.push(TimestampMs(offset.0 * 1_000), Some(b"key"), Some(value.as_bytes()), []);
+                builder.push(
+                    TimestampMs(offset.0 * 1_000),
+                    Some(b"key"),
+                    Some(value.as_bytes()),
+                    [],
+                );
             }
             let batch = builder.build(Offset(0), LeaderEpoch(0)).unwrap();
-            self.source.log.append(&[batch], LeaderEpoch(epoch)).await.unwrap();
+            self.source
+                .log
+                .append(&[batch], LeaderEpoch(epoch))
+                .await
+                .unwrap();
         }
     }
 
@@ -104,7 +141,8 @@ impl Harness {
     /// Returns the whole local log.
     pub async fn local(&self) -> Vec<u8> {
         let log = &self.source.log;
-        let (mut from, mut out) = (log.local_start(), Vec::new());
+        let mut from = log.local_start();
+        let mut out = Vec::new();
         while from < log.log_end() {
             let slice = log.read(from, log.log_end(), 1 << 20, true).await.unwrap();
             out.extend_from_slice(&slice.records.unwrap().read().await.unwrap());
@@ -117,8 +155,11 @@ impl Harness {
     pub async fn objects(&self, text: &str) -> Vec<Path> {
         use futures::TryStreamExt;
         let all: Vec<_> = self.store.list(None).try_collect().await.unwrap();
-        let mut names: Vec<Path> =
-            all.into_iter().map(|object| object.location).filter(|name| name.as_ref().contains(text)).collect();
+        let mut names: Vec<Path> = all
+            .into_iter()
+            .map(|object| object.location)
+            .filter(|name| name.as_ref().contains(text))
+            .collect();
         names.sort();
         names
     }
@@ -126,7 +167,15 @@ impl Harness {
     /// Changes one byte of the only object whose name contains `text`.
     pub async fn damage(&self, text: &str) -> Path {
         let [name] = self.objects(text).await.try_into().expect("one object");
-        let mut bytes = self.store.get(&name).await.unwrap().bytes().await.unwrap().to_vec();
+        let mut bytes = self
+            .store
+            .get(&name)
+            .await
+            .unwrap()
+            .bytes()
+            .await
+            .unwrap()
+            .to_vec();
         let middle = bytes.len() / 2;
         bytes[middle] ^= 0x40;
         self.store.put(&name, bytes.into()).await.unwrap();
@@ -140,24 +189,50 @@ pub async fn open(
     options: &BTreeMap<String, String>,
     recovery: Recovery,
 ) -> Log {
-    let log_id = LogId { dir: dir.to_owned(), topic: TOPIC.to_owned(), partition: id() };
+    let log_id = LogId {
+        dir: dir.to_owned(),
+        topic: TOPIC.to_owned(),
+        partition: id(),
+    };
     let config = Arc::new(TopicConfig::parse(options).unwrap());
-    Log::open(runtime.clone(), log_id, config, recovery).await.unwrap()
+    Log::open(runtime.clone(), log_id, config, recovery)
+        .await
+        .unwrap()
 }
 
-pub fn tier(runtime: &Runtime, store: &Arc<dyn ObjectStore>, faults: &Arc<Faults>, config: Config) -> Tier {
-    let faulty = Faulty { inner: store.clone(), faults: faults.clone() };
-    let store = TierStore::new(Arc::new(faulty), "the test's store", Path::from("cluster/one"));
+pub fn tier(
+    runtime: &Runtime,
+    store: &Arc<dyn ObjectStore>,
+    faults: &Arc<Faults>,
+    config: Config,
+) -> Tier {
+    let faulty = Faulty {
+        inner: store.clone(),
+        faults: faults.clone(),
+    };
+    let store = TierStore::new(
+        Arc::new(faulty),
+        "the test's store",
+        Path::from("cluster/one"),
+    );
     Tier::new(runtime.clone(), &Metrics::new(), store, config)
 }
 
 /// Reads all cold data from `from`, `max_bytes` at a time, like a fetching consumer.
 pub async fn read_all(tier: &Tier, from: Offset, max_bytes: usize) -> Vec<u8> {
-    let (mut from, mut out) = (from, Vec::new());
+    let mut from = from;
+    let mut out = Vec::new();
     while let Some(records) = tier.read(id(), from, max_bytes).await.unwrap() {
         let batches = split(records.clone()).unwrap();
-        assert_eq!(batches.iter().map(|batch| batch.size()).sum::<usize>(), records.len(), "only whole batches");
-        assert!(batches[0].next_offset() > from, "the first batch has the offset, or follows it");
+        assert_eq!(
+            batches.iter().map(|batch| batch.size()).sum::<usize>(),
+            records.len(),
+            "only whole batches"
+        );
+        assert!(
+            batches[0].next_offset() > from,
+            "the first batch has the offset, or follows it"
+        );
         assert!(records.len() <= max_bytes || batches.len() == 1);
         from = batches.last().unwrap().next_offset();
         out.extend_from_slice(&records);

@@ -9,13 +9,24 @@ use millstream_types::{ErrorKind, LeaderEpoch, Offset, ProducerId, TimestampMs};
 #[tokio::test]
 async fn bytes_read_back_are_the_bytes_that_were_written() {
     for in_folder in [false, true] {
-        let harness = if in_folder { Harness::in_folder(&[]).await } else { Harness::new(&[]).await };
+        let harness = if in_folder {
+            Harness::in_folder(&[]).await
+        } else {
+            Harness::new(&[]).await
+        };
         harness.segments(3, 20).await;
         let local = harness.local().await;
         let done = harness.tier.offload(&harness.source).await.unwrap();
-        assert_eq!((done.segments, done.bytes, done.end), (3, local.len() as u64, Some(Offset(180))));
+        assert_eq!(
+            (done.segments, done.bytes, done.end),
+            (3, local.len() as u64, Some(Offset(180)))
+        );
         for max_bytes in [1, 700, 5_000, 1 << 20] {
-            assert_eq!(read_all(&harness.tier, Offset(0), max_bytes).await, local, "max_bytes {max_bytes}");
+            assert_eq!(
+                read_all(&harness.tier, Offset(0), max_bytes).await,
+                local,
+                "max_bytes {max_bytes}"
+            );
         }
         assert!(harness.tier.stats().cache_hits > 0);
         // Another node that has only the store.
@@ -32,10 +43,17 @@ async fn a_read_begins_with_the_batch_that_has_the_offset() {
     harness.tier.offload(&harness.source).await.unwrap();
     for offset in 0..120 {
         let records = harness.tier.read(id(), Offset(offset), 1).await.unwrap();
-        assert_eq!(first_offset(records), Some(offset / 3 * 3), "offset {offset}");
+        assert_eq!(
+            first_offset(records),
+            Some(offset / 3 * 3),
+            "offset {offset}"
+        );
     }
     assert_eq!(harness.tier.read(id(), Offset(120), 1).await.unwrap(), None);
-    assert_eq!((harness.tier.log_start(id()), harness.tier.log_end(id())), (Some(Offset(0)), Some(Offset(120))));
+    assert_eq!(
+        (harness.tier.log_start(id()), harness.tier.log_end(id())),
+        (Some(Offset(0)), Some(Offset(120)))
+    );
 }
 
 #[tokio::test]
@@ -43,12 +61,36 @@ async fn active_and_uploaded_segments_are_not_uploaded() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 5).await;
     harness.append(5, 0).await;
-    assert_eq!(harness.tier.offload(&harness.source).await.unwrap().segments, 2);
+    assert_eq!(
+        harness
+            .tier
+            .offload(&harness.source)
+            .await
+            .unwrap()
+            .segments,
+        2
+    );
     let puts = harness.tier.stats().puts;
-    assert_eq!(harness.tier.offload(&harness.source).await.unwrap().segments, 0);
+    assert_eq!(
+        harness
+            .tier
+            .offload(&harness.source)
+            .await
+            .unwrap()
+            .segments,
+        0
+    );
     assert_eq!(harness.tier.stats().puts, puts);
     harness.source.log.roll().await.unwrap();
-    assert_eq!(harness.tier.offload(&harness.source).await.unwrap().segments, 1);
+    assert_eq!(
+        harness
+            .tier
+            .offload(&harness.source)
+            .await
+            .unwrap()
+            .segments,
+        1
+    );
 }
 
 #[tokio::test]
@@ -63,22 +105,38 @@ async fn only_sequential_reads_prefetch_chunks() {
     let after = reader.stats();
     assert_eq!(after.gets - before.gets, 2, "the chunk index and one chunk");
     let index_bytes = 16 + 32 * (harness.source.log.size() / 1_700 + 1);
-    assert!(after.bytes_fetched - before.bytes_fetched < 2_000 + index_bytes, "{after:?}");
+    assert!(
+        after.bytes_fetched - before.bytes_fetched < 2_000 + index_bytes,
+        "{after:?}"
+    );
     let all = read_all(&reader, Offset(600), 2_000).await;
     let requests = (reader.stats().gets - after.gets) as usize;
-    assert!(requests <= all.len() / 6_000 + 2, "{requests} requests for {} bytes", all.len());
+    assert!(
+        requests <= all.len() / 6_000 + 2,
+        "{requests} requests for {} bytes",
+        all.len()
+    );
 }
 
 #[tokio::test]
 async fn large_logs_use_multipart_uploads() {
-    let harness = Harness::in_folder(&[("segment.bytes", "100000000"), ("max.message.bytes", "10000000")]).await;
+    let harness = Harness::in_folder(&[
+        ("segment.bytes", "100000000"),
+        ("max.message.bytes", "10000000"),
+    ])
+    .await;
     let mut batches = Vec::new();
     for _ in 0..6 {
         let mut builder = millstream_record::BatchBuilder::new(millstream_record::Codec::None);
         builder.push(TimestampMs(1), None, Some(&vec![7; 3 << 20]), []);
         batches.push(builder.build(Offset(0), LeaderEpoch(0)).unwrap());
     }
-    harness.source.log.append(&batches, LeaderEpoch(0)).await.unwrap();
+    harness
+        .source
+        .log
+        .append(&batches, LeaderEpoch(0))
+        .await
+        .unwrap();
     harness.source.log.roll().await.unwrap();
     let local = harness.local().await;
     harness.tier.offload(&harness.source).await.unwrap();
@@ -93,10 +151,22 @@ async fn a_timestamp_is_found_in_any_segment() {
     harness.append(20, 4).await;
     harness.source.log.roll().await.unwrap();
     harness.tier.offload(&harness.source).await.unwrap();
-    let found = async |ms: i64| harness.tier.offset_for_time(id(), TimestampMs(ms)).await.unwrap();
+    let found = async |ms: i64| {
+        harness
+            .tier
+            .offset_for_time(id(), TimestampMs(ms))
+            .await
+            .unwrap()
+    };
     let at = |offset: i64, epoch: i32| {
-        let (offset, timestamp, leader_epoch) = (Offset(offset), TimestampMs(offset * 1_000), LeaderEpoch(epoch));
-        Some(TimestampMatch { offset, timestamp, leader_epoch })
+        let timestamp = TimestampMs(offset * 1_000);
+        let offset = Offset(offset);
+        let leader_epoch = LeaderEpoch(epoch);
+        Some(TimestampMatch {
+            offset,
+            timestamp,
+            leader_epoch,
+        })
     };
     assert_eq!(found(-1).await, at(0, 0));
     assert_eq!(found(31_000).await, at(31, 0));
@@ -110,7 +180,12 @@ async fn a_topic_is_recovered_from_the_bucket() {
     let harness = Harness::new(&[]).await;
     harness.segments(2, 10).await;
     harness.append(10, 5).await;
-    harness.source.log.write_producer_snapshot(Offset(90), "producers".into()).await.unwrap();
+    harness
+        .source
+        .log
+        .write_producer_snapshot(Offset(90), "producers".into())
+        .await
+        .unwrap();
     harness.source.log.roll().await.unwrap();
     let local = harness.local().await;
     harness.tier.offload(&harness.source).await.unwrap();
@@ -118,16 +193,30 @@ async fn a_topic_is_recovered_from_the_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let tier = harness.new_tier("other");
     let topic = tier.recover(crate::harness::TOPIC).await.unwrap();
-    assert_eq!((topic.id, &topic.configs, topic.partitions.len()), (id().topic, &harness.options, 1));
+    assert_eq!(
+        (topic.id, &topic.configs, topic.partitions.len()),
+        (id().topic, &harness.options, 1)
+    );
     let partition = &topic.partitions[0];
-    assert_eq!((partition.log_start, partition.end), (Offset(0), Offset(90)));
-    assert_eq!(partition.producer_snapshot.as_deref(), Some(&b"producers"[..]));
+    assert_eq!(
+        (partition.log_start, partition.end),
+        (Offset(0), Offset(90))
+    );
+    assert_eq!(
+        partition.producer_snapshot.as_deref(),
+        Some(&b"producers"[..])
+    );
 
     assert_eq!(partition.leader_epoch, LeaderEpoch(6));
     let runtime = Runtime::real();
     let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
-    log.restore(partition.log_start, partition.end, &partition.epochs).await.unwrap();
-    assert_eq!((log.log_start(), log.local_start(), log.log_end()), (Offset(0), Offset(90), Offset(90)));
+    log.restore(partition.log_start, partition.end, &partition.epochs)
+        .await
+        .unwrap();
+    assert_eq!(
+        (log.log_start(), log.local_start(), log.log_end()),
+        (Offset(0), Offset(90), Offset(90))
+    );
     assert_eq!(log.epochs().at(Offset(70)), Some(LeaderEpoch(5)));
     assert_eq!(read_all(&tier, Offset(0), 4_000).await, local);
 
@@ -135,12 +224,22 @@ async fn a_topic_is_recovered_from_the_bucket() {
     log.close(None).await.unwrap();
     let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
     assert_eq!((log.log_start(), log.log_end()), (Offset(0), Offset(90)));
-    let again = Harness { source: LogSource { log, ..harness.source.clone() }, tier, ..Harness::new(&[]).await };
+    let again = Harness {
+        source: LogSource {
+            log,
+            ..harness.source.clone()
+        },
+        tier,
+        ..Harness::new(&[]).await
+    };
     again.append(5, 6).await;
     again.source.log.roll().await.unwrap();
     let done = again.tier.offload(&again.source).await.unwrap();
     assert_eq!((done.segments, done.end), (1, Some(Offset(105))));
-    assert_eq!(again.tier.manifest(id()).unwrap().epoch_at(Offset(0)), Some(LeaderEpoch(0)));
+    assert_eq!(
+        again.tier.manifest(id()).unwrap().epoch_at(Offset(0)),
+        Some(LeaderEpoch(0))
+    );
 }
 
 fn aborted(first: i64, last: i64) -> AbortedTxn {
@@ -156,24 +255,54 @@ fn aborted(first: i64, last: i64) -> AbortedTxn {
 async fn aborted_transactions_are_recovered_from_the_bucket() {
     let harness = Harness::new(&[]).await;
     // One transaction spans two segments, one lies within the third; the last segment has none.
-    let noted = [vec![], vec![aborted(20, 45)], vec![aborted(66, 70), aborted(75, 80)], vec![]];
+    let noted = [
+        vec![],
+        vec![aborted(20, 45)],
+        vec![aborted(66, 70), aborted(75, 80)],
+        vec![],
+    ];
     for noted in &noted {
         harness.append(10, 0).await;
         harness.source.log.add_aborted(noted).await.unwrap();
         harness.source.log.roll().await.unwrap();
     }
     harness.tier.offload(&harness.source).await.unwrap();
-    assert_eq!(harness.objects("txnindex").await.len(), 2, "only beside segments that end one");
+    assert_eq!(
+        harness.objects("txnindex").await.len(),
+        2,
+        "only beside segments that end one"
+    );
     let all = noted.concat();
-    assert_eq!(harness.source.log.aborted(Offset(0), Offset(120)).await.unwrap(), all);
+    assert_eq!(
+        harness
+            .source
+            .log
+            .aborted(Offset(0), Offset(120))
+            .await
+            .unwrap(),
+        all
+    );
 
     let dir = tempfile::tempdir().unwrap();
-    let topic = harness.new_tier("other").recover(crate::harness::TOPIC).await.unwrap();
+    let topic = harness
+        .new_tier("other")
+        .recover(crate::harness::TOPIC)
+        .await
+        .unwrap();
     let partition = &topic.partitions[0];
-    assert_eq!(partition.aborted.iter().map(|(base, _)| *base).collect::<Vec<_>>(), [Offset(30), Offset(60)]);
+    assert_eq!(
+        partition
+            .aborted
+            .iter()
+            .map(|(base, _)| *base)
+            .collect::<Vec<_>>(),
+        [Offset(30), Offset(60)]
+    );
     let runtime = Runtime::real();
     let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
-    log.restore(partition.log_start, partition.end, &partition.epochs).await.unwrap();
+    log.restore(partition.log_start, partition.end, &partition.epochs)
+        .await
+        .unwrap();
     for (base, content) in &partition.aborted {
         log.restore_aborted(*base, content.clone()).await.unwrap();
     }
@@ -181,9 +310,19 @@ async fn aborted_transactions_are_recovered_from_the_bucket() {
     assert_eq!(log.aborted(Offset(10), Offset(40)).await.unwrap(), all[..1]);
     log.close(None).await.unwrap();
     let log = open(&runtime, dir.path(), &topic.configs, Recovery::CLEAN).await;
-    assert_eq!(log.aborted(Offset(0), Offset(120)).await.unwrap(), all, "after a restart");
+    assert_eq!(
+        log.aborted(Offset(0), Offset(120)).await.unwrap(),
+        all,
+        "after a restart"
+    );
     let torn = partition.aborted[1].1.slice(..50);
-    assert_eq!(log.restore_aborted(Offset(60), torn).await.unwrap_err().kind(), ErrorKind::Corrupt);
+    assert_eq!(
+        log.restore_aborted(Offset(60), torn)
+            .await
+            .unwrap_err()
+            .kind(),
+        ErrorKind::Corrupt
+    );
 }
 
 #[tokio::test]
@@ -191,5 +330,10 @@ async fn a_topic_that_was_never_copied_is_not_found() {
     let harness = Harness::new(&[]).await;
     let error = harness.tier.recover("nothing").await.unwrap_err();
     assert_eq!(error.kind(), millstream_types::ErrorKind::NotFound);
-    assert!(error.to_string().starts_with("the test's store has no manifest of topic \"nothing\""), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("the test's store has no manifest of topic \"nothing\""),
+        "{error}"
+    );
 }

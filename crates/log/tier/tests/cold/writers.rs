@@ -1,4 +1,5 @@
-//! Concurrent writers of one partition's manifests: one writer wins each number, and an older leader stops.
+//! Concurrent writers of one partition's manifests: one writer wins each number, and an older
+//! leader stops.
 
 use crate::harness::{Harness, TOPIC, id, open, read_all};
 use millstream_storage::{LogId, Recovery};
@@ -9,13 +10,21 @@ use std::sync::Arc;
 #[tokio::test]
 async fn of_concurrent_writers_exactly_one_wins_each_number() {
     for in_folder in [false, true] {
-        let harness = if in_folder { Harness::in_folder(&[]).await } else { Harness::new(&[]).await };
+        let harness = if in_folder {
+            Harness::in_folder(&[]).await
+        } else {
+            Harness::new(&[]).await
+        };
         harness.segments(3, 10).await;
         let local = harness.local().await;
-        let tiers: Vec<_> = (0..6).map(|node| harness.new_tier(&format!("cache-{node}"))).collect();
-        let outcomes = futures::future::join_all(tiers.iter().map(|tier| tier.offload(&harness.source))).await;
+        let tiers: Vec<_> = (0..6)
+            .map(|node| harness.new_tier(&format!("cache-{node}")))
+            .collect();
+        let outcomes =
+            futures::future::join_all(tiers.iter().map(|tier| tier.offload(&harness.source))).await;
         assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
-        // All writers had the same segments: one wrote the manifest, the others found nothing to add.
+        // All writers had the same segments: one wrote the manifest, the others found nothing to
+        // add.
         assert_eq!(harness.objects("/manifest/").await.len(), 1);
         let reader = harness.new_tier("reader");
         let manifest = reader.load(TOPIC, id()).await.unwrap();
@@ -28,14 +37,18 @@ async fn of_concurrent_writers_exactly_one_wins_each_number() {
 async fn an_overtaken_writer_continues_from_the_newer_manifest() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
-    let (first, second) = (harness.new_tier("first"), harness.new_tier("second"));
+    let first = harness.new_tier("first");
+    let second = harness.new_tier("second");
     first.load(TOPIC, id()).await.unwrap();
     second.offload(&harness.source).await.unwrap();
     harness.segments(1, 10).await;
     // This writer does not know about the first segment, uploads both, and adds the missing one.
     first.offload(&harness.source).await.unwrap();
     let manifest = first.manifest(id()).unwrap();
-    assert_eq!((manifest.number, manifest.segments.len(), manifest.end()), (2, 2, Some(Offset(60))));
+    assert_eq!(
+        (manifest.number, manifest.segments.len(), manifest.end()),
+        (2, 2, Some(Offset(60)))
+    );
 }
 
 #[tokio::test]
@@ -44,15 +57,42 @@ async fn a_stale_leader_is_fenced() {
     harness.segments(1, 10).await;
     let old = harness.new_tier("old");
     old.load(TOPIC, id()).await.unwrap();
-    harness.source.log.assign_epoch(LeaderEpoch(3)).await.unwrap();
+    harness
+        .source
+        .log
+        .assign_epoch(LeaderEpoch(3))
+        .await
+        .unwrap();
     harness.tier.offload(&harness.source).await.unwrap();
 
     let dir = tempfile::tempdir().unwrap();
-    let log = open(&harness.runtime, dir.path(), &harness.options, Recovery::CLEAN).await;
-    let stale = Harness { source: LogSource { log, ..harness.source.clone() }, ..Harness::new(&[]).await };
+    let log = open(
+        &harness.runtime,
+        dir.path(),
+        &harness.options,
+        Recovery::CLEAN,
+    )
+    .await;
+    let stale = Harness {
+        source: LogSource {
+            log,
+            ..harness.source.clone()
+        },
+        ..Harness::new(&[]).await
+    };
     stale.segments(2, 10).await;
     let error = old.offload(&stale.source).await.unwrap_err();
-    assert!(matches!(error, Error::Fenced { ours: LeaderEpoch(0), theirs: LeaderEpoch(3), .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            Error::Fenced {
+                ours: LeaderEpoch(0),
+                theirs: LeaderEpoch(3),
+                ..
+            }
+        ),
+        "{error}"
+    );
     assert_eq!(harness.objects("/manifest/").await.len(), 1);
 }
 
@@ -62,10 +102,19 @@ async fn a_log_that_lost_its_folder_is_refused() {
     harness.segments(2, 10).await;
     harness.tier.offload(&harness.source).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let log_id = LogId { dir: dir.path().to_owned(), ..harness.source.log.id().clone() };
+    let log_id = LogId {
+        dir: dir.path().to_owned(),
+        ..harness.source.log.id().clone()
+    };
     let config = Arc::new(millstream_types::TopicConfig::parse(&harness.options).unwrap());
-    let log = millstream_storage::Log::open(harness.runtime.clone(), log_id, config, Recovery::CLEAN).await.unwrap();
-    let empty = LogSource { log, ..harness.source.clone() };
+    let log =
+        millstream_storage::Log::open(harness.runtime.clone(), log_id, config, Recovery::CLEAN)
+            .await
+            .unwrap();
+    let empty = LogSource {
+        log,
+        ..harness.source.clone()
+    };
     let error = harness.tier.offload(&empty).await.unwrap_err();
     assert_eq!(
         error.to_string(),

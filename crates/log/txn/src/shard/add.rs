@@ -1,4 +1,5 @@
-//! AddPartitionsToTxn, from clients and from brokers, and the verification of added partitions (KIP-890).
+//! AddPartitionsToTxn, from clients and from brokers, and the verification of added partitions
+//! (KIP-890).
 
 use super::{Entry, Shard, concurrent};
 use crate::Error;
@@ -19,8 +20,17 @@ impl Shard {
             }
             Some((id, entry)) => match entry.check_add(request) {
                 Err(error) => return Effects::answer(waiter, Err(error)),
-                Ok(()) if entry.has(&request.partitions) => return Effects::answer(waiter, Ok(request.identity)),
-                Ok(()) => (id, entry.transaction.with_partitions(&request.partitions, request.version, now.wall)),
+                Ok(()) if entry.has(&request.partitions) => {
+                    return Effects::answer(waiter, Ok(request.identity));
+                }
+                Ok(()) => (
+                    id,
+                    entry.transaction.with_partitions(
+                        &request.partitions,
+                        request.version,
+                        now.wall,
+                    ),
+                ),
             },
         };
         self.write(&id, Some(next), Some((waiter, Ok(request.identity))))
@@ -40,7 +50,12 @@ impl Shard {
         entry.check_identity(id, identity)?;
         match entry.transaction.outcome() {
             Some(_) => Err(concurrent(id)),
-            None => Ok(entry.transaction.partitions.intersection(partitions).cloned().collect()),
+            None => Ok(entry
+                .transaction
+                .partitions
+                .intersection(partitions)
+                .cloned()
+                .collect()),
         }
     }
 }
@@ -55,7 +70,8 @@ impl Entry {
     }
 
     fn has(&self, partitions: &BTreeSet<Partition>) -> bool {
-        self.transaction.state == TransactionState::Ongoing && partitions.is_subset(&self.transaction.partitions)
+        self.transaction.state == TransactionState::Ongoing
+            && partitions.is_subset(&self.transaction.partitions)
     }
 
     /// Checks that the request comes from the current producer of the id.
@@ -64,12 +80,18 @@ impl Entry {
             return Err(unknown(id, identity));
         }
         if self.transaction.epoch != identity.epoch {
-            return Err(Error::ProducerFenced { sent: identity.epoch, current: self.transaction.epoch });
+            return Err(Error::ProducerFenced {
+                sent: identity.epoch,
+                current: self.transaction.epoch,
+            });
         }
         Ok(())
     }
 }
 
 pub(super) fn unknown(id: &str, identity: Identity) -> Error {
-    Error::InvalidProducerIdMapping { id: id.to_owned(), sent: identity.producer }
+    Error::InvalidProducerIdMapping {
+        id: id.to_owned(),
+        sent: identity.producer,
+    }
 }

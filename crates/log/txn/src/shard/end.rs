@@ -1,7 +1,8 @@
-//! EndTxn. The outcome of a transaction is decided once and stored before any client or partition learns it.
+//! EndTxn. The outcome of a transaction is decided once and stored before any client or partition
+//! learns it.
 //!
-//! With `transaction.version=2` the decision bumps the epoch, so that a repeated request (old epoch) differs from a request to end the next
-//! transaction (new epoch).
+//! With `transaction.version=2` the decision bumps the epoch, so that a repeated request (old
+//! epoch) differs from a request to end the next transaction (new epoch).
 
 use super::add::unknown;
 use super::{Entry, Shard, concurrent};
@@ -22,8 +23,8 @@ enum Decision {
 }
 
 impl Shard {
-    /// Ends the transaction of an id. The answer follows after the outcome is stored and contains the producer id and
-    /// epoch to continue with.
+    /// Ends the transaction of an id. The answer follows after the outcome is stored and contains
+    /// the producer id and epoch to continue with.
     pub fn end(&mut self, request: &EndRequest, waiter: Waiter, now: Now) -> Effects {
         let Some((id, entry)) = self.find(&request.id) else {
             return Effects::answer(waiter, Err(unknown(&request.id, request.identity)));
@@ -58,18 +59,17 @@ impl Entry {
         }
         match (self.transaction.state, request.outcome) {
             (TransactionState::Ongoing, _) => Ok(Decision::Prepare),
-            (TransactionState::CompleteCommit, Outcome::Commit) | (TransactionState::CompleteAbort, Outcome::Abort) => {
-                Ok(Decision::Done)
-            }
-            (TransactionState::PrepareCommit, Outcome::Commit) | (TransactionState::PrepareAbort, Outcome::Abort) => {
-                Err(concurrent(&request.id))
-            }
+            (TransactionState::CompleteCommit, Outcome::Commit)
+            | (TransactionState::CompleteAbort, Outcome::Abort) => Ok(Decision::Done),
+            (TransactionState::PrepareCommit, Outcome::Commit)
+            | (TransactionState::PrepareAbort, Outcome::Abort) => Err(concurrent(&request.id)),
             _ => Err(self.invalid_transition(request)),
         }
     }
 
     fn check_bumping_end(&self, request: &EndRequest) -> Result<Decision, Error> {
-        // Like Kafka 4.3, check this before the client's identity: the pending write may change the identity.
+        // Like Kafka 4.3, check this before the client's identity: the pending write may change the
+        // identity.
         if self.is_busy() {
             return Err(concurrent(&request.id));
         }
@@ -80,8 +80,10 @@ impl Entry {
             && is_exhausted(epoch)
             && epoch.0 < i16::MAX
             && current == ProducerEpoch::FIRST;
-        // No client ever receives the largest epoch. If the state has that epoch and no next producer id, this client was fenced.
-        let has_learned_epoch = current.0 < i16::MAX || self.transaction.next_producer != ProducerId::NONE;
+        // No client ever receives the largest epoch. If the state has that epoch and no next
+        // producer id, this client was fenced.
+        let has_learned_epoch =
+            current.0 < i16::MAX || self.transaction.next_producer != ProducerId::NONE;
         let is_bumped = epoch.0 < i16::MAX && current == epoch.next() && has_learned_epoch;
         if self.transaction.producer != producer && !is_rotated {
             return Err(unknown(&request.id, request.identity));
@@ -93,15 +95,26 @@ impl Entry {
             S::CompleteCommit | S::CompleteAbort => is_bumped || is_rotated || epoch == current,
         };
         if !is_valid {
-            return Err(Error::ProducerFenced { sent: epoch, current });
+            return Err(Error::ProducerFenced {
+                sent: epoch,
+                current,
+            });
         }
         let is_again = is_bumped || is_rotated;
         match (self.transaction.state, request.outcome) {
             (S::Ongoing, _) => Ok(Decision::Prepare),
-            (S::CompleteCommit, Outcome::Commit) | (S::CompleteAbort, Outcome::Abort) if is_again => Ok(Decision::Done),
-            (S::PrepareCommit, Outcome::Commit) | (S::PrepareAbort, Outcome::Abort) => Err(concurrent(&request.id)),
+            (S::CompleteCommit, Outcome::Commit) | (S::CompleteAbort, Outcome::Abort)
+                if is_again =>
+            {
+                Ok(Decision::Done)
+            }
+            (S::PrepareCommit, Outcome::Commit) | (S::PrepareAbort, Outcome::Abort) => {
+                Err(concurrent(&request.id))
+            }
             // A client can abort without knowing whether the transaction had begun.
-            (S::CompleteCommit | S::CompleteAbort | S::Empty, Outcome::Abort) if !is_again => Ok(Decision::Prepare),
+            (S::CompleteCommit | S::CompleteAbort | S::Empty, Outcome::Abort) if !is_again => {
+                Ok(Decision::Prepare)
+            }
             _ => Err(self.invalid_transition(request)),
         }
     }
@@ -111,6 +124,10 @@ impl Entry {
             Outcome::Commit => "commit",
             Outcome::Abort => "abort",
         };
-        Error::InvalidTxnState { id: request.id.clone(), state: self.transaction.state, requested }
+        Error::InvalidTxnState {
+            id: request.id.clone(),
+            state: self.transaction.state,
+            requested,
+        }
     }
 }

@@ -17,8 +17,12 @@ impl Shard {
     pub fn tick(&mut self, now: Now) -> Effects {
         let mut effects = Effects::default();
         if self.timeouts_at <= now.elapsed_ms {
-            self.timeouts_at = now.elapsed_ms.saturating_add(self.config.timeout_check_interval_ms);
-            for id in self.ids(|entry| matches!(&entry.step, Step::WritingMarkers(left) if left.is_empty())) {
+            self.timeouts_at = now
+                .elapsed_ms
+                .saturating_add(self.config.timeout_check_interval_ms);
+            for id in self
+                .ids(|entry| matches!(&entry.step, Step::WritingMarkers(left) if left.is_empty()))
+            {
                 effects.extend(self.complete(&id, now));
             }
             for id in self.ids(|entry| entry.has_timed_out(now)) {
@@ -26,7 +30,9 @@ impl Shard {
             }
         }
         if self.expiry_at <= now.elapsed_ms {
-            self.expiry_at = now.elapsed_ms.saturating_add(self.config.id_expiration_check_interval_ms);
+            self.expiry_at = now
+                .elapsed_ms
+                .saturating_add(self.config.id_expiration_check_interval_ms);
             let expiration_ms = self.config.id_expiration_ms;
             for id in self.ids(|entry| entry.is_expired(now, expiration_ms)) {
                 effects.extend(self.write(&id, None, None));
@@ -36,14 +42,21 @@ impl Shard {
     }
 
     fn ids(&self, wanted: impl Fn(&Entry) -> bool) -> Vec<Arc<str>> {
-        self.entries.iter().filter(|(_, entry)| wanted(entry)).map(|(id, _)| id.clone()).collect()
+        self.entries
+            .iter()
+            .filter(|(_, entry)| wanted(entry))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 }
 
 impl Entry {
     fn has_timed_out(&self, now: Now) -> bool {
         let transaction = &self.transaction;
-        let deadline = transaction.started_at.0.saturating_add(i64::from(transaction.timeout_ms));
+        let deadline = transaction
+            .started_at
+            .0
+            .saturating_add(i64::from(transaction.timeout_ms));
         transaction.state == TransactionState::Ongoing && !self.is_busy() && deadline < now.wall.0
     }
 

@@ -1,5 +1,5 @@
-//! A transactional producer with `transaction.version=2`: initializes, writes, ends transactions, and handles errors
-//! like Kafka's client.
+//! A transactional producer with `transaction.version=2`: initializes, writes, ends transactions,
+//! and handles errors like Kafka's client.
 
 use crate::simulation::world::{Message, PARTITIONS, Rng, Tag};
 use millstream_txn::{Error, Identity, Outcome};
@@ -73,14 +73,35 @@ impl Client {
 
     /// Current request, for the first attempt and for retries.
     pub fn request(&self) -> Message {
-        let Self { number: client, call, tag, identity, .. } = *self;
+        let Self {
+            number: client,
+            call,
+            tag,
+            identity,
+            ..
+        } = *self;
         match self.step {
             ClientStep::Nothing => unreachable!("it has chosen"),
-            ClientStep::Init(expected) => Message::Init { client, call, expected },
-            ClientStep::Produce(partition) => {
-                Message::Produce { client, call, tag, identity, sequence: self.sequences[partition], partition }
-            }
-            ClientStep::End(outcome) => Message::End { client, call, tag, identity, outcome },
+            ClientStep::Init(expected) => Message::Init {
+                client,
+                call,
+                expected,
+            },
+            ClientStep::Produce(partition) => Message::Produce {
+                client,
+                call,
+                tag,
+                identity,
+                sequence: self.sequences[partition],
+                partition,
+            },
+            ClientStep::End(outcome) => Message::End {
+                client,
+                call,
+                tag,
+                identity,
+                outcome,
+            },
         }
     }
 
@@ -88,7 +109,8 @@ impl Client {
         if identity != self.identity {
             self.sequences = [0; PARTITIONS];
         }
-        (self.identity, self.tag, self.left, self.acked) = (identity, tag, rng.below(RECORDS_MAX) + 1, 0);
+        (self.identity, self.tag, self.left, self.acked) =
+            (identity, tag, rng.below(RECORDS_MAX) + 1, 0);
         self.step = ClientStep::Nothing;
     }
 
@@ -102,9 +124,10 @@ impl Client {
     ) -> ObservedOutcome {
         self.is_sent = false;
         match (self.step, answer) {
-            (_, Err(Error::ConcurrentTransactions { .. } | Error::CoordinatorNotAvailable { .. })) => {
-                ObservedOutcome::Nothing
-            }
+            (
+                _,
+                Err(Error::ConcurrentTransactions { .. } | Error::CoordinatorNotAvailable { .. }),
+            ) => ObservedOutcome::Nothing,
             (ClientStep::Init(_), Ok(identity)) => {
                 self.begin(identity, tag, rng);
                 ObservedOutcome::Nothing
@@ -120,7 +143,10 @@ impl Client {
                 ObservedOutcome::Ended(outcome)
             }
             // An abortable error: the transaction is lost, but the producer can continue.
-            (ClientStep::Produce(_), Err(Error::NotInTransaction { .. } | Error::OutOfOrderSequence { .. })) => {
+            (
+                ClientStep::Produce(_),
+                Err(Error::NotInTransaction { .. } | Error::OutOfOrderSequence { .. }),
+            ) => {
                 (self.step, self.call) = (ClientStep::End(Outcome::Abort), next_call);
                 ObservedOutcome::Nothing
             }

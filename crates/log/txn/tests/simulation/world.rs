@@ -1,10 +1,11 @@
-//! State of the simulation: network, coordinator with its log, partitions, and the responses that clients got.
+//! State of the simulation: network, coordinator with its log, partitions, and the responses that
+//! clients got.
 
 use crate::simulation::client::{Client, ClientStep, ObservedOutcome};
 use millstream_txn::{
-    AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker, Now, Outcome,
-    Partition, Producers, Sequenced, Shard, StoredRecord, Transaction, TransactionState, Verdict, VerificationRequest,
-    Version, Waiter, Write, WriteError,
+    AddRequest, Change, Config, Effects, EndRequest, Error, Guard, Identity, InitRequest, Marker,
+    Now, Outcome, Partition, Producers, Sequenced, Shard, StoredRecord, Transaction,
+    TransactionState, Verdict, VerificationRequest, Version, Waiter, Write, WriteError,
 };
 use millstream_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -142,7 +143,11 @@ impl Simulation {
             now_ms: 0,
             logs: Default::default(),
             network: Vec::new(),
-            clients: [0, 0, 1].into_iter().enumerate().map(|(number, id)| Client::new(number, id)).collect(),
+            clients: [0, 0, 1]
+                .into_iter()
+                .enumerate()
+                .map(|(number, id)| Client::new(number, id))
+                .collect(),
             requesters: BTreeMap::new(),
             expected_outcomes: BTreeMap::new(),
             drawn: 1_000,
@@ -168,7 +173,10 @@ impl Simulation {
     }
 
     fn now(&self) -> Now {
-        Now { wall: TimestampMs(i64::try_from(self.now_ms).unwrap()), elapsed_ms: self.now_ms }
+        Now {
+            wall: TimestampMs(i64::try_from(self.now_ms).unwrap()),
+            elapsed_ms: self.now_ms,
+        }
     }
 
     /// Executes a random event.
@@ -187,7 +195,8 @@ impl Simulation {
         self.tick();
     }
 
-    /// Delivers all messages without starting new transactions, and lets open transactions time out.
+    /// Delivers all messages without starting new transactions, and lets open transactions time
+    /// out.
     pub fn heal(&mut self) {
         self.rng = Rng(0);
         for _ in 0..50 {
@@ -216,7 +225,12 @@ impl Simulation {
         self.count("crash");
         // Some of the pending writes have succeeded, but no response was sent.
         let written = self.rng.index(self.writes.len() + 1);
-        self.records.extend(self.writes.drain(..).take(written).map(|write| write.record));
+        self.records.extend(
+            self.writes
+                .drain(..)
+                .take(written)
+                .map(|write| write.record),
+        );
         self.requesters.clear();
         self.coordinator_epoch += 1;
         self.load();
@@ -226,7 +240,8 @@ impl Simulation {
         self.writes.clear();
         self.shard = Shard::new(Config::default(), self.coordinator_epoch);
         for record in &self.records {
-            self.shard.replay(Change::decode(&record.key, record.value.as_deref()).unwrap());
+            self.shard
+                .replay(Change::decode(&record.key, record.value.as_deref()).unwrap());
         }
         let effects = self.shard.loaded(self.now());
         self.run(effects);
@@ -234,8 +249,13 @@ impl Simulation {
 
     fn act(&mut self) {
         let call = self.draw();
-        // The second client of an id acts rarely. Two clients that alternate would only fence each other.
-        let client = if self.rng.below(100) == 0 { 1 } else { 2 * self.rng.index(2) };
+        // The second client of an id acts rarely. Two clients that alternate would only fence each
+        // other.
+        let client = if self.rng.below(100) == 0 {
+            1
+        } else {
+            2 * self.rng.index(2)
+        };
         let client = &mut self.clients[client];
         if client.step != ClientStep::Nothing && client.is_sent && self.rng.below(10) != 0 {
             return;
@@ -243,19 +263,30 @@ impl Simulation {
         client.is_sent = true;
         client.choose(&mut self.rng, call);
         let request = client.request();
-        if let Message::End { tag, outcome: Outcome::Commit, .. } = request {
+        if let Message::End {
+            tag,
+            outcome: Outcome::Commit,
+            ..
+        } = request
+        {
             self.expected_outcomes.entry(tag).or_default().asked_commit = true;
         }
         self.network.push(request);
     }
 
     fn write(&mut self) {
-        let outcome = if self.rng.below(20) == 0 { Err(WriteError::NotAvailable) } else { Ok(()) };
+        let outcome = if self.rng.below(20) == 0 {
+            Err(WriteError::NotAvailable)
+        } else {
+            Ok(())
+        };
         self.settle_first(outcome);
     }
 
     fn settle_first(&mut self, outcome: Result<(), WriteError>) {
-        let Some(write) = self.writes.pop_front() else { return };
+        let Some(write) = self.writes.pop_front() else {
+            return;
+        };
         match outcome {
             Ok(()) => self.records.push(write.record),
             Err(_) => self.count("write failed"),
@@ -272,9 +303,13 @@ impl Simulation {
         let message = match self.rng.below(10) {
             // The message is duplicated.
             0 => self.network[index].clone(),
-            // The message is lost. The coordinator retries its own messages until it gets a response, so those are not
-            // dropped.
-            1 if !matches!(self.network[index], Message::Mark { .. } | Message::Marked { .. }) => {
+            // The message is lost. The coordinator retries its own messages until it gets a
+            // response, so those are not dropped.
+            1 if !matches!(
+                self.network[index],
+                Message::Mark { .. } | Message::Marked { .. }
+            ) =>
+            {
                 self.network.swap_remove(index);
                 return;
             }
@@ -286,21 +321,62 @@ impl Simulation {
     fn arrive(&mut self, message: Message) {
         let now = self.now();
         match message {
-            Message::Init { client, call, expected } => self.init((client, call), expected),
-            Message::Produce { client, call, tag, identity, sequence, partition } => {
+            Message::Init {
+                client,
+                call,
+                expected,
+            } => self.init((client, call), expected),
+            Message::Produce {
+                client,
+                call,
+                tag,
+                identity,
+                sequence,
+                partition,
+            } => {
                 self.produce((client, call, tag), identity, sequence, partition);
             }
-            Message::Append { client, call, tag, batch, partition, guard } => {
+            Message::Append {
+                client,
+                call,
+                tag,
+                batch,
+                partition,
+                guard,
+            } => {
                 let answer = self.append((tag, call), &batch, partition, guard);
-                self.network.push(Message::Answer { client, call, answer });
+                self.network.push(Message::Answer {
+                    client,
+                    call,
+                    answer,
+                });
             }
-            Message::End { client, call, identity, outcome, .. } => self.end((client, call), identity, outcome),
-            Message::Mark { id, marker, version, partition } => self.mark(id, marker, version, partition),
-            Message::Marked { id, marker, partition } => {
+            Message::End {
+                client,
+                call,
+                identity,
+                outcome,
+                ..
+            } => self.end((client, call), identity, outcome),
+            Message::Mark {
+                id,
+                marker,
+                version,
+                partition,
+            } => self.mark(id, marker, version, partition),
+            Message::Marked {
+                id,
+                marker,
+                partition,
+            } => {
                 let effects = self.shard.marked(&id, &marker, &partition, now);
                 self.run(effects);
             }
-            Message::Answer { client, call, answer } => self.answer(client, call, answer),
+            Message::Answer {
+                client,
+                call,
+                answer,
+            } => self.answer(client, call, answer),
         }
     }
 
@@ -308,7 +384,12 @@ impl Simulation {
         let now = self.now();
         let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
         let id = IDS[self.clients[client].id].to_owned();
-        let request = InitRequest { id, timeout_ms: TIMEOUT_MS, expected, fresh };
+        let request = InitRequest {
+            id,
+            timeout_ms: TIMEOUT_MS,
+            expected,
+            fresh,
+        };
         let waiter = self.requester(Requester::Client(client, call));
         let effects = self.shard.init(&request, waiter, now);
         self.run(effects);
@@ -318,7 +399,13 @@ impl Simulation {
         let now = self.now();
         let fresh = Some(ProducerId(i64::try_from(self.draw()).unwrap()));
         let id = IDS[self.clients[client].id].to_owned();
-        let request = EndRequest { id, identity, outcome, version: Version::EpochBump, fresh };
+        let request = EndRequest {
+            id,
+            identity,
+            outcome,
+            version: Version::EpochBump,
+            fresh,
+        };
         let waiter = self.requester(Requester::Client(client, call));
         let effects = self.shard.end(&request, waiter, now);
         self.run(effects);
@@ -330,22 +417,57 @@ impl Simulation {
         waiter
     }
 
-    fn produce(&mut self, (client, call, tag): (usize, u64, Tag), identity: Identity, sequence: i32, partition: usize) {
+    fn produce(
+        &mut self,
+        (client, call, tag): (usize, u64, Tag),
+        identity: Identity,
+        sequence: i32,
+        partition: usize,
+    ) {
         let Identity { producer, epoch } = identity;
-        let batch = Sequenced { producer, epoch, first_sequence: sequence, records: 1, is_transactional: true };
-        let requested = VerificationRequest { producer, epoch, first_sequence: sequence, bumps: true };
+        let batch = Sequenced {
+            producer,
+            epoch,
+            first_sequence: sequence,
+            records: 1,
+            is_transactional: true,
+        };
+        let requested = VerificationRequest {
+            producer,
+            epoch,
+            first_sequence: sequence,
+            bumps: true,
+        };
         let now = self.now();
         // A fenced producer is rejected when it appends.
-        let guard = self.logs[partition].producers.verify(&requested, now.wall).unwrap_or_default();
-        let append = Message::Append { client, call, tag, batch, partition, guard };
+        let guard = self.logs[partition]
+            .producers
+            .verify(&requested, now.wall)
+            .unwrap_or_default();
+        let append = Message::Append {
+            client,
+            call,
+            tag,
+            batch,
+            partition,
+            guard,
+        };
         if guard.is_none() {
             return self.arrive(append);
         }
         let id = IDS[self.clients[client].id].to_owned();
         let partitions = [named(partition)].into_iter().collect();
         let waiter = self.requester(Requester::Append(append));
-        let effects =
-            self.shard.add(&AddRequest { id, identity, partitions, version: Version::EpochBump }, waiter, now);
+        let effects = self.shard.add(
+            &AddRequest {
+                id,
+                identity,
+                partitions,
+                version: Version::EpochBump,
+            },
+            waiter,
+            now,
+        );
         self.run(effects);
     }
 
@@ -365,7 +487,10 @@ impl Simulation {
             log.producers.apply(batch, base, TimestampMs(0));
             log.stored.push(Stored::Record(batch.producer, tag, call));
         }
-        Ok(Identity { producer: batch.producer, epoch: batch.epoch })
+        Ok(Identity {
+            producer: batch.producer,
+            epoch: batch.epoch,
+        })
     }
 
     fn mark(&mut self, id: Arc<str>, marker: Marker, version: Version, partition: Partition) {
@@ -373,7 +498,8 @@ impl Simulation {
         if let Err(error) = log.producers.check_marker(&marker, version) {
             // Only a late marker may be stale: from a coordinator that crashed, or a duplicate.
             let is_known = |stored: &Stored| matches!(stored, Stored::Marker(known) if (known.producer, known.epoch) == (marker.producer, marker.epoch));
-            let is_late = marker.coordinator_epoch < self.coordinator_epoch || log.stored.iter().any(is_known);
+            let is_late = marker.coordinator_epoch < self.coordinator_epoch
+                || log.stored.iter().any(is_known);
             assert!(is_late, "{error}: {marker:?}");
             return;
         }
@@ -381,16 +507,22 @@ impl Simulation {
         log.producers.end(&marker, offset, TimestampMs(0));
         log.stored.push(Stored::Marker(marker));
         log.producers.replicated_to(offset + 1);
-        self.network.push(Message::Marked { id, marker, partition });
+        self.network.push(Message::Marked {
+            id,
+            marker,
+            partition,
+        });
     }
 
     fn answer(&mut self, client: usize, call: u64, answer: Result<Identity, Error>) {
-        let (tag, next_call) = (Tag(self.draw()), self.draw());
+        let tag = Tag(self.draw());
+        let next_call = self.draw();
         let client = &mut self.clients[client];
         if client.call != call || client.step == ClientStep::Nothing {
             return;
         }
-        let (before, of) = (client.identity, client.tag);
+        let before = client.identity;
+        let of = client.tag;
         let learned = client.answered(answer, tag, next_call, &mut self.rng);
         let is_rotated = client.identity.producer != before.producer && before != Identity::NONE;
         let expected_outcomes = self.expected_outcomes.entry(of).or_default();
@@ -402,7 +534,11 @@ impl Simulation {
             }
             ObservedOutcome::Ended(outcome) => {
                 expected_outcomes.answered = Some(outcome);
-                Some(if outcome == Outcome::Commit { "commit answered" } else { "abort answered" })
+                Some(if outcome == Outcome::Commit {
+                    "commit answered"
+                } else {
+                    "abort answered"
+                })
             }
             ObservedOutcome::Fenced => Some("fenced"),
         };
@@ -418,23 +554,40 @@ impl Simulation {
             match (self.requesters.remove(&waiter), answer) {
                 (None, _) => {}
                 (Some(Requester::Client(client, call)), answer) => {
-                    self.network.push(Message::Answer { client, call, answer });
+                    self.network.push(Message::Answer {
+                        client,
+                        call,
+                        answer,
+                    });
                 }
                 (Some(Requester::Append(append)), Ok(_)) => self.network.push(append),
                 (Some(Requester::Append(Message::Append { client, call, .. })), Err(error)) => {
-                    self.network.push(Message::Answer { client, call, answer: Err(error) });
+                    self.network.push(Message::Answer {
+                        client,
+                        call,
+                        answer: Err(error),
+                    });
                 }
-                (Some(Requester::Append(_)), Err(_)) => unreachable!("only an append asks for partitions"),
+                (Some(Requester::Append(_)), Err(_)) => {
+                    unreachable!("only an append asks for partitions")
+                }
             }
         }
         for ending in effects.endings {
-            let (id, marker, version) = (ending.id, ending.marker, ending.version);
-            self.network.extend(ending.partitions.into_iter().map(|partition| Message::Mark {
-                id: id.clone(),
-                marker,
-                version,
-                partition,
-            }));
+            let id = ending.id;
+            let marker = ending.marker;
+            let version = ending.version;
+            self.network.extend(
+                ending
+                    .partitions
+                    .into_iter()
+                    .map(|partition| Message::Mark {
+                        id: id.clone(),
+                        marker,
+                        version,
+                        partition,
+                    }),
+            );
         }
     }
 
@@ -444,9 +597,15 @@ impl Simulation {
         let mut present: BTreeMap<Tag, BTreeSet<u64>> = BTreeMap::new();
         let mut ended = Vec::new();
         for (number, log) in self.logs.iter().enumerate() {
-            assert_eq!(log.producers.first_unstable(), None, "a transaction hangs in partition {number}");
+            assert_eq!(
+                log.producers.first_unstable(),
+                None,
+                "a transaction hangs in partition {number}"
+            );
             for (offset, stored) in log.stored.iter().enumerate() {
-                let Stored::Record(producer, tag, call) = stored else { continue };
+                let Stored::Record(producer, tag, call) = stored else {
+                    continue;
+                };
                 let end = log.stored[offset..].iter().find_map(|later| match later {
                     Stored::Marker(marker) if marker.producer == *producer => Some(marker.outcome),
                     Stored::Marker(_) | Stored::Record(..) => None,
@@ -454,31 +613,55 @@ impl Simulation {
                 let end = end.expect("no record is left without a marker");
                 ended.push(end);
                 fates.entry(*tag).or_default().insert(end);
-                assert!(present.entry(*tag).or_default().insert(*call), "{tag:?}: call {call} is there twice");
+                assert!(
+                    present.entry(*tag).or_default().insert(*call),
+                    "{tag:?}: call {call} is there twice"
+                );
             }
         }
         for (tag, expected_outcomes) in &self.expected_outcomes {
             let fate = fates.remove(tag).unwrap_or_default();
-            assert!(fate.len() <= 1, "{tag:?} was committed here and aborted there");
-            let committed = fate.contains(&Outcome::Commit);
-            assert!(!committed || expected_outcomes.asked_commit, "{tag:?} was committed, and nobody asked for that");
             assert!(
-                expected_outcomes.acked.is_subset(&present.remove(tag).unwrap_or_default()),
+                fate.len() <= 1,
+                "{tag:?} was committed here and aborted there"
+            );
+            let committed = fate.contains(&Outcome::Commit);
+            assert!(
+                !committed || expected_outcomes.asked_commit,
+                "{tag:?} was committed, and nobody asked for that"
+            );
+            assert!(
+                expected_outcomes
+                    .acked
+                    .is_subset(&present.remove(tag).unwrap_or_default()),
                 "{tag:?}: records are missing"
             );
-            if let (Some(answered), false) = (expected_outcomes.answered, expected_outcomes.acked.is_empty()) {
+            if let (Some(answered), false) = (
+                expected_outcomes.answered,
+                expected_outcomes.acked.is_empty(),
+            ) {
                 assert_eq!(fate, [answered].into_iter().collect(), "{tag:?}");
             }
         }
-        assert!(fates.values().all(|fate| !fate.contains(&Outcome::Commit)), "of nobody who asked: {fates:?}");
+        assert!(
+            fates.values().all(|fate| !fate.contains(&Outcome::Commit)),
+            "of nobody who asked: {fates:?}"
+        );
         for outcome in ended {
-            self.count(if outcome == Outcome::Commit { "records committed" } else { "records aborted" });
+            self.count(if outcome == Outcome::Commit {
+                "records committed"
+            } else {
+                "records aborted"
+            });
         }
     }
 }
 
 fn named(partition: usize) -> Partition {
-    Partition { topic: "t".to_owned(), index: i32::try_from(partition).unwrap() }
+    Partition {
+        topic: "t".to_owned(),
+        index: i32::try_from(partition).unwrap(),
+    }
 }
 
 /// The second id has few epochs left.
@@ -496,5 +679,7 @@ fn nearly_used_up() -> StoredRecord {
         updated_at: TimestampMs(0),
         version: Version::EpochBump,
     };
-    Change::Transaction(IDS[1].to_owned(), Some(transaction)).encode().unwrap()
+    Change::Transaction(IDS[1].to_owned(), Some(transaction))
+        .encode()
+        .unwrap()
 }

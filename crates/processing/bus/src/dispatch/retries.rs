@@ -12,7 +12,8 @@ use std::time::Duration;
 const TOPIC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Reads the events that an earlier run of the rule left in the retry topic. They are due at once.
+    /// Reads the events that an earlier run of the rule left in the retry topic. They are due at
+    /// once.
     pub(super) async fn load(&self) {
         let events = loop {
             match self.route.topic.load(&self.route.owner).await {
@@ -23,15 +24,24 @@ impl Shared {
         let now = self.route.delivery.runtime.clock.elapsed();
         {
             let mut state = self.state.lock();
-            events.into_iter().for_each(|event| state.retries.push(event, now));
+            events
+                .into_iter()
+                .for_each(|event| state.retries.push(event, now));
             state.is_loaded = true;
         }
         self.freed.notify_waiters();
     }
 
     async fn topic_failed(&self, error: &Error) {
-        self.report_failure(format!("the rule's retries can't be read or stored: {error}"));
-        self.route.delivery.runtime.clock.sleep(TOPIC_RETRY_DELAY).await;
+        self.report_failure(format!(
+            "the rule's retries can't be read or stored: {error}"
+        ));
+        self.route
+            .delivery
+            .runtime
+            .clock
+            .sleep(TOPIC_RETRY_DELAY)
+            .await;
     }
 
     /// Stores events whose subject has an earlier event in the retry topic.
@@ -40,16 +50,24 @@ impl Shared {
         let stored = stored.map_err(|error| OperatorError::new(error.kind, error.message))?;
         let now = self.route.delivery.runtime.clock.elapsed();
         let mut state = self.state.lock();
-        stored.into_iter().for_each(|event| state.retries.push(event, now));
+        stored
+            .into_iter()
+            .for_each(|event| state.retries.push(event, now));
         Ok(())
     }
 
-    /// Moves an event with the later events of its subject to the retry topic, so that it neither holds up the rule's
-    /// progress nor uses memory.
+    /// Moves an event with the later events of its subject to the retry topic, so that it neither
+    /// holds up the rule's progress nor uses memory.
     pub(super) async fn move_to_retry_topic(&self, event: Event, attempts: u32, wait: Duration) {
-        let (offset, mut attempts, mut wait, mut events) = (event.offset, attempts, wait, vec![event]);
+        let offset = event.offset;
+        let mut attempts = attempts;
+        let mut wait = wait;
+        let mut events = vec![event];
         while !events.is_empty() {
-            let entries: Vec<(Event, u32)> = events.iter().map(|event| (event.clone(), attempts)).collect();
+            let entries: Vec<(Event, u32)> = events
+                .iter()
+                .map(|event| (event.clone(), attempts))
+                .collect();
             let stored = loop {
                 let store = async {
                     let stored = self.route.topic.store(&self.route.owner, &entries).await;
@@ -66,7 +84,9 @@ impl Shared {
             };
             let due = self.route.delivery.runtime.clock.elapsed() + wait;
             let mut state = self.state.lock();
-            stored.into_iter().for_each(|event| state.retries.push(event, due));
+            stored
+                .into_iter()
+                .for_each(|event| state.retries.push(event, due));
             events = state.queue.stored(&events);
             // The later events of the subject were not sent yet.
             (attempts, wait) = (0, Duration::ZERO);
@@ -89,11 +109,21 @@ impl Shared {
             }
             Err(error) if error.kind.is_retriable() => {
                 self.report_failure(format!("the rule's retries can't be read: {error}"));
-                return self.state.lock().retries.retry(&event, clock.elapsed() + TOPIC_RETRY_DELAY);
+                return self
+                    .state
+                    .lock()
+                    .retries
+                    .retry(&event, clock.elapsed() + TOPIC_RETRY_DELAY);
             }
-            Err(error) => return self.abandon(&event, placeholder_record(&event), error.to_string()),
+            Err(error) => {
+                return self.abandon(&event, placeholder_record(&event), error.to_string());
+            }
         };
-        let body = match self.route.rule.body(record.values.get(0).unwrap_or_default()) {
+        let body = match self
+            .route
+            .rule
+            .body(record.values.get(0).unwrap_or_default())
+        {
             Ok(body) => body,
             Err(reason) => return self.abandon(&event, record, reason),
         };
@@ -104,25 +134,44 @@ impl Shared {
             Some(Attempt::Retriable(reason, asked)) => (reason, asked),
             None => return,
         };
-        let Some(wait) = self.route.delivery.retry_in(event.attempts, self.age(event.received), asked) else {
+        let Some(wait) =
+            self.route
+                .delivery
+                .retry_in(event.attempts, self.age(event.received), asked)
+        else {
             return self.abandon(&event, record, exhausted_reason(event.attempts, &reason));
         };
         self.report_failure(reason);
-        if let Err(error) = self.route.topic.count(&self.route.owner, event.offset, event.attempts).await {
+        if let Err(error) = self
+            .route
+            .topic
+            .count(&self.route.owner, event.offset, event.attempts)
+            .await
+        {
             tracing::warn!(%error, "an attempt of a rule could not be counted; a restart forgets it");
         }
-        self.state.lock().retries.retry(&event, clock.elapsed() + wait);
+        self.state
+            .lock()
+            .retries
+            .retry(&event, clock.elapsed() + wait);
     }
 
     async fn delivered(&self, event: &StoredEvent) {
-        if let Err(error) = self.route.topic.remove(&self.route.owner, &[event.offset]).await {
+        if let Err(error) = self
+            .route
+            .topic
+            .remove(&self.route.owner, &[event.offset])
+            .await
+        {
             tracing::warn!(%error, "a delivered event could not be removed from the retries of its rule; it is sent again after a restart");
         }
         {
             let mut state = self.state.lock();
             self.wake(&mut state);
             state.queue.recovered();
-            state.retries.finish(event, self.route.delivery.runtime.clock.elapsed());
+            state
+                .retries
+                .finish(event, self.route.delivery.runtime.clock.elapsed());
         }
         self.on_finished(true);
     }
@@ -130,8 +179,14 @@ impl Shared {
     fn abandon(&self, event: &StoredEvent, record: Columns, reason: String) {
         {
             let mut state = self.state.lock();
-            state.queue.abandon(AbandonedEvent { record, reason, is_stored: true });
-            state.retries.finish(event, self.route.delivery.runtime.clock.elapsed());
+            state.queue.abandon(AbandonedEvent {
+                record,
+                reason,
+                is_stored: true,
+            });
+            state
+                .retries
+                .finish(event, self.route.delivery.runtime.clock.elapsed());
         }
         self.on_finished(true);
     }

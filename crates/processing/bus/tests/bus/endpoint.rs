@@ -39,7 +39,11 @@ impl Endpoint {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let script = Arc::new(Mutex::new(script.iter().copied().collect()));
         let busy = Arc::new(Mutex::new(None));
-        let shared = Shared { requests: requests.clone(), script: script.clone(), busy: busy.clone() };
+        let shared = Shared {
+            requests: requests.clone(),
+            script: script.clone(),
+            busy: busy.clone(),
+        };
         let owner = tasks.clone();
         tasks.spawn_until_stopped("endpoint", async move {
             loop {
@@ -47,7 +51,12 @@ impl Endpoint {
                 owner.spawn_until_stopped("connection", serve(stream, shared.clone()));
             }
         });
-        Self { url, requests, script, busy }
+        Self {
+            url,
+            requests,
+            script,
+            busy,
+        }
     }
 
     /// Returns the URL as messages show it.
@@ -78,16 +87,24 @@ async fn serve(mut stream: TcpStream, shared: Shared) {
             }
             continue;
         };
-        let head = String::from_utf8(buffer[..head_end].to_vec()).unwrap().to_lowercase();
-        let len =
-            head.lines().find_map(|line| line.strip_prefix("content-length: ")).map_or(0, |len| len.parse().unwrap());
+        let head = String::from_utf8(buffer[..head_end].to_vec())
+            .unwrap()
+            .to_lowercase();
+        let len = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: "))
+            .map_or(0, |len| len.parse().unwrap());
         while buffer.len() < head_end + 4 + len {
             stream.read_buf(&mut buffer).await.unwrap();
         }
         let body = String::from_utf8(buffer[head_end + 4..head_end + 4 + len].to_vec()).unwrap();
         buffer.drain(..head_end + 4 + len);
         let is_busy = shared.busy.lock().is_some_and(|text| body.contains(text));
-        let status = if is_busy { 503 } else { shared.script.lock().pop_front().unwrap_or(200) };
+        let status = if is_busy {
+            503
+        } else {
+            shared.script.lock().pop_front().unwrap_or(200)
+        };
         shared.requests.lock().push(Request { head, body, status });
         if status == 0 {
             return;

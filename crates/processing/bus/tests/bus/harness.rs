@@ -5,7 +5,9 @@ use millstream_bus::{Accepted, Buses, Config, Rules};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
-use millstream_task::{Config as TaskConfig, DeploymentKey, DeploymentKind, Error, Host, Ports, Topics};
+use millstream_task::{
+    Config as TaskConfig, DeploymentKey, DeploymentKind, Error, Host, Ports, Topics,
+};
 use millstream_telemetry::Metrics;
 use millstream_types::{PartitionIndex, TopicPartition};
 use serde_json::{Value, json};
@@ -22,19 +24,38 @@ pub struct Harness {
 
 impl Harness {
     pub async fn new() -> Self {
-        let (runtime, topics) = (Runtime::real(), Arc::new(MemoryTopics::new()));
-        topics.create("bus.shop", 2, &BTreeMap::new()).await.unwrap();
+        let runtime = Runtime::real();
+        let topics = Arc::new(MemoryTopics::new());
+        topics
+            .create("bus.shop", 2, &BTreeMap::new())
+            .await
+            .unwrap();
         let ports = Ports {
             runtime: runtime.clone(),
             topics: topics.clone(),
             store: Arc::new(MemoryDeployments::new()),
             metrics: Metrics::new(),
         };
-        let host = Host::new(ports, TaskConfig { commit_interval: Duration::from_millis(5), ..TaskConfig::default() });
-        host.register(Arc::new(Rules::new(runtime.clone(), topics.clone(), Arc::new(environment))));
+        let host = Host::new(
+            ports,
+            TaskConfig {
+                commit_interval: Duration::from_millis(5),
+                ..TaskConfig::default()
+            },
+        );
+        host.register(Arc::new(Rules::new(
+            runtime.clone(),
+            topics.clone(),
+            Arc::new(environment),
+        )));
         host.start();
         let buses = Self::buses(&runtime, &topics);
-        Self { runtime, topics, host, buses }
+        Self {
+            runtime,
+            topics,
+            host,
+            buses,
+        }
     }
 
     pub fn buses(runtime: &Runtime, topics: &Arc<MemoryTopics>) -> Buses {
@@ -42,24 +63,45 @@ impl Harness {
     }
 
     pub async fn rule(&self, spec: Value) -> Result<DeploymentKey, Error> {
-        let key = DeploymentKey { kind: DeploymentKind::Rule, name: "r".into() };
+        let key = DeploymentKey {
+            kind: DeploymentKind::Rule,
+            name: "r".into(),
+        };
         self.host.deploy(key.clone(), spec).await.map(|_| key)
     }
 
     pub async fn produce(&self, topic: &str, values: &[&str]) {
         let id = match self.topics.topic(topic) {
             Some(topic) => topic.id,
-            None => self.topics.create(topic, 1, &BTreeMap::new()).await.unwrap().id,
+            None => {
+                self.topics
+                    .create(topic, 1, &BTreeMap::new())
+                    .await
+                    .unwrap()
+                    .id
+            }
         };
         let mut records = Columns::default();
-        values.iter().for_each(|value| records.push(1, Some(b"k"), Some(value.as_bytes()), [("h", Some(&b"v"[..]))]));
-        self.topics.append(TopicPartition::new(id, PartitionIndex(0)), &records).await.unwrap();
+        values.iter().for_each(|value| {
+            records.push(
+                1,
+                Some(b"k"),
+                Some(value.as_bytes()),
+                [("h", Some(&b"v"[..]))],
+            )
+        });
+        self.topics
+            .append(TopicPartition::new(id, PartitionIndex(0)), &records)
+            .await
+            .unwrap();
     }
 
     /// Returns all values of a topic, partition by partition.
     pub fn values(&self, topic: &str) -> Vec<Value> {
         let partitions = self.topics.topic(topic).map_or(0, |topic| topic.partitions);
-        let records: Vec<Columns> = (0..partitions).map(|partition| self.topics.records(topic, partition)).collect();
+        let records: Vec<Columns> = (0..partitions)
+            .map(|partition| self.topics.records(topic, partition))
+            .collect();
         records
             .iter()
             .flat_map(|records| records.values.iter())
@@ -77,8 +119,17 @@ pub fn event(id: &str, data: Value) -> Value {
 }
 
 pub async fn put(buses: &Buses, events: &[Value]) -> Result<Accepted, Error> {
-    let headers = [("content-type".to_owned(), "application/cloudevents-batch+json".to_owned())];
-    buses.put("shop", &headers, Bytes::from(Value::from(events).to_string())).await
+    let headers = [(
+        "content-type".to_owned(),
+        "application/cloudevents-batch+json".to_owned(),
+    )];
+    buses
+        .put(
+            "shop",
+            &headers,
+            Bytes::from(Value::from(events).to_string()),
+        )
+        .await
 }
 
 /// Waits until the condition is true, with a deadline.

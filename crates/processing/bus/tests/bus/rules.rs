@@ -1,4 +1,5 @@
-//! Tests that rules deliver exactly the matching events, with retries until the endpoint accepts them.
+//! Tests that rules deliver exactly the matching events, with retries until the endpoint accepts
+//! them.
 
 use crate::endpoint::Endpoint;
 use crate::harness::{Harness, event, put, until};
@@ -12,15 +13,29 @@ use std::collections::BTreeMap;
 async fn matching_records_are_forwarded_unchanged() {
     let harness = Harness::new().await;
     harness
-        .produce("flights", &[r#"{"dep_delay":  121}"#, r#"{"dep_delay": 120}"#, r#"{"dep_delay": null}"#, "{}"])
+        .produce(
+            "flights",
+            &[
+                r#"{"dep_delay":  121}"#,
+                r#"{"dep_delay": 120}"#,
+                r#"{"dep_delay": null}"#,
+                "{}",
+            ],
+        )
         .await;
     harness.rule(json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 120]}]}, "target": {"topic": "alerts"}})).await.unwrap();
     until("the alert", || !harness.values("alerts").is_empty()).await;
     harness.produce("flights", &[r#"{"dep_delay": 1e3}"#]).await;
     until("the second alert", || harness.values("alerts").len() == 2).await;
     let alerts = harness.topics.records("alerts", 0);
-    assert_eq!((alerts.values.get(0), alerts.keys.get(0)), (Some(&br#"{"dep_delay":  121}"#[..]), Some(&b"k"[..])));
-    assert_eq!(alerts.headers.get(0).collect::<Vec<_>>(), [("h", Some(&b"v"[..]))]);
+    assert_eq!(
+        (alerts.values.get(0), alerts.keys.get(0)),
+        (Some(&br#"{"dep_delay":  121}"#[..]), Some(&b"k"[..]))
+    );
+    assert_eq!(
+        alerts.headers.get(0).collect::<Vec<_>>(),
+        [("h", Some(&b"v"[..]))]
+    );
 }
 
 #[tokio::test]
@@ -34,24 +49,48 @@ async fn bus_rules_match_the_envelope_and_can_transform_it() {
     }))
     .await
     .unwrap();
-    put(&harness.buses, &[event("1", json!({"total": 99})), event("2", json!({"total": 100.5}))]).await.unwrap();
+    put(
+        &harness.buses,
+        &[
+            event("1", json!({"total": 99})),
+            event("2", json!({"total": 100.5})),
+        ],
+    )
+    .await
+    .unwrap();
     until("the large order", || !harness.values("large").is_empty()).await;
-    assert_eq!(harness.values("large"), [json!({"text": "order-2: 100.5", "total": 100.5})]);
+    assert_eq!(
+        harness.values("large"),
+        [json!({"text": "order-2: 100.5", "total": 100.5})]
+    );
 }
 
 #[tokio::test]
 async fn a_failing_endpoint_is_retried_until_it_accepts() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[503, 0, 429]).await;
-    let target = json!({"http": {"url": endpoint.url, "headers": {"authorization": "Bearer hush"}}});
-    harness.rule(json!({"input": {"bus": "shop"}, "pattern": {"id": ["1"]}, "target": target})).await.unwrap();
-    put(&harness.buses, &[event("1", json!({"a": 1})), event("2", json!({"a": 2}))]).await.unwrap();
+    let target =
+        json!({"http": {"url": endpoint.url, "headers": {"authorization": "Bearer hush"}}});
+    harness
+        .rule(json!({"input": {"bus": "shop"}, "pattern": {"id": ["1"]}, "target": target}))
+        .await
+        .unwrap();
+    put(
+        &harness.buses,
+        &[event("1", json!({"a": 1})), event("2", json!({"a": 2}))],
+    )
+    .await
+    .unwrap();
     until("four requests", || endpoint.requests().len() == 4).await;
     assert_eq!(endpoint.script_left(), 0);
     let last = endpoint.requests().pop().unwrap();
-    assert_eq!(serde_json::from_str::<Value>(&last.body).unwrap(), event("1", json!({"a": 1})));
+    assert_eq!(
+        serde_json::from_str::<Value>(&last.body).unwrap(),
+        event("1", json!({"a": 1}))
+    );
     assert!(
-        last.head.contains("content-type: application/cloudevents+json")
+        last.head
+            .contains("content-type: application/cloudevents+json")
             && last.head.contains("authorization: bearer hush"),
         "{}",
         last.head
@@ -59,7 +98,11 @@ async fn a_failing_endpoint_is_retried_until_it_accepts() {
     // The progress is committed, and nothing failed.
     let committed = || {
         (0..2)
-            .filter_map(|partition| harness.topics.committed_offset("millstream-rule-r", "bus.shop", partition))
+            .filter_map(|partition| {
+                harness
+                    .topics
+                    .committed_offset("millstream-rule-r", "bus.shop", partition)
+            })
             .map(|offset| offset.0)
             .sum::<i64>()
     };
@@ -72,7 +115,12 @@ async fn undeliverable_and_unreadable_events_become_dead_letters() {
     let harness = Harness::new().await;
     // The first event is rejected permanently, the second one is tried twice.
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 500, 500]).await;
-    harness.produce("orders", &[r#"{"n": 1}"#, r#"{"n": 2}"#, "not json", r#"{"n": 3}"#]).await;
+    harness
+        .produce(
+            "orders",
+            &[r#"{"n": 1}"#, r#"{"n": 2}"#, "not json", r#"{"n": 3}"#],
+        )
+        .await;
     harness
         .rule(json!({
             "input": {"topic": "orders"},
@@ -86,12 +134,20 @@ async fn undeliverable_and_unreadable_events_become_dead_letters() {
     until("the dead letters", || causes(&harness).len() == 3).await;
     let causes = causes(&harness);
     let url = endpoint.shown();
-    assert_eq!(causes[r#"{"n": 1}"#], format!("{url} responded with 400 Bad Request: what it is"));
+    assert_eq!(
+        causes[r#"{"n": 1}"#],
+        format!("{url} responded with 400 Bad Request: what it is")
+    );
     assert_eq!(
         causes[r#"{"n": 2}"#],
-        format!("it was given up after 2 attempts: {url} responded with 500 Internal Server Error: what it is")
+        format!(
+            "it was given up after 2 attempts: {url} responded with 500 Internal Server Error: what it is"
+        )
     );
-    assert!(causes["not json"].starts_with("the event is not JSON"), "{causes:?}");
+    assert!(
+        causes["not json"].starts_with("the event is not JSON"),
+        "{causes:?}"
+    );
     assert_eq!(endpoint.requests().len(), 4);
 }
 
@@ -99,10 +155,19 @@ async fn undeliverable_and_unreadable_events_become_dead_letters() {
 fn causes(harness: &Harness) -> BTreeMap<String, String> {
     let text = |bytes: Option<&[u8]>| String::from_utf8(bytes.unwrap().to_vec()).unwrap();
     let mut causes = BTreeMap::new();
-    for partition in 0..harness.topics.topic("dead").map_or(0, |topic| topic.partitions) {
+    for partition in 0..harness
+        .topics
+        .topic("dead")
+        .map_or(0, |topic| topic.partitions)
+    {
         let dead = harness.topics.records("dead", partition);
         for at in 0..dead.len() {
-            let cause = dead.headers.get(at).find(|(name, _)| *name == "millstream.error").unwrap().1;
+            let cause = dead
+                .headers
+                .get(at)
+                .find(|(name, _)| *name == "millstream.error")
+                .unwrap()
+                .1;
             causes.insert(text(dead.values.get(at)), text(cause));
         }
     }
@@ -117,13 +182,23 @@ fn about(subject: &str, id: usize) -> Value {
 
 /// Ids of the events of one subject that the endpoint accepted.
 fn taken(endpoint: &Endpoint, subject: &str) -> Vec<String> {
-    let requests = endpoint.requests().into_iter().filter(|request| request.status == 200);
+    let requests = endpoint
+        .requests()
+        .into_iter()
+        .filter(|request| request.status == 200);
     let events = requests.map(|request| serde_json::from_str::<Value>(&request.body).unwrap());
-    events.filter(|event| event["subject"] == subject).map(|event| event["id"].as_str().unwrap().to_owned()).collect()
+    events
+        .filter(|event| event["subject"] == subject)
+        .map(|event| event["id"].as_str().unwrap().to_owned())
+        .collect()
 }
 
 fn committed(harness: &Harness) -> i64 {
-    let offset = |partition| harness.topics.committed_offset("millstream-rule-r", "bus.shop", partition);
+    let offset = |partition| {
+        harness
+            .topics
+            .committed_offset("millstream-rule-r", "bus.shop", partition)
+    };
     (0..2).filter_map(offset).map(|offset| offset.0).sum()
 }
 
@@ -140,14 +215,32 @@ async fn an_event_that_fails_delays_its_own_subject_only() {
     let subjects = ["slow", "a", "b", "c"];
     let events: Vec<Value> = (0..40).map(|at| about(subjects[at % 4], at / 4)).collect();
     put(&harness.buses, &events).await.unwrap();
-    let ids = |subject: &str| (0..10).map(|id| format!("{subject}-{id}")).collect::<Vec<_>>();
-    until("all other subjects", || subjects[1..].iter().all(|subject| taken(&endpoint, subject).len() == 10)).await;
-    assert_eq!(subjects.map(|subject| taken(&endpoint, subject))[1..], [ids("a"), ids("b"), ids("c")]);
+    let ids = |subject: &str| {
+        (0..10)
+            .map(|id| format!("{subject}-{id}"))
+            .collect::<Vec<_>>()
+    };
+    until("all other subjects", || {
+        subjects[1..]
+            .iter()
+            .all(|subject| taken(&endpoint, subject).len() == 10)
+    })
+    .await;
+    assert_eq!(
+        subjects.map(|subject| taken(&endpoint, subject))[1..],
+        [ids("a"), ids("b"), ids("c")]
+    );
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
     // The status shows the failed attempts before the event is given up.
     let status = harness.host.deployment_status(&key).unwrap();
     let error = status.last_error.unwrap().message;
-    assert_eq!(error, format!("{} responded with 503 Service Unavailable: what it is", endpoint.shown()));
+    assert_eq!(
+        error,
+        format!(
+            "{} responded with 503 Service Unavailable: what it is",
+            endpoint.shown()
+        )
+    );
     // Undelivered events are not committed, so the rule continues with them after a stop.
     harness.host.pause(&key).await.unwrap();
     assert!(committed(&harness) < 40);
@@ -164,20 +257,36 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
     let target = json!({"http": {"url": endpoint.url}});
-    let spec = json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target});
+    let spec =
+        json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target});
     let key = harness.rule(spec).await.unwrap();
-    put(&harness.buses, &(0..3).map(|id| about("slow", id)).collect::<Vec<_>>()).await.unwrap();
-    // An event that fails several times is stored, with all events of its subject, and the rule commits its progress.
+    put(
+        &harness.buses,
+        &(0..3).map(|id| about("slow", id)).collect::<Vec<_>>(),
+    )
+    .await
+    .unwrap();
+    // An event that fails several times is stored, with all events of its subject, and the rule
+    // commits its progress.
     until("the progress", || committed(&harness) == 3).await;
-    assert_eq!(harness.topics.records(RETRY_TOPIC, 0).len(), 6, "three events with their attempts");
-    put(&harness.buses, &[about("slow", 3), about("other", 0)]).await.unwrap();
+    assert_eq!(
+        harness.topics.records(RETRY_TOPIC, 0).len(),
+        6,
+        "three events with their attempts"
+    );
+    put(&harness.buses, &[about("slow", 3), about("other", 0)])
+        .await
+        .unwrap();
     until("the other subject", || taken(&endpoint, "other").len() == 1).await;
     until("the progress", || committed(&harness) == 5).await;
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
     endpoint.is_busy_for(None);
     harness.host.restart(&key).await.unwrap();
     until("the slow subject", || taken(&endpoint, "slow").len() == 4).await;
-    assert_eq!(taken(&endpoint, "slow"), ["slow-0", "slow-1", "slow-2", "slow-3"]);
+    assert_eq!(
+        taken(&endpoint, "slow"),
+        ["slow-0", "slow-1", "slow-2", "slow-3"]
+    );
     // Delivered events are not sent again.
     until("the end of the retries", || live(&harness) == 0).await;
     harness.host.restart(&key).await.unwrap();
@@ -208,11 +317,22 @@ async fn only_a_reset_makes_a_rule_forget_its_retries() {
     harness.produce("t", &["{}"]).await;
     let spec = |input: Value, target: Value| json!({"input": input, "pattern": {"a": [1]}, "target": target});
     let to_topic = spec(json!({"bus": "shop"}), json!({"topic": "out"}));
-    for abandons in [to_topic.clone(), spec(json!({"topic": "t"}), target.clone())] {
+    for abandons in [
+        to_topic.clone(),
+        spec(json!({"topic": "t"}), target.clone()),
+    ] {
         let error = harness.rule(abandons).await.unwrap_err();
-        assert!(error.message.contains("has 1 events that wait for its HTTP target"), "{error}");
+        assert!(
+            error
+                .message
+                .contains("has 1 events that wait for its HTTP target"),
+            "{error}"
+        );
     }
-    harness.rule(spec(json!({"bus": "shop"}), target)).await.unwrap();
+    harness
+        .rule(spec(json!({"bus": "shop"}), target))
+        .await
+        .unwrap();
     harness.host.reset(&key, ResetTo::Latest).await.unwrap();
     assert_eq!(live(&harness), 0);
     harness.rule(to_topic).await.unwrap();
@@ -223,15 +343,26 @@ async fn an_abandoned_event_is_a_dead_letter_by_default() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[]).await;
     endpoint.is_busy_for(Some("slow-"));
-    // The fifth delay is long enough for the event to be stored, and the sixth attempt is the last one.
+    // The fifth delay is long enough for the event to be stored, and the sixth attempt is the last
+    // one.
     harness
-        .rule(json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
-        "target": {"http": {"url": endpoint.url}}, "retry": {"attempts": 6}}))
+        .rule(
+            json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]},
+        "target": {"http": {"url": endpoint.url}}, "retry": {"attempts": 6}}),
+        )
         .await
         .unwrap();
-    put(&harness.buses, &[about("slow", 0), about("slow", 1)]).await.unwrap();
-    until("both dead letters", || harness.values(DEAD_LETTER_TOPIC).len() == 2).await;
-    assert_eq!(harness.values(DEAD_LETTER_TOPIC), [about("slow", 0), about("slow", 1)]);
+    put(&harness.buses, &[about("slow", 0), about("slow", 1)])
+        .await
+        .unwrap();
+    until("both dead letters", || {
+        harness.values(DEAD_LETTER_TOPIC).len() == 2
+    })
+    .await;
+    assert_eq!(
+        harness.values(DEAD_LETTER_TOPIC),
+        [about("slow", 0), about("slow", 1)]
+    );
     assert_eq!(endpoint.requests().len(), 12);
     until("the end of the retries", || live(&harness) == 0).await;
 }
@@ -241,11 +372,17 @@ async fn messages_and_dead_letters_have_no_secret() {
     let harness = Harness::new().await;
     let endpoint = Endpoint::start(&harness.runtime.tasks, &[400, 400]).await;
     let target = |token: &str, word: &str| {
-        let url = format!("{}/${{env:MILLSTREAM_SECRET_TOKEN}}?token={token}", endpoint.url);
+        let url = format!(
+            "{}/${{env:MILLSTREAM_SECRET_TOKEN}}?token={token}",
+            endpoint.url
+        );
         json!({"http": {"url": url, "headers": {"authorization": word}}})
     };
     let spec = |target: Value| json!({"input": {"bus": "shop"}, "pattern": {"source": ["/shop"]}, "target": target, "dead_letter_topic": "dead"});
-    let key = harness.rule(spec(target("hush-token", "Bearer hush-word"))).await.unwrap();
+    let key = harness
+        .rule(spec(target("hush-token", "Bearer hush-word")))
+        .await
+        .unwrap();
     let shown = secret::mask_spec(&harness.host.deployment(&key).unwrap().spec, &[]);
     assert_eq!(shown, spec(target("***", "***")));
     put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
@@ -255,11 +392,27 @@ async fn messages_and_dead_letters_have_no_secret() {
     put(&harness.buses, &[event("2", json!(2))]).await.unwrap();
     until("the second dead letter", || causes(&harness).len() == 2).await;
     for request in endpoint.requests() {
-        assert!(request.head.starts_with("post /hook/from-outside?token=hush-token "), "{}", request.head);
-        assert!(request.head.contains("authorization: bearer hush-word"), "{}", request.head);
+        assert!(
+            request
+                .head
+                .starts_with("post /hook/from-outside?token=hush-token "),
+            "{}",
+            request.head
+        );
+        assert!(
+            request.head.contains("authorization: bearer hush-word"),
+            "{}",
+            request.head
+        );
     }
     for cause in causes(&harness).into_values() {
-        assert_eq!(cause, format!("{}?token=*** responded with 400 Bad Request: what it is", endpoint.shown()));
+        assert_eq!(
+            cause,
+            format!(
+                "{}?token=*** responded with 400 Bad Request: what it is",
+                endpoint.shown()
+            )
+        );
     }
 }
 
@@ -271,7 +424,10 @@ async fn an_unreachable_endpoint_does_not_delay_other_rules() {
         .rule(json!({"input": {"bus": "shop"}, "pattern": {"type": ["order.made"]}, "target": nowhere}))
         .await
         .unwrap();
-    let other = DeploymentKey { kind: DeploymentKind::Rule, name: "other".into() };
+    let other = DeploymentKey {
+        kind: DeploymentKind::Rule,
+        name: "other".into(),
+    };
     harness
         .host
         .deploy(
@@ -281,7 +437,10 @@ async fn an_unreachable_endpoint_does_not_delay_other_rules() {
         .await
         .unwrap();
     put(&harness.buses, &[event("1", json!(1))]).await.unwrap();
-    until("the other rule's event", || harness.values("all").len() == 1).await;
+    until("the other rule's event", || {
+        harness.values("all").len() == 1
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -291,13 +450,18 @@ async fn a_rule_from_latest_sees_only_new_events() {
     let spec = json!({"input": {"topic": "t"}, "pattern": {"n": [{"exists": true}]}, "target": {"topic": "out"}, "from": "latest"});
     let key = harness.rule(spec).await.unwrap();
     until("it runs", || {
-        harness
-            .host
-            .deployment_status(&key)
-            .is_some_and(|status| status.state == millstream_task::State::Running && !status.tasks.is_empty())
+        harness.host.deployment_status(&key).is_some_and(|status| {
+            status.state == millstream_task::State::Running && !status.tasks.is_empty()
+        })
     })
     .await;
-    until("its start is committed", || harness.topics.committed_offset("millstream-rule-r", "t", 0).is_some()).await;
+    until("its start is committed", || {
+        harness
+            .topics
+            .committed_offset("millstream-rule-r", "t", 0)
+            .is_some()
+    })
+    .await;
     harness.produce("t", &[r#"{"n": 2}"#]).await;
     until("the new one", || harness.values("out") == [json!({"n": 2})]).await;
 }
@@ -314,21 +478,30 @@ async fn a_rule_on_a_missing_bus_is_refused() {
         .rule(json!({"input": {"topic": "a"}, "pattern": {"a": 1}, "target": {"topic": "x"}}))
         .await
         .unwrap_err();
-    assert_eq!(error.message, "rule \"r\": pattern field a: expected a list of tests, or an object, found 1");
+    assert_eq!(
+        error.message,
+        "rule \"r\": pattern field a: expected a list of tests, or an object, found 1"
+    );
     assert!(harness.topics.topic("x").is_none());
 }
 
 #[test]
 fn a_dry_run_lists_the_matching_rules() {
     let rule = |name: &str, pattern: Value| {
-        (name.to_owned(), json!({"input": {"bus": "b"}, "pattern": pattern, "target": {"topic": "t"}}))
+        (
+            name.to_owned(),
+            json!({"input": {"bus": "b"}, "pattern": pattern, "target": {"topic": "t"}}),
+        )
     };
     let rules = [
         rule("a", json!({"type": ["order.made"]})),
         rule("b", json!({"type": ["other"]})),
         rule("c", json!({"data": {"n": [1]}})),
     ];
-    assert_eq!(test(&event("1", json!({"n": 1.0})), &rules).unwrap(), [true, false, true]);
+    assert_eq!(
+        test(&event("1", json!({"n": 1.0})), &rules).unwrap(),
+        [true, false, true]
+    );
     assert!(
         test(&json!({}), &[("x".to_owned(), json!({}))])
             .unwrap_err()
@@ -341,14 +514,31 @@ fn a_dry_run_lists_the_matching_rules() {
 async fn an_event_over_the_match_budget_becomes_a_dead_letter() {
     let harness = Harness::new().await;
     let large = "a".repeat(200_000);
-    let events = [json!({ "a": large }), json!({"a": "a1", "b": large}), json!({"a": "a1", "b": "x"})];
-    harness.produce("t", &events.map(|event| event.to_string()).each_ref().map(String::as_str)).await;
-    let wildcards: Vec<Value> = (0..2_000).map(|number| json!({"wildcard": format!("*a{number}*")})).collect();
+    let events = [
+        json!({ "a": large }),
+        json!({"a": "a1", "b": large}),
+        json!({"a": "a1", "b": "x"}),
+    ];
+    harness
+        .produce(
+            "t",
+            &events
+                .map(|event| event.to_string())
+                .each_ref()
+                .map(String::as_str),
+        )
+        .await;
+    let wildcards: Vec<Value> = (0..2_000)
+        .map(|number| json!({"wildcard": format!("*a{number}*")}))
+        .collect();
     let spec = json!({
         "input": {"topic": "t"}, "pattern": {"a": wildcards}, "target": {"topic": "out"}, "from": "earliest",
         "transform": {"paths": {"b": "$.b"}, "template": "<b>".repeat(100)},
     });
     harness.rule(spec).await.unwrap();
-    until("the cheap event is through", || harness.values("out") == [json!("x".repeat(100))]).await;
+    until("the cheap event is through", || {
+        harness.values("out") == [json!("x".repeat(100))]
+    })
+    .await;
     assert_eq!(harness.values(DEAD_LETTER_TOPIC).len(), 2);
 }

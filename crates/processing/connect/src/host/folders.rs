@@ -6,7 +6,8 @@ use std::sync::Arc;
 /// Folders below which connectors may read and write files.
 #[derive(Clone)]
 pub struct AllowedFolders {
-    /// `connector.folders`. If it is empty, a node with users allows no folder, and a node without users all.
+    /// `connector.folders`. If it is empty, a node with users allows no folder, and a node without
+    /// users all.
     pub folders: Vec<PathBuf>,
     /// Returns whether the node has users, which can change while it runs.
     pub has_users: Arc<dyn Fn() -> bool + Send + Sync>,
@@ -21,9 +22,14 @@ impl AllowedFolders {
         if !self.are_enforced() {
             return true;
         }
-        let Some(path) = resolve(path).await else { return false };
+        let Some(path) = resolve(path).await else {
+            return false;
+        };
         for folder in &self.folders {
-            if resolve(folder).await.is_some_and(|folder| path.starts_with(folder)) {
+            if resolve(folder)
+                .await
+                .is_some_and(|folder| path.starts_with(folder))
+            {
                 return true;
             }
         }
@@ -31,14 +37,21 @@ impl AllowedFolders {
     }
 }
 
-/// Resolves symbolic links and `..` in a path whose end may not exist yet. Returns `None` if its target is uncertain.
+/// Resolves symbolic links and `..` in a path whose end may not exist yet. Returns `None` if its
+/// target is uncertain.
 async fn resolve(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
     for ancestor in path.ancestors() {
         if tokio::fs::symlink_metadata(ancestor).await.is_ok() {
             let rest = path.strip_prefix(ancestor).ok()?;
-            let is_plain = rest.components().all(|part| matches!(part, Component::Normal(_)));
-            return tokio::fs::canonicalize(ancestor).await.ok().filter(|_| is_plain).map(|real| real.join(rest));
+            let is_plain = rest
+                .components()
+                .all(|part| matches!(part, Component::Normal(_)));
+            return tokio::fs::canonicalize(ancestor)
+                .await
+                .ok()
+                .filter(|_| is_plain)
+                .map(|real| real.join(rest));
         }
     }
     None

@@ -1,4 +1,5 @@
-//! Masks secrets of the settings in a sink's messages. A receiver may repeat a token or header in its response.
+//! Masks secrets of the settings in a sink's messages. A receiver may repeat a token or header in
+//! its response.
 
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -18,7 +19,9 @@ impl MaskedOperator {
     }
 
     fn failures(&self, failures: &mut [Failure]) {
-        failures.iter_mut().for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
+        failures
+            .iter_mut()
+            .for_each(|failure| failure.message = self.secrets.mask_in(&failure.message));
     }
 }
 
@@ -29,7 +32,11 @@ impl Operator for MaskedOperator {
     }
 
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
-        let mut outcome = self.inner.process(input).await.map_err(|error| self.error(error))?;
+        let mut outcome = self
+            .inner
+            .process(input)
+            .await
+            .map_err(|error| self.error(error))?;
         self.failures(&mut outcome.failures);
         Ok(outcome)
     }

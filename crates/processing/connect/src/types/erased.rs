@@ -2,19 +2,25 @@
 
 use crate::problem;
 use crate::{
-    About, Connector, ConnectorType, Direction, Error, LocalPath, Problem, Sink, SinkContext, Source, SourceContext,
+    About, Connector, ConnectorType, Direction, Error, LocalPath, Problem, Sink, SinkContext,
+    Source, SourceContext,
 };
 use millstream_task::{Operator, SourceWorker};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 
-pub(crate) type SourceFactory = Box<dyn Fn(SourceContext) -> Result<Box<dyn SourceWorker>, Error> + Send + Sync>;
-pub(crate) type SinkFactory = Box<dyn Fn(SinkContext) -> Result<Box<dyn Operator>, Error> + Send + Sync>;
+pub(crate) type SourceFactory =
+    Box<dyn Fn(SourceContext) -> Result<Box<dyn SourceWorker>, Error> + Send + Sync>;
+pub(crate) type SinkFactory =
+    Box<dyn Fn(SinkContext) -> Result<Box<dyn Operator>, Error> + Send + Sync>;
 
 /// Creates the workers of a type for given settings.
 pub(crate) enum WorkerFactory {
-    Source { tasks: Vec<String>, create: SourceFactory },
+    Source {
+        tasks: Vec<String>,
+        create: SourceFactory,
+    },
     Sink(SinkFactory),
 }
 
@@ -90,7 +96,12 @@ impl<C: Connector> ErasedType for Registered<C> {
     }
 
     fn problems(&self, settings: &Value) -> Vec<Problem> {
-        problem::check("settings", &self.schema, settings, parse_error::<C::Settings>)
+        problem::check(
+            "settings",
+            &self.schema,
+            settings,
+            parse_error::<C::Settings>,
+        )
     }
 
     fn check(&self, settings: &Value) -> Result<(), Error> {
@@ -106,17 +117,29 @@ impl<C: Connector> ErasedType for Registered<C> {
     }
 
     fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error> {
-        Ok((self.worker_factory)(self.connector.clone(), Arc::new(parse(settings)?)))
+        Ok((self.worker_factory)(
+            self.connector.clone(),
+            Arc::new(parse(settings)?),
+        ))
     }
 }
 
 fn settings_schema<C: Connector>(connector: &C) -> Value {
-    let mut schema = schemars::SchemaGenerator::default().into_root_schema_for::<C::Settings>().to_value();
-    let About { name, secret_fields, .. } = connector.about();
+    let mut schema = schemars::SchemaGenerator::default()
+        .into_root_schema_for::<C::Settings>()
+        .to_value();
+    let About {
+        name,
+        secret_fields,
+        ..
+    } = connector.about();
     for field in secret_fields {
         let property = &mut schema["properties"][field];
         // A misspelled name would leave the real setting unmasked.
-        assert!(property.is_object(), "connector type {name:?} has no setting {field:?}");
+        assert!(
+            property.is_object(),
+            "connector type {name:?} has no setting {field:?}"
+        );
         property["writeOnly"] = Value::Bool(true);
     }
     schema
@@ -133,5 +156,7 @@ fn parse<T: DeserializeOwned>(settings: &Value) -> Result<T, Error> {
 }
 
 fn parse_error<T: DeserializeOwned>(settings: &Value) -> Option<String> {
-    serde_json::from_value::<T>(settings.clone()).err().map(|error| error.to_string())
+    serde_json::from_value::<T>(settings.clone())
+        .err()
+        .map(|error| error.to_string())
 }

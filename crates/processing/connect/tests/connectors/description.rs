@@ -1,7 +1,9 @@
 //! A type that exists only in this test gets the protection that follows from its description.
 
 use millstream_connect::testing::{TestNode, key, until_state};
-use millstream_connect::{About, Connector, ConnectorTypes, Error, LocalPath, Source, SourceContext, SourceWorker};
+use millstream_connect::{
+    About, Connector, ConnectorTypes, Error, LocalPath, Source, SourceContext, SourceWorker,
+};
 use millstream_task::{DeploymentKind, State};
 use millstream_types::ErrorKind;
 use schemars::JsonSchema;
@@ -35,20 +37,29 @@ impl Connector for Vault {
     }
 
     fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
-        vec![LocalPath { field: "database", path: settings.database.clone() }]
+        vec![LocalPath {
+            field: "database",
+            path: settings.database.clone(),
+        }]
     }
 
     fn check(&self, settings: &Settings) -> Result<(), Error> {
         match settings.pin.parse::<u32>() {
             Ok(_) => Ok(()),
-            Err(_) => Err(Error::external(ErrorKind::Invalid, format!("{} is not a number", settings.pin))),
+            Err(_) => Err(Error::external(
+                ErrorKind::Invalid,
+                format!("{} is not a number", settings.pin),
+            )),
         }
     }
 }
 
 impl Source for Vault {
     fn worker(&self, _: &Arc<Settings>, _: SourceContext) -> Result<Box<dyn SourceWorker>, Error> {
-        Err(Error::external(ErrorKind::Invalid, "the worker was created"))
+        Err(Error::external(
+            ErrorKind::Invalid,
+            "the worker was created",
+        ))
     }
 }
 
@@ -69,17 +80,33 @@ async fn a_new_type_is_confined_to_the_allowed_folders() {
     node.folders = vec![allowed.to_owned()];
     node.environment.insert("MILLSTREAM_SECRET_UP", "..");
     let host = node.start();
-    for path in ["/etc/passwd", "../a", "link/passwd", "new/../../a", "${env:MILLSTREAM_SECRET_UP}/a"] {
-        let error = host.deploy(key(), spec(allowed.join(path), "1234")).await.unwrap_err();
+    for path in [
+        "/etc/passwd",
+        "../a",
+        "link/passwd",
+        "new/../../a",
+        "${env:MILLSTREAM_SECRET_UP}/a",
+    ] {
+        let error = host
+            .deploy(key(), spec(allowed.join(path), "1234"))
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Unauthorized, "{path}");
         assert!(
-            error.message.contains("settings.database is") && error.message.contains("connector.folders"),
+            error.message.contains("settings.database is")
+                && error.message.contains("connector.folders"),
             "{error}"
         );
     }
-    host.deploy(key(), spec(allowed.join("new/a"), "1234")).await.unwrap();
+    host.deploy(key(), spec(allowed.join("new/a"), "1234"))
+        .await
+        .unwrap();
     let error = until_state(&host, State::Failed).await.error.unwrap();
-    assert!(error.message.contains("the worker was created"), "{}", error.message);
+    assert!(
+        error.message.contains("the worker was created"),
+        "{}",
+        error.message
+    );
     assert!(host.stop().await);
 }
 
@@ -87,12 +114,18 @@ async fn a_new_type_is_confined_to_the_allowed_folders() {
 async fn a_stored_connector_is_confined_once_the_node_has_users() {
     let mut node = TestNode::new(types());
     let host = node.start();
-    host.deploy(key(), spec("/etc/passwd", "1234")).await.unwrap();
+    host.deploy(key(), spec("/etc/passwd", "1234"))
+        .await
+        .unwrap();
     assert!(host.stop().await);
     node.has_users = true;
     let host = node.start();
     let error = until_state(&host, State::Failed).await.error.unwrap();
-    assert!(error.message.contains("connector.folders"), "{}", error.message);
+    assert!(
+        error.message.contains("connector.folders"),
+        "{}",
+        error.message
+    );
     assert!(host.stop().await);
 }
 
@@ -105,6 +138,9 @@ async fn declared_secrets_are_masked_and_restored() {
     let shown = host.masked_spec(DeploymentKind::Connector, &stored);
     assert_eq!(shown, spec("/a", "***"));
     assert_eq!(host.deploy(key(), shown).await.unwrap().spec, stored);
-    assert_eq!(types().describe("vault").unwrap().settings["properties"]["pin"]["writeOnly"], true);
+    assert_eq!(
+        types().describe("vault").unwrap().settings["properties"]["pin"]["writeOnly"],
+        true
+    );
     assert!(host.stop().await);
 }

@@ -28,6 +28,10 @@ impl ComponentStore for MemoryComponents {
     }
 
     async fn get(&self, hash: ComponentHash) -> Result<Bytes, Error> {
-        self.0.lock().get(&hash).cloned().ok_or(Error::NoComponent { hash })
+        self.0
+            .lock()
+            .get(&hash)
+            .cloned()
+            .ok_or(Error::NoComponent { hash })
     }
 }

@@ -5,8 +5,9 @@
 //!   key    "<sha-256, hexadecimal>/<index of the chunk, from 0>/<number of chunks>"      stored: never change
 //!   value  the chunk, at most 512 KiB; all but the last one have that size
 //! ```
-//! A component with missing chunks, for example after an interrupted upload, does not exist. Its next upload writes all
-//! chunks again. This also repairs damaged chunks, and a topic that was lost with its disk.
+//! A component with missing chunks, for example after an interrupted upload, does not exist. Its
+//! next upload writes all chunks again. This also repairs damaged chunks, and a topic that was lost
+//! with its disk.
 
 use super::ComponentStore;
 use crate::Error;
@@ -21,12 +22,13 @@ use std::sync::Arc;
 
 /// Topic for components.
 pub const COMPONENTS_TOPIC: &str = "__millstream_components";
-/// Size of a chunk in bytes. With its key and headers it is well below the default `max.message.bytes`. Stored: readers
-/// accept any size.
+/// Size of a chunk in bytes. With its key and headers it is well below the default
+/// `max.message.bytes`. Stored: readers accept any size.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Maximum number of bytes per read from the topic.
 const READ_BYTES: usize = 4 << 20;
-/// Maximum number of chunks that a key may claim. It corresponds to 64 GiB, which no real component reaches.
+/// Maximum number of chunks that a key may claim. It corresponds to 64 GiB, which no real component
+/// reaches.
 const CHUNKS_MAX: usize = 1 << 17;
 
 /// Component store in an internal topic.
@@ -38,7 +40,8 @@ pub struct TopicComponents {
 /// Offsets of the chunks of each component, up to the last offset read.
 #[derive(Default)]
 struct Index {
-    /// Partition that the offsets belong to. If the topic is lost and created again, it has another id.
+    /// Partition that the offsets belong to. If the topic is lost and created again, it has another
+    /// id.
     partition: Option<TopicPartition>,
     next: Offset,
     chunks: HashMap<ComponentHash, Vec<Option<Offset>>>,
@@ -62,15 +65,23 @@ impl Index {
 impl TopicComponents {
     #[must_use]
     pub fn new(topics: Arc<dyn Topics>) -> Self {
-        Self { topics, index: tokio::sync::Mutex::default() }
+        Self {
+            topics,
+            index: tokio::sync::Mutex::default(),
+        }
     }
 
     async fn topic(&self) -> Result<TopicView, Error> {
         if let Some(topic) = self.topics.topic(COMPONENTS_TOPIC) {
             return Ok(topic);
         }
-        let forever = [("retention.ms", "-1"), ("retention.bytes", "-1"), ("cleanup.policy", "delete")];
-        let configs = BTreeMap::from(forever.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let forever = [
+            ("retention.ms", "-1"),
+            ("retention.bytes", "-1"),
+            ("cleanup.policy", "delete"),
+        ];
+        let configs =
+            BTreeMap::from(forever.map(|(name, value)| (name.to_owned(), value.to_owned())));
         match self.topics.create(COMPONENTS_TOPIC, 1, &configs).await {
             Ok(topic) => Ok(topic),
             // A concurrent upload has created the topic.
@@ -85,14 +96,25 @@ impl TopicComponents {
     async fn catch_up(&self, partition: TopicPartition, index: &mut Index) -> Result<(), Error> {
         let bounds = self.topics.bounds(partition).await?;
         if index.partition != Some(partition) || index.next > bounds.high_watermark {
-            *index = Index { partition: Some(partition), ..Index::default() };
+            *index = Index {
+                partition: Some(partition),
+                ..Index::default()
+            };
         }
         index.next = index.next.max(bounds.log_start);
         while index.next < bounds.high_watermark {
             let (records, next) = match self.read(partition, index.next).await {
-                // The component with the damaged chunk counts as missing until its next upload. The others stay usable.
-                Err(Error::Log(millstream_task::Error { damaged: Some(offsets), message, .. })) => {
-                    tracing::error!(message, "a chunk of a component is damaged; deploy its function again");
+                // The component with the damaged chunk counts as missing until its next upload. The
+                // others stay usable.
+                Err(Error::Log(millstream_task::Error {
+                    damaged: Some(offsets),
+                    message,
+                    ..
+                })) => {
+                    tracing::error!(
+                        message,
+                        "a chunk of a component is damaged; deploy its function again"
+                    );
                     index.next = offsets.end.max(index.next + 1);
                     continue;
                 }
@@ -111,9 +133,14 @@ impl TopicComponents {
         Ok(())
     }
 
-    async fn read(&self, partition: TopicPartition, from: Offset) -> Result<(Columns, Offset), Error> {
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+    ) -> Result<(Columns, Offset), Error> {
         let fetched = self.topics.read(partition, from, READ_BYTES).await?;
-        let (mut records, mut next) = (Columns::default(), from);
+        let mut records = Columns::default();
+        let mut next = from;
         let unreadable = |error: millstream_record::Error| {
             Error::Log(millstream_task::Error::new(
                 ErrorKind::Corrupt,
@@ -122,7 +149,9 @@ impl TopicComponents {
         };
         for bytes in fetched.batches {
             for batch in split(bytes).map_err(unreadable)? {
-                records.append_batch(&batch, from, &Limits::default()).map_err(unreadable)?;
+                records
+                    .append_batch(&batch, from, &Limits::default())
+                    .map_err(unreadable)?;
                 next = next.max(batch.next_offset());
             }
         }
@@ -130,7 +159,12 @@ impl TopicComponents {
     }
 
     /// Reads the chunks of a component and verifies them.
-    async fn load(&self, partition: TopicPartition, hash: ComponentHash, places: Vec<Offset>) -> Result<Bytes, Error> {
+    async fn load(
+        &self,
+        partition: TopicPartition,
+        hash: ComponentHash,
+        places: Vec<Offset>,
+    ) -> Result<Bytes, Error> {
         let mut component = BytesMut::new();
         for offset in places {
             self.chunk(partition, hash, offset, &mut component).await?;
@@ -139,7 +173,11 @@ impl TopicComponents {
         let found = ComponentHash::of(&component);
         if found != hash {
             let reason = format!("the stored component has the hash {found}");
-            return Err(Error::Damaged { hash, topic: COMPONENTS_TOPIC, reason });
+            return Err(Error::Damaged {
+                hash,
+                topic: COMPONENTS_TOPIC,
+                reason,
+            });
         }
         Ok(component)
     }
@@ -151,13 +189,20 @@ impl TopicComponents {
         offset: Offset,
         to: &mut BytesMut,
     ) -> Result<(), Error> {
-        let damaged = |reason: String| Error::Damaged { hash, topic: COMPONENTS_TOPIC, reason };
+        let damaged = |reason: String| Error::Damaged {
+            hash,
+            topic: COMPONENTS_TOPIC,
+            reason,
+        };
         let (records, _) = self.read(partition, offset).await?;
         if records.offsets.first() != Some(&offset.0) {
             return Err(damaged(format!("its chunk at offset {offset} is missing")));
         }
         to.extend_from_slice(
-            records.values.get(0).ok_or_else(|| damaged(format!("its chunk at offset {offset} is empty")))?,
+            records
+                .values
+                .get(0)
+                .ok_or_else(|| damaged(format!("its chunk at offset {offset} is empty")))?,
         );
         Ok(())
     }
@@ -167,12 +212,15 @@ fn key(hash: ComponentHash, chunk: usize, chunks: usize) -> String {
     format!("{hash}/{chunk}/{chunks}")
 }
 
-/// Parses a key to the component's hash, the chunk index and the number of chunks. Returns `None` for unknown formats.
+/// Parses a key to the component's hash, the chunk index and the number of chunks. Returns `None`
+/// for unknown formats.
 fn parse_key(key: &[u8]) -> Option<(ComponentHash, (usize, usize))> {
     let mut parts = std::str::from_utf8(key).ok()?.split('/');
     let hash = parts.next()?.parse().ok()?;
-    let (chunk, chunks) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    (chunk < chunks && chunks <= CHUNKS_MAX && parts.next().is_none()).then_some((hash, (chunk, chunks)))
+    let chunk = parts.next()?.parse().ok()?;
+    let chunks = parts.next()?.parse().ok()?;
+    (chunk < chunks && chunks <= CHUNKS_MAX && parts.next().is_none())
+        .then_some((hash, (chunk, chunks)))
 }
 
 #[async_trait]
@@ -188,7 +236,9 @@ impl ComponentStore for TopicComponents {
         if let Some(places) = index.complete(hash) {
             match self.load(partition, hash, places).await {
                 Ok(_) => return Ok(hash),
-                Err(error) => tracing::warn!(%hash, %error, "a stored component can't be read; it is stored again"),
+                Err(error) => {
+                    tracing::warn!(%hash, %error, "a stored component can't be read; it is stored again")
+                }
             }
         }
         let chunks = component.len().div_ceil(CHUNK_BYTES).max(1);
@@ -196,7 +246,12 @@ impl ComponentStore for TopicComponents {
             let from = chunk * CHUNK_BYTES;
             let content = &component[from..component.len().min(from + CHUNK_BYTES)];
             let mut records = Columns::default();
-            records.push(0, Some(key(hash, chunk, chunks).as_bytes()), Some(content), []);
+            records.push(
+                0,
+                Some(key(hash, chunk, chunks).as_bytes()),
+                Some(content),
+                [],
+            );
             let offset = self.topics.append(partition, &records).await?;
             index.insert(hash, (chunk, chunks), offset);
         }
@@ -204,7 +259,10 @@ impl ComponentStore for TopicComponents {
     }
 
     async fn get(&self, hash: ComponentHash) -> Result<Bytes, Error> {
-        let Some(partition) = self.topics.topic(COMPONENTS_TOPIC).and_then(|topic| topic.topic_partitions().next())
+        let Some(partition) = self
+            .topics
+            .topic(COMPONENTS_TOPIC)
+            .and_then(|topic| topic.topic_partitions().next())
         else {
             return Err(Error::NoComponent { hash });
         };

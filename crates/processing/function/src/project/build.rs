@@ -20,8 +20,8 @@ pub struct Built {
     pub toolchain: &'static str,
 }
 
-/// Builds the function in `folder`: Rust if it contains a `Cargo.toml`, JavaScript or TypeScript if it contains a
-/// `package.json`. `cache` stores the files that a toolchain creates once.
+/// Builds the function in `folder`: Rust if it contains a `Cargo.toml`, JavaScript or TypeScript if
+/// it contains a `package.json`. `cache` stores the files that a toolchain creates once.
 ///
 /// # Errors
 /// A missing tool with instructions for installing it, or the output of the compiler.
@@ -32,9 +32,11 @@ pub fn build(folder: &Path, cache: &Path) -> Result<Built, Error> {
     if folder.join("package.json").is_file() {
         return javascript(folder);
     }
-    let reason =
-        "the folder has neither a Cargo.toml nor a package.json; create a function with `millstream function new`";
-    Err(Error::File { path: folder.to_owned(), reason: reason.into() })
+    let reason = "the folder has neither a Cargo.toml nor a package.json; create a function with `millstream function new`";
+    Err(Error::File {
+        path: folder.to_owned(),
+        reason: reason.into(),
+    })
 }
 
 fn rust(folder: &Path, cache: &Path) -> Result<Built, Error> {
@@ -43,26 +45,40 @@ fn rust(folder: &Path, cache: &Path) -> Result<Built, Error> {
     update_rust_sdk(folder)?;
     let target = folder.join("target/millstream");
     let mut command = Command::new(&toolchain.cargo);
-    command.current_dir(folder).args(["build", "--release", "--target", toolchain.target]);
-    // The build has its own target directory: the caller's environment variables for targets are meant for other
-    // builds.
+    command
+        .current_dir(folder)
+        .args(["build", "--release", "--target", toolchain.target]);
+    // The build has its own target directory: the caller's environment variables for targets are
+    // meant for other builds.
     command
         .env("CARGO_TARGET_DIR", absolute(&target)?)
         .env_remove("RUSTFLAGS")
-        .envs(toolchain.environment.iter().map(|(name, value)| (name, value)));
+        .envs(
+            toolchain
+                .environment
+                .iter()
+                .map(|(name, value)| (name, value)),
+        );
     run(&mut command)?;
-    let made = target.join(toolchain.target).join("release").join(format!("{}.wasm", name.replace('-', "_")));
+    let made = target
+        .join(toolchain.target)
+        .join("release")
+        .join(format!("{}.wasm", name.replace('-', "_")));
     let path = folder.join(format!("{name}.wasm"));
-    std::fs::copy(&made, &path)
-        .map_err(|error| Error::File { path: made, reason: format!("the build did not create it: {error}") })?;
+    std::fs::copy(&made, &path).map_err(|error| Error::File {
+        path: made,
+        reason: format!("the build did not create it: {error}"),
+    })?;
     built(path, toolchain.name)
 }
 
 /// Returns the package name from the manifest.
 pub(super) fn package_name(folder: &Path, manifest: &str) -> Result<String, Error> {
     let path = folder.join(manifest);
-    let text = std::fs::read_to_string(&path)
-        .map_err(|error| Error::File { path: path.clone(), reason: error.to_string() })?;
+    let text = std::fs::read_to_string(&path).map_err(|error| Error::File {
+        path: path.clone(),
+        reason: error.to_string(),
+    })?;
     let name = if manifest == "package.json" {
         serde_json::from_str::<serde_json::Value>(&text)
             .ok()
@@ -73,10 +89,14 @@ pub(super) fn package_name(folder: &Path, manifest: &str) -> Result<String, Erro
             .lines()
             .take_while(|line| !line.starts_with('['))
             .find(|line| line.trim_start().starts_with("name"));
-        line.and_then(|line| line.split('"').nth(1)).map(str::to_owned)
+        line.and_then(|line| line.split('"').nth(1))
+            .map(str::to_owned)
     };
     let plain = |name: &String| {
-        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     name.filter(plain).ok_or_else(|| Error::File {
         path,
@@ -85,11 +105,21 @@ pub(super) fn package_name(folder: &Path, manifest: &str) -> Result<String, Erro
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, Error> {
-    std::path::absolute(path).map_err(|error| Error::File { path: path.to_owned(), reason: error.to_string() })
+    std::path::absolute(path).map_err(|error| Error::File {
+        path: path.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 pub(super) fn built(path: PathBuf, toolchain: &'static str) -> Result<Built, Error> {
-    let component = std::fs::read(&path)
-        .map_err(|error| Error::File { path: path.clone(), reason: format!("the build did not create it: {error}") })?;
-    Ok(Built { path, bytes: component.len() as u64, hash: ComponentHash::of(&component), toolchain })
+    let component = std::fs::read(&path).map_err(|error| Error::File {
+        path: path.clone(),
+        reason: format!("the build did not create it: {error}"),
+    })?;
+    Ok(Built {
+        path,
+        bytes: component.len() as u64,
+        hash: ComponentHash::of(&component),
+        toolchain,
+    })
 }

@@ -1,5 +1,5 @@
-//! Builds JavaScript and TypeScript to a component: esbuild bundles the function with its packages, and
-//! componentize-qjs adds the JavaScript engine.
+//! Builds JavaScript and TypeScript to a component: esbuild bundles the function with its packages,
+//! and componentize-qjs adds the JavaScript engine.
 
 use super::build::{Built, built, package_name};
 use super::scaffold::update_javascript_sdk;
@@ -8,9 +8,9 @@ use crate::Error;
 use std::path::Path;
 use std::process::Command;
 
-/// Async functions are compiled to generators over `Promise`. The SDK replaces `Promise` by a class that runs all
-/// callbacks before a record is complete, because the engine never runs the callbacks of its own promises in a
-/// component.
+/// Async functions are compiled to generators over `Promise`. The SDK replaces `Promise` by a class
+/// that runs all callbacks before a record is complete, because the engine never runs the callbacks
+/// of its own promises in a component.
 const BUNDLE: [&str; 11] = [
     "esbuild",
     "node_modules/.millstream/entry.js",
@@ -25,8 +25,8 @@ const BUNDLE: [&str; 11] = [
     "--log-level=warning",
 ];
 
-/// `--opt-size` is not used: its engine is a third smaller, but each record costs a quarter more. WASI imports are
-/// included, because `Date` traps without them.
+/// `--opt-size` is not used: its engine is a third smaller, but each record costs a quarter more.
+/// WASI imports are included, because `Date` traps without them.
 const COMPONENT: [&str; 10] = [
     "componentize-qjs",
     "--wit",
@@ -43,7 +43,9 @@ const COMPONENT: [&str; 10] = [
 /// Builds the function in `folder`, which contains a `package.json`.
 pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     let name = package_name(folder, "package.json")?;
-    let source = ["src/index.ts", "src/index.js"].into_iter().find(|source| folder.join(source).is_file());
+    let source = ["src/index.ts", "src/index.js"]
+        .into_iter()
+        .find(|source| folder.join(source).is_file());
     let Some(source) = source else {
         return Err(Error::File {
             path: folder.join("src/index.js"),
@@ -52,20 +54,36 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
     };
     update_javascript_sdk(folder)?;
     if !is_installed(folder) {
-        run(Command::new("npm").current_dir(folder).args(["install", "--no-audit", "--no-fund", "--loglevel=error"]))?;
+        run(Command::new("npm").current_dir(folder).args([
+            "install",
+            "--no-audit",
+            "--no-fund",
+            "--loglevel=error",
+        ]))?;
     }
     let work = folder.join("node_modules/.millstream");
-    // `require` delays the evaluation of the function's module until an instance starts. Otherwise its constants would
-    // contain the time of the build.
+    // `require` delays the evaluation of the function's module until an instance starts. Otherwise
+    // its constants would contain the time of the build.
     let entry = format!(
         "import {{ component }} from \"millstream\";\nexport const transform = component(() => require(\"../../{source}\"));\n"
     );
-    let placed = std::fs::create_dir_all(&work).and_then(|()| std::fs::write(work.join("entry.js"), entry));
-    placed.map_err(|error| Error::File { path: work.clone(), reason: error.to_string() })?;
+    let placed =
+        std::fs::create_dir_all(&work).and_then(|()| std::fs::write(work.join("entry.js"), entry));
+    placed.map_err(|error| Error::File {
+        path: work.clone(),
+        reason: error.to_string(),
+    })?;
     let bundle = ["--outfile=node_modules/.millstream/bundle.js"];
-    run(Command::new("npx").current_dir(folder).args(BUNDLE).args(bundle)).map_err(with_advice)?;
+    run(Command::new("npx")
+        .current_dir(folder)
+        .args(BUNDLE)
+        .args(bundle))
+    .map_err(with_advice)?;
     let path = folder.join(format!("{name}.wasm"));
-    run(Command::new("npx").current_dir(folder).args(COMPONENT).arg(format!("{name}.wasm")))?;
+    run(Command::new("npx")
+        .current_dir(folder)
+        .args(COMPONENT)
+        .arg(format!("{name}.wasm")))?;
     built(path, "componentize-qjs")
 }
 
@@ -73,7 +91,9 @@ pub(super) fn javascript(folder: &Path) -> Result<Built, Error> {
 fn is_installed(folder: &Path) -> bool {
     let manifest = std::fs::read_to_string(folder.join("package.json")).unwrap_or_default();
     let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap_or_default();
-    let named = ["dependencies", "devDependencies"].into_iter().filter_map(|part| manifest[part].as_object());
+    let named = ["dependencies", "devDependencies"]
+        .into_iter()
+        .filter_map(|part| manifest[part].as_object());
     let mut named = named.flat_map(|packages| packages.keys());
     let is_there = |package: &String| folder.join("node_modules").join(package).is_dir();
     folder.join("node_modules/componentize-qjs").is_dir() && named.all(is_there)
@@ -81,13 +101,21 @@ fn is_installed(folder: &Path) -> bool {
 
 /// Adds advice to errors for which the bundler's own advice does not apply to functions.
 fn with_advice(error: Error) -> Error {
-    let Error::Build { command, mut output } = error else { return error };
+    let Error::Build {
+        command,
+        mut output,
+    } = error
+    else {
+        return error;
+    };
     if output.contains("is built into node") {
         output.push_str(
             "\n\nA function does not run in Node.js and has no files, network or processes: remove this import.",
         );
     } else if output.contains("Could not resolve") {
-        output.push_str("\n\nA package has to be installed in the function's folder: npm install NAME");
+        output.push_str(
+            "\n\nA package has to be installed in the function's folder: npm install NAME",
+        );
     }
     Error::Build { command, output }
 }

@@ -1,5 +1,5 @@
-//! Creates a function project: working source code, a copy of the SDK, so that only the language's own tools are
-//! downloaded, and sample records.
+//! Creates a function project: working source code, a copy of the SDK, so that only the language's
+//! own tools are downloaded, and sample records.
 
 use crate::Error;
 use std::path::Path;
@@ -53,12 +53,17 @@ const SAMPLE: &str = "{\"id\":1,\"amount\":120.5}\n{\"id\":2,\"amount\":900}\nno
 pub fn scaffold(folder: &Path, language: Language, name: &str) -> Result<(), Error> {
     let named = !name.is_empty()
         && name.len() <= 64
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
     if !named || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
         let reason = format!(
             "\"{name}\" is not a function's name; expected a lower-case letter, then letters, digits and '-', 64 at most"
         );
-        return Err(Error::File { path: folder.to_owned(), reason });
+        return Err(Error::File {
+            path: folder.to_owned(),
+            reason,
+        });
     }
     let taken = std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
     if taken || folder.is_file() {
@@ -77,41 +82,77 @@ pub fn scaffold(folder: &Path, language: Language, name: &str) -> Result<(), Err
 
 fn rust(folder: &Path, name: &str) -> Result<(), Error> {
     write_rust_sdk(folder)?;
-    write(folder, "Cargo.toml", include_str!("templates/Cargo.toml.template").replace("NAME", name).as_bytes())?;
-    write(folder, "src/lib.rs", include_str!("templates/lib.rs.template").as_bytes())
+    write(
+        folder,
+        "Cargo.toml",
+        include_str!("templates/Cargo.toml.template")
+            .replace("NAME", name)
+            .as_bytes(),
+    )?;
+    write(
+        folder,
+        "src/lib.rs",
+        include_str!("templates/lib.rs.template").as_bytes(),
+    )
 }
 
 fn write_rust_sdk(folder: &Path) -> Result<(), Error> {
     for (path, content) in RUST_SDK {
         // In the project, the SDK is a member of the workspace rather than a workspace of its own.
-        let content = if path.ends_with(".toml") { without_workspace(content) } else { (*content).to_owned() };
-        write(folder, &path.replacen("rust/", "sdk/", 1), content.as_bytes())?;
+        let content = if path.ends_with(".toml") {
+            without_workspace(content)
+        } else {
+            (*content).to_owned()
+        };
+        write(
+            folder,
+            &path.replacen("rust/", "sdk/", 1),
+            content.as_bytes(),
+        )?;
     }
     write(folder, "sdk/src/transform-1.0.0.world", RUST_WORLD)
 }
 
-/// Updates the SDK copy of a Rust project that another version created. Projects without a copy are unchanged.
+/// Updates the SDK copy of a Rust project that another version created. Projects without a copy are
+/// unchanged.
 ///
 /// # Errors
 /// A file cannot be written.
 pub(super) fn update_rust_sdk(folder: &Path) -> Result<(), Error> {
     let manifest = std::fs::read_to_string(folder.join("sdk/Cargo.toml")).unwrap_or_default();
     let is_ours = manifest.lines().any(|line| line == "name = \"millstream\"");
-    let is_current =
-        RUST_SDK.iter().any(|(path, content)| *path == "rust/Cargo.toml" && without_workspace(content) == manifest);
-    if is_ours && !is_current { write_rust_sdk(folder) } else { Ok(()) }
+    let is_current = RUST_SDK.iter().any(|(path, content)| {
+        *path == "rust/Cargo.toml" && without_workspace(content) == manifest
+    });
+    if is_ours && !is_current {
+        write_rust_sdk(folder)
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the manifest without its `[workspace]` table and the comment above it.
 fn without_workspace(manifest: &str) -> String {
-    let paragraphs = manifest.split("\n\n").filter(|paragraph| !paragraph.lines().any(|line| line == "[workspace]"));
+    let paragraphs = manifest
+        .split("\n\n")
+        .filter(|paragraph| !paragraph.lines().any(|line| line == "[workspace]"));
     paragraphs.collect::<Vec<_>>().join("\n\n") + "\n"
 }
 
 fn javascript(folder: &Path, name: &str) -> Result<(), Error> {
     write_javascript_sdk(folder)?;
-    write(folder, "package.json", include_str!("templates/package.json.template").replace("NAME", name).as_bytes())?;
-    write(folder, "src/index.js", include_str!("templates/index.js.template").as_bytes())
+    write(
+        folder,
+        "package.json",
+        include_str!("templates/package.json.template")
+            .replace("NAME", name)
+            .as_bytes(),
+    )?;
+    write(
+        folder,
+        "src/index.js",
+        include_str!("templates/index.js.template").as_bytes(),
+    )
 }
 
 fn write_javascript_sdk(folder: &Path) -> Result<(), Error> {
@@ -121,23 +162,35 @@ fn write_javascript_sdk(folder: &Path) -> Result<(), Error> {
     write(folder, "sdk/wit/deps/transform.wit", WIT.as_bytes())
 }
 
-/// Updates the SDK copy of a JavaScript project that an earlier version created. Projects without a copy are unchanged.
+/// Updates the SDK copy of a JavaScript project that an earlier version created. Projects without a
+/// copy are unchanged.
 ///
 /// # Errors
 /// A file cannot be written.
 pub(super) fn update_javascript_sdk(folder: &Path) -> Result<(), Error> {
     let manifest = std::fs::read_to_string(folder.join("sdk/package.json")).unwrap_or_default();
     let is_ours = manifest.contains("\"name\": \"millstream\"");
-    if !is_ours || JAVASCRIPT_SDK.iter().any(|(path, content)| *path == "js/package.json" && *content == manifest) {
+    if !is_ours
+        || JAVASCRIPT_SDK
+            .iter()
+            .any(|(path, content)| *path == "js/package.json" && *content == manifest)
+    {
         return Ok(());
     }
-    // Earlier versions had the interfaces here, and they must not exist twice. The folder may be missing.
+    // Earlier versions had the interfaces here, and they must not exist twice. The folder may be
+    // missing.
     let _ = std::fs::remove_dir_all(folder.join("sdk/wit"));
     write_javascript_sdk(folder)
 }
 
 fn write(folder: &Path, name: &str, content: &[u8]) -> Result<(), Error> {
     let path = folder.join(name);
-    let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::write(&path, content));
-    written.map_err(|error| Error::File { path, reason: format!("can't be written: {error}") })
+    let written = path
+        .parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .and_then(|()| std::fs::write(&path, content));
+    written.map_err(|error| Error::File {
+        path,
+        reason: format!("can't be written: {error}"),
+    })
 }

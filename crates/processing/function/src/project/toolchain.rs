@@ -1,5 +1,5 @@
-//! Finds a toolchain for Rust guests: a target installed by rustup, or Debian's compiler with a standard library built
-//! from its sources.
+//! Finds a toolchain for Rust guests: a target installed by rustup, or Debian's compiler with a
+//! standard library built from its sources.
 
 use crate::Error;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ pub struct Toolchain {
     pub environment: Vec<(&'static str, String)>,
 }
 
-/// Finds a toolchain. The standard library for Debian's compiler is built once and stored in `cache`.
+/// Finds a toolchain. The standard library for Debian's compiler is built once and stored in
+/// `cache`.
 ///
 /// # Errors
 /// [`Error::Tool`] with instructions for installing a toolchain.
@@ -37,9 +38,17 @@ pub fn find(cache: &Path) -> Result<Toolchain, Error> {
     if has("wasm32-unknown-unknown")
         && let Some(linker) = component_linker()
     {
-        let environment = vec![("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", linker.display().to_string())];
+        let environment = vec![(
+            "CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER",
+            linker.display().to_string(),
+        )];
         let name = "rustup, wasm32-unknown-unknown";
-        return Ok(Toolchain { name, cargo: "cargo".into(), target: "wasm32-unknown-unknown", environment });
+        return Ok(Toolchain {
+            name,
+            cargo: "cargo".into(),
+            target: "wasm32-unknown-unknown",
+            environment,
+        });
     }
     if has("wasm32-wasip2") {
         return Ok(Toolchain {
@@ -53,7 +62,10 @@ pub fn find(cache: &Path) -> Result<Toolchain, Error> {
 }
 
 fn debian(cache: &Path) -> Result<Toolchain, Error> {
-    let missing = |tool: &str| Error::Tool { tool: tool.to_owned(), install_hint: INSTALL_HINT };
+    let missing = |tool: &str| Error::Tool {
+        tool: tool.to_owned(),
+        install_hint: INSTALL_HINT,
+    };
     let sources = command_output("/usr/bin/dpkg", &["-s", "rust-web-src"]).is_some();
     if !Path::new("/usr/bin/rustc").exists() || !Path::new("/usr/bin/cargo").exists() || !sources {
         return Err(missing("a Rust compiler for WebAssembly"));
@@ -63,7 +75,10 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
     let script = ["-c", SYSROOT_SCRIPT, "sysroot.sh", "wasm32-unknown-unknown"];
     run(Command::new("bash").args(script).arg(&sysroot))?;
     // rustup's rustc tells its linker the path of wasm-ld; Debian's does not.
-    let beside = linker.parent().map(|folder| folder.join("gcc-ld/wasm-ld")).filter(|tool| tool.exists());
+    let beside = linker
+        .parent()
+        .map(|folder| folder.join("gcc-ld/wasm-ld"))
+        .filter(|tool| tool.exists());
     let mut flags = format!("--sysroot={}", sysroot.display());
     match beside {
         Some(tool) => flags.push_str(&format!(" -Clink-arg=--wasm-ld-path={}", tool.display())),
@@ -75,7 +90,10 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
     let environment = vec![
         ("RUSTC", "/usr/bin/rustc".to_owned()),
         ("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", flags),
-        ("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", linker.display().to_string()),
+        (
+            "CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER",
+            linker.display().to_string(),
+        ),
     ];
     Ok(Toolchain {
         name: "Debian's rustc-web",
@@ -85,22 +103,31 @@ fn debian(cache: &Path) -> Result<Toolchain, Error> {
     })
 }
 
-/// Returns the linker that converts a core module to a component. It is part of rustup's toolchains.
+/// Returns the linker that converts a core module to a component. It is part of rustup's
+/// toolchains.
 fn component_linker() -> Option<PathBuf> {
     let sysroot = command_output("rustc", &["--print", "sysroot"]).map(PathBuf::from);
-    let hosts = sysroot.map(|sysroot| sysroot.join("lib/rustlib")).and_then(|folder| std::fs::read_dir(folder).ok());
+    let hosts = sysroot
+        .map(|sysroot| sysroot.join("lib/rustlib"))
+        .and_then(|folder| std::fs::read_dir(folder).ok());
     let with_rustc = hosts
         .into_iter()
         .flatten()
         .flatten()
         .map(|host| host.path().join("bin/wasm-component-ld"))
         .find(|tool| tool.exists());
-    with_rustc.or_else(|| command_output("wasm-component-ld", &["--version"]).map(|_| "wasm-component-ld".into()))
+    with_rustc.or_else(|| {
+        command_output("wasm-component-ld", &["--version"]).map(|_| "wasm-component-ld".into())
+    })
 }
 
 /// Returns the output of a command, or `None` if it is missing or fails.
 fn command_output(command: &str, arguments: &[&str]) -> Option<String> {
-    let output = Command::new(command).args(arguments).output().ok().filter(|output| output.status.success())?;
+    let output = Command::new(command)
+        .args(arguments)
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -115,15 +142,23 @@ pub fn run(command: &mut Command) -> Result<(), Error> {
         "bash" => "Install bash",
         _ => INSTALL_HINT,
     };
-    let output = command.output().map_err(|_| Error::Tool { tool: name.clone(), install_hint })?;
+    let output = command.output().map_err(|_| Error::Tool {
+        tool: name.clone(),
+        install_hint,
+    })?;
     if output.status.success() {
         return Ok(());
     }
-    let shown = command
-        .get_args()
-        .take(4)
-        .map(|argument| argument.to_string_lossy().lines().next().unwrap_or_default().to_owned());
-    let text = [&output.stdout[..], &output.stderr[..]].map(|part| String::from_utf8_lossy(part).trim().to_owned());
+    let shown = command.get_args().take(4).map(|argument| {
+        argument
+            .to_string_lossy()
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    });
+    let text = [&output.stdout[..], &output.stderr[..]]
+        .map(|part| String::from_utf8_lossy(part).trim().to_owned());
     Err(Error::Build {
         command: format!("{name} {}", shown.collect::<Vec<_>>().join(" ")),
         output: text.join("\n").trim().to_owned(),

@@ -58,7 +58,9 @@ pub enum TrialRow {
 impl TrialRow {
     fn input(&self) -> u32 {
         match self {
-            Self::Written { input, .. } | Self::Failed { input, .. } | Self::Dropped { input } => *input,
+            Self::Written { input, .. } | Self::Failed { input, .. } | Self::Dropped { input } => {
+                *input
+            }
         }
     }
 }
@@ -72,13 +74,16 @@ pub struct TrialReport {
     pub log: Vec<crate::LogLine>,
 }
 
-/// Runs a component over records in batches, like a node. If the function fails for a whole batch, for example because
-/// of a trap or a limit, bisection finds the record.
+/// Runs a component over records in batches, like a node. If the function fails for a whole batch,
+/// for example because of a trap or a limit, bisection finds the record.
 ///
 /// # Errors
 /// The component or its settings are refused.
 pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error> {
-    let limits = EngineLimits { instances_max: 2, ..EngineLimits::default() };
+    let limits = EngineLimits {
+        instances_max: 2,
+        ..EngineLimits::default()
+    };
     let engine = Engine::new(runtime, limits, trial.cache)?;
     let logs = Logs::new(runtime.clock.clone());
     let log = logs.sink("function", "(test)", PartitionIndex(0));
@@ -93,17 +98,27 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
     instance.prepare().await?;
     let mut rows = Vec::new();
     let starts = (0..trial.values.len()).step_by(BATCH_RECORDS);
-    let mut ranges: Vec<_> = starts.map(|start| start..trial.values.len().min(start + BATCH_RECORDS)).rev().collect();
+    let mut ranges: Vec<_> = starts
+        .map(|start| start..trial.values.len().min(start + BATCH_RECORDS))
+        .rev()
+        .collect();
     while let Some(range) = ranges.pop() {
         let mut input = Columns::default();
         for value in &trial.values[range.clone()] {
             input.push(runtime.clock.now().0, None, Some(value), []);
         }
         match instance.process(&input).await {
-            Ok(outcome) => rows.extend(rows_of(outcome, input_index(range.start), input_index(input.len()))),
+            Ok(outcome) => rows.extend(rows_of(
+                outcome,
+                input_index(range.start),
+                input_index(input.len()),
+            )),
             Err(error) if error.kind() != ErrorKind::Guest => return Err(error.into()),
             Err(error) if range.len() == 1 => {
-                rows.push(TrialRow::Failed { input: input_index(range.start), message: error.to_string() });
+                rows.push(TrialRow::Failed {
+                    input: input_index(range.start),
+                    message: error.to_string(),
+                });
             }
             Err(_) => {
                 let middle = range.start + range.len() / 2;
@@ -113,7 +128,10 @@ pub async fn test(runtime: &Runtime, trial: Trial) -> Result<TrialReport, Error>
         }
     }
     debug_assert!(rows.is_sorted_by_key(TrialRow::input));
-    Ok(TrialReport { rows, log: logs.lines("function") })
+    Ok(TrialReport {
+        rows,
+        log: logs.lines("function"),
+    })
 }
 
 fn input_index(index: usize) -> u32 {
@@ -126,21 +144,42 @@ fn rows_of(outcome: Outcome, start: u32, len: u32) -> impl Iterator<Item = Trial
     for output in &outcome.outputs {
         for (row, input) in output.inputs.iter().enumerate() {
             let input = start + input;
-            by_input.entry(input).or_default().push(written(input, output.topic, &output.records, row));
+            by_input.entry(input).or_default().push(written(
+                input,
+                output.topic,
+                &output.records,
+                row,
+            ));
         }
     }
     for failure in outcome.failures {
         let input = start + failure.input;
-        by_input.entry(input).or_default().push(TrialRow::Failed { input, message: failure.message });
+        by_input.entry(input).or_default().push(TrialRow::Failed {
+            input,
+            message: failure.message,
+        });
     }
     for input in start..start + len {
-        by_input.entry(input).or_insert_with(|| vec![TrialRow::Dropped { input }]);
+        by_input
+            .entry(input)
+            .or_insert_with(|| vec![TrialRow::Dropped { input }]);
     }
     by_input.into_values().flatten()
 }
 
 fn written(input: u32, topic: usize, records: &Columns, row: usize) -> TrialRow {
-    let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    let headers = records.headers.get(row).map(|(name, value)| (name.to_owned(), text(value))).collect();
-    TrialRow::Written { input, topic, key: text(records.keys.get(row)), value: text(records.values.get(row)), headers }
+    let text =
+        |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    let headers = records
+        .headers
+        .get(row)
+        .map(|(name, value)| (name.to_owned(), text(value)))
+        .collect();
+    TrialRow::Written {
+        input,
+        topic,
+        key: text(records.keys.get(row)),
+        value: text(records.values.get(row)),
+        headers,
+    }
 }

@@ -1,15 +1,16 @@
-//! Cursor over a value in Avro's binary format. Reads primitives and blocks, and skips values by the writer's schema.
+//! Cursor over a value in Avro's binary format. Reads primitives and blocks, and skips values by
+//! the writer's schema.
 
 use super::DEPTH_MAX;
 use super::nodes::{Node, Nodes};
 use crate::mismatch::{DecodeResult, Mismatch};
 
-/// Maximum number of array and map items with an empty encoding (such as null) per value. Without a limit, a few bytes
-/// could claim any number of them.
+/// Maximum number of array and map items with an empty encoding (such as null) per value. Without a
+/// limit, a few bytes could claim any number of them.
 const EMPTY_ITEMS_MAX: usize = 1 << 16;
 
-/// Number of schema nodes that a value can visit in addition to those allowed for its size. The limit is needed because
-/// nested records without any bytes can double with each level.
+/// Number of schema nodes that a value can visit in addition to those allowed for its size. The
+/// limit is needed because nested records without any bytes can double with each level.
 const VISITS_BASE: usize = 100_000;
 const VISITS_PER_BYTE: usize = 64;
 
@@ -23,16 +24,25 @@ pub(crate) struct Datum<'a> {
 
 impl<'a> Datum<'a> {
     pub(crate) const fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, at: 0, empty_items: 0, visits: VISITS_BASE + bytes.len().saturating_mul(VISITS_PER_BYTE) }
+        Self {
+            bytes,
+            at: 0,
+            empty_items: 0,
+            visits: VISITS_BASE + bytes.len().saturating_mul(VISITS_PER_BYTE),
+        }
     }
 
     /// Counts a visited schema node at nesting level `depth`.
     pub(crate) fn visit(&mut self, depth: usize) -> DecodeResult {
         if depth > DEPTH_MAX {
-            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!(
+                "it nests more than {DEPTH_MAX} deep"
+            )));
         }
-        self.visits =
-            self.visits.checked_sub(1).ok_or_else(|| Mismatch::new("it has too many empty records".to_owned()))?;
+        self.visits = self
+            .visits
+            .checked_sub(1)
+            .ok_or_else(|| Mismatch::new("it has too many empty records".to_owned()))?;
         Ok(())
     }
 
@@ -40,14 +50,17 @@ impl<'a> Datum<'a> {
     pub(crate) fn end(&self) -> DecodeResult {
         match self.bytes.len() - self.at {
             0 => Ok(()),
-            left => {
-                Err(Mismatch::new(format!("{left} extra bytes follow the value; it was written with another schema")))
-            }
+            left => Err(Mismatch::new(format!(
+                "{left} extra bytes follow the value; it was written with another schema"
+            ))),
         }
     }
 
     pub(crate) fn take(&mut self, count: usize) -> DecodeResult<&'a [u8]> {
-        let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
+        let taken = self
+            .at
+            .checked_add(count)
+            .and_then(|end| self.bytes.get(self.at..end));
         match taken {
             Some(taken) => {
                 self.at += count;
@@ -73,7 +86,10 @@ impl<'a> Datum<'a> {
                 return Ok((bits >> 1) as i64 ^ -((bits & 1) as i64));
             }
         }
-        Err(Mismatch::new(format!("a number before byte {} is longer than 64 bits", self.at)))
+        Err(Mismatch::new(format!(
+            "a number before byte {} is longer than 64 bits",
+            self.at
+        )))
     }
 
     pub(crate) fn int(&mut self) -> DecodeResult<i32> {
@@ -85,7 +101,9 @@ impl<'a> Datum<'a> {
         match self.take(1)?[0] {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(Mismatch::new(format!("the byte {other} is neither true nor false"))),
+            other => Err(Mismatch::new(format!(
+                "the byte {other} is neither true nor false"
+            ))),
         }
     }
 
@@ -96,17 +114,21 @@ impl<'a> Datum<'a> {
 
     pub(crate) fn double(&mut self) -> DecodeResult<f64> {
         let bytes = self.take(8)?;
-        Ok(f64::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]]))
+        Ok(f64::from_le_bytes([
+            bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7],
+        ]))
     }
 
     pub(crate) fn bytes(&mut self) -> DecodeResult<&'a [u8]> {
         let length = self.long()?;
-        let length = usize::try_from(length).map_err(|_| Mismatch::new(format!("a length of {length}")))?;
+        let length =
+            usize::try_from(length).map_err(|_| Mismatch::new(format!("a length of {length}")))?;
         self.take(length)
     }
 
     pub(crate) fn string(&mut self) -> DecodeResult<&'a str> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| Mismatch::new("a string is not UTF-8".to_owned()))
+        std::str::from_utf8(self.bytes()?)
+            .map_err(|_| Mismatch::new("a string is not UTF-8".to_owned()))
     }
 
     /// Reads the index of a union's branch or an enum's symbol.
@@ -117,7 +139,10 @@ impl<'a> Datum<'a> {
     }
 
     /// Reads the items of an array or a map, which are stored in blocks.
-    pub(crate) fn blocks(&mut self, mut each: impl FnMut(&mut Self) -> DecodeResult) -> DecodeResult {
+    pub(crate) fn blocks(
+        &mut self,
+        mut each: impl FnMut(&mut Self) -> DecodeResult,
+    ) -> DecodeResult {
         loop {
             let mut count = self.long()?;
             if count == 0 {
@@ -125,7 +150,9 @@ impl<'a> Datum<'a> {
             }
             if count < 0 {
                 // The size of the block in bytes follows a negative count.
-                count = count.checked_neg().ok_or_else(|| Mismatch::new("a block of too many items".to_owned()))?;
+                count = count
+                    .checked_neg()
+                    .ok_or_else(|| Mismatch::new("a block of too many items".to_owned()))?;
                 self.long()?;
             }
             for _ in 0..count {
@@ -134,7 +161,9 @@ impl<'a> Datum<'a> {
                 if self.at == before {
                     self.empty_items += 1;
                     if self.empty_items > EMPTY_ITEMS_MAX {
-                        return Err(Mismatch::new(format!("more than {EMPTY_ITEMS_MAX} items without a byte")));
+                        return Err(Mismatch::new(format!(
+                            "more than {EMPTY_ITEMS_MAX} items without a byte"
+                        )));
                     }
                 }
             }
@@ -165,7 +194,8 @@ impl<'a> Datum<'a> {
                 self.skip(nodes, branches[branch], depth + 1)
             }
             Node::Record(record) => record.fields.iter().try_for_each(|field| {
-                self.skip(nodes, field.node, depth + 1).map_err(|mismatch| mismatch.within(&field.name))
+                self.skip(nodes, field.node, depth + 1)
+                    .map_err(|mismatch| mismatch.within(&field.name))
             }),
         }
     }

@@ -7,7 +7,9 @@ use serde_json::Value;
 
 /// Adds a row with the field's default, or null if there is none or it has another type.
 pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
-    let Some(value) = value.filter(|value| !value.is_null()) else { return column.push_null() };
+    let Some(value) = value.filter(|value| !value.is_null()) else {
+        return column.push_null();
+    };
     match (&mut column.store, shape, value) {
         (_, Shape::Json, value) => {
             let text = value.to_string();
@@ -16,15 +18,29 @@ pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
         (Store::Nothing, ..) => {}
         (Store::Bool(values), _, Value::Bool(value)) => values.append(*value),
         (Store::I32(values), _, Value::Number(number)) => {
-            values.push(number.as_i64().and_then(|value| i32::try_from(value).ok()).unwrap_or_default());
+            values.push(
+                number
+                    .as_i64()
+                    .and_then(|value| i32::try_from(value).ok())
+                    .unwrap_or_default(),
+            );
         }
-        (Store::I64(values), _, Value::Number(number)) => values.push(number.as_i64().unwrap_or_default()),
-        (Store::F32(values), _, Value::Number(number)) => values.push(number.as_f64().unwrap_or_default() as f32),
-        (Store::F64(values), _, Value::Number(number)) => values.push(number.as_f64().unwrap_or_default()),
+        (Store::I64(values), _, Value::Number(number)) => {
+            values.push(number.as_i64().unwrap_or_default())
+        }
+        (Store::F32(values), _, Value::Number(number)) => {
+            values.push(number.as_f64().unwrap_or_default() as f32)
+        }
+        (Store::F64(values), _, Value::Number(number)) => {
+            values.push(number.as_f64().unwrap_or_default())
+        }
         (_, Shape::Text, Value::String(text)) => push_bytes(text.as_bytes(), column),
         (_, Shape::Binary, Value::String(text)) => {
             // Avro represents bytes in defaults as characters with those code points.
-            let bytes: Vec<u8> = text.chars().filter_map(|character| u8::try_from(u32::from(character)).ok()).collect();
+            let bytes: Vec<u8> = text
+                .chars()
+                .filter_map(|character| u8::try_from(u32::from(character)).ok())
+                .collect();
             push_bytes(&bytes, column);
         }
         (Store::Struct(children), Shape::Struct(fields), Value::Object(members)) => {
@@ -33,7 +49,9 @@ pub(super) fn push(value: Option<&Value>, shape: &Shape, column: &mut Column) {
             }
         }
         (Store::List { ends, item }, Shape::List(shape), Value::Array(items)) => {
-            items.iter().for_each(|value| push(Some(value), shape, item));
+            items
+                .iter()
+                .for_each(|value| push(Some(value), shape, item));
             ends.push(crate::column::end(item.len()));
         }
         (Store::Map { ends, keys, values }, Shape::Map(shape), Value::Object(members)) => {

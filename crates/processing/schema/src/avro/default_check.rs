@@ -1,5 +1,6 @@
-//! Checks the defaults of record fields. The Avro library would fill each default with the defaults of its own fields,
-//! which never ends for a recursive record. The library therefore gets the defaults under another name.
+//! Checks the defaults of record fields. The Avro library would fill each default with the defaults
+//! of its own fields, which never ends for a recursive record. The library therefore gets the
+//! defaults under another name.
 
 use super::{Logical, Node, Nodes};
 use serde_json::Value;
@@ -14,14 +15,21 @@ pub(super) fn hide(schema: &mut Value) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(hide),
         Value::Object(members) => {
-            let fields = members.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten();
+            let fields = members
+                .get_mut("fields")
+                .and_then(Value::as_array_mut)
+                .into_iter()
+                .flatten();
             for field in fields.filter_map(Value::as_object_mut) {
                 field.remove(HIDDEN);
                 if let Some(default) = field.remove("default") {
                     field.insert(HIDDEN.to_owned(), default);
                 }
             }
-            members.iter_mut().filter(|(name, _)| *name != HIDDEN).for_each(|(_, member)| hide(member));
+            members
+                .iter_mut()
+                .filter(|(name, _)| *name != HIDDEN)
+                .for_each(|(_, member)| hide(member));
         }
         _ => {}
     }
@@ -33,12 +41,22 @@ pub(super) fn check(nodes: &Nodes) -> Result<(), String> {
     for node in &nodes.list {
         let Node::Record(record) = node else { continue };
         for field in &record.fields {
-            if field.default.as_ref().is_some_and(|default| !check.fits(field.node, default)) {
-                let (name, record, expected) = (&field.name, &record.names.name, nodes.get(field.node).type_name());
+            if field
+                .default
+                .as_ref()
+                .is_some_and(|default| !check.fits(field.node, default))
+            {
+                let name = &field.name;
+                let record = &record.names.name;
+                let expected = nodes.get(field.node).type_name();
                 return Err(match check.steps > STEPS_MAX {
-                    true => format!("the default of the field {name:?} in {record:?} is too large to be checked"),
+                    true => format!(
+                        "the default of the field {name:?} in {record:?} is too large to be checked"
+                    ),
                     false => {
-                        format!("the default of the field {name:?} in {record:?} does not fit its type {expected}")
+                        format!(
+                            "the default of the field {name:?} in {record:?} does not fit its type {expected}"
+                        )
                     }
                 });
             }
@@ -53,18 +71,25 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Recurses only into the value, whose depth the JSON parser has limited. A union cannot contain a union.
+    /// Recurses only into the value, whose depth the JSON parser has limited. A union cannot
+    /// contain a union.
     fn fits(&mut self, node: usize, value: &Value) -> bool {
         self.steps += 1;
         let nodes = self.nodes;
         match (nodes.get(node), value) {
             _ if self.steps > STEPS_MAX => false,
             (Node::Union(branches), _) => branches.iter().any(|branch| self.fits(*branch, value)),
-            (Node::Array(item), Value::Array(items)) => items.iter().all(|one| self.fits(*item, one)),
-            (Node::Map(item), Value::Object(members)) => members.values().all(|one| self.fits(*item, one)),
+            (Node::Array(item), Value::Array(items)) => {
+                items.iter().all(|one| self.fits(*item, one))
+            }
+            (Node::Map(item), Value::Object(members)) => {
+                members.values().all(|one| self.fits(*item, one))
+            }
             (Node::Record(record), Value::Object(members)) => record.fields.iter().all(|field| {
                 self.steps += 1;
-                members.get(&field.name).map_or(field.default.is_some(), |one| self.fits(field.node, one))
+                members
+                    .get(&field.name)
+                    .map_or(field.default.is_some(), |one| self.fits(field.node, one))
             }),
             (scalar, _) => fits_scalar(scalar, value),
         }
@@ -77,14 +102,16 @@ fn fits_scalar(node: &Node, value: &Value) -> bool {
         | (Node::Boolean, Value::Bool(_))
         | (Node::Float | Node::Double, Value::Number(_))
         | (Node::String | Node::Bytes(_) | Node::Fixed(..), Value::String(_)) => true,
-        (Node::Int(_), _) => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
+        (Node::Int(_), _) => value
+            .as_i64()
+            .is_some_and(|number| i32::try_from(number).is_ok()),
         (Node::Long(_), _) => value.is_i64(),
         (Node::Float | Node::Double, Value::String(text)) => {
             ["NaN", "INF", "Infinity", "-INF", "-Infinity"].contains(&text.as_str())
         }
-        (Node::Bytes(Logical::None), Value::Array(bytes)) => {
-            bytes.iter().all(|byte| byte.as_u64().is_some_and(|byte| byte < 256))
-        }
+        (Node::Bytes(Logical::None), Value::Array(bytes)) => bytes
+            .iter()
+            .all(|byte| byte.as_u64().is_some_and(|byte| byte < 256)),
         (Node::Enum(one), Value::String(symbol)) => one.has_default || one.symbols.contains(symbol),
         _ => false,
     }

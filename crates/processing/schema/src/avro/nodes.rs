@@ -5,7 +5,8 @@ use std::collections::HashMap;
 
 /// Maximum number of nodes in a schema.
 const NODES_MAX: usize = 100_000;
-/// Maximum number of digits and of bytes of a decimal. Each value is padded to the scale and the size of its type.
+/// Maximum number of digits and of bytes of a decimal. Each value is padded to the scale and the
+/// size of its type.
 const DECIMAL_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, Default)]
@@ -76,7 +77,8 @@ pub(crate) struct Enum {
     pub(crate) has_default: bool,
 }
 
-/// Name and aliases of a type, without namespaces. Avro uses them to match a writer's type with a reader's.
+/// Name and aliases of a type, without namespaces. Avro uses them to match a writer's type with a
+/// reader's.
 #[derive(Debug, Clone)]
 pub(crate) struct Names {
     pub(crate) name: String,
@@ -85,8 +87,16 @@ pub(crate) struct Names {
 
 impl Names {
     fn of(name: &Name, aliases: Option<&Vec<Alias>>) -> Self {
-        let aliases = aliases.map_or(&[][..], Vec::as_slice).iter().map(Alias::name).map(str::to_owned).collect();
-        Self { name: name.name().to_owned(), aliases }
+        let aliases = aliases
+            .map_or(&[][..], Vec::as_slice)
+            .iter()
+            .map(Alias::name)
+            .map(str::to_owned)
+            .collect();
+        Self {
+            name: name.name().to_owned(),
+            aliases,
+        }
     }
 
     /// Returns whether a reader's type with these names matches the writer's type.
@@ -121,7 +131,11 @@ pub(crate) enum Logical {
 impl Nodes {
     /// Creates the table for `schema`. Names that it does not define are looked up in `used`.
     pub(crate) fn new(schema: &Schema, used: &[Schema]) -> Result<Self, String> {
-        let mut build = Builder { nodes: Self::default(), names: HashMap::new(), forward_references: Vec::new() };
+        let mut build = Builder {
+            nodes: Self::default(),
+            names: HashMap::new(),
+            forward_references: Vec::new(),
+        };
         for one in used {
             build.add(one)?;
         }
@@ -133,10 +147,13 @@ impl Nodes {
         self.list.get(index).unwrap_or(&Node::Null)
     }
 
-    /// Returns whether two branches of a union look alike in JSON, such as two records. The JSON form of such a union
-    /// is `{"branch": value}`, as in Avro's JSON encoding.
+    /// Returns whether two branches of a union look alike in JSON, such as two records. The JSON
+    /// form of such a union is `{"branch": value}`, as in Avro's JSON encoding.
     pub(crate) fn is_ambiguous(&self, branches: &[usize]) -> bool {
-        let (mut objects, mut strings, mut integers, mut has_time) = (0, 0, 0, false);
+        let mut objects = 0;
+        let mut strings = 0;
+        let mut integers = 0;
+        let mut has_time = false;
         branches.iter().any(|branch| {
             match self.get(*branch) {
                 Node::Record(_) | Node::Map(_) => objects += 1,
@@ -145,7 +162,12 @@ impl Nodes {
                     integers += 1;
                     has_time |= *logical != Logical::None;
                 }
-                Node::Null | Node::Boolean | Node::Float | Node::Double | Node::Array(_) | Node::Union(_) => {}
+                Node::Null
+                | Node::Boolean
+                | Node::Float
+                | Node::Double
+                | Node::Array(_)
+                | Node::Union(_) => {}
             }
             objects > 1 || strings > 1 || integers > 1 && has_time
         })
@@ -193,7 +215,9 @@ impl Builder {
             Schema::Long => Node::Long(Logical::None),
             Schema::Float => Node::Float,
             Schema::Double => Node::Double,
-            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => Node::Bytes(Logical::None),
+            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => {
+                Node::Bytes(Logical::None)
+            }
             Schema::String | Schema::Uuid(UuidSchema::String) => Node::String,
             Schema::Date => Node::Int(Logical::Date),
             Schema::TimeMillis => Node::Int(Logical::TimeMillis),
@@ -206,9 +230,13 @@ impl Builder {
             Schema::LocalTimestampNanos => Node::Long(Logical::TimestampNanos(false)),
             Schema::Array(array) => Node::Array(self.add(&array.items)?),
             Schema::Map(map) => Node::Map(self.add(&map.types)?),
-            Schema::Union(union) => {
-                Node::Union(union.variants().iter().map(|variant| self.add(variant)).collect::<Result<_, _>>()?)
-            }
+            Schema::Union(union) => Node::Union(
+                union
+                    .variants()
+                    .iter()
+                    .map(|variant| self.add(variant))
+                    .collect::<Result<_, _>>()?,
+            ),
             named => return self.add_named(named),
         };
         self.push(node)
@@ -251,22 +279,36 @@ impl Builder {
             fields.push(RecordField {
                 name: field.name.clone(),
                 aliases: field.aliases.clone(),
-                default: field.custom_attributes.get(super::default_check::HIDDEN).cloned(),
+                default: field
+                    .custom_attributes
+                    .get(super::default_check::HIDDEN)
+                    .cloned(),
                 node: self.add(&field.schema)?,
             });
         }
-        Ok(Record { names: Names::of(&record.name, record.aliases.as_ref()), fields })
+        Ok(Record {
+            names: Names::of(&record.name, record.aliases.as_ref()),
+            fields,
+        })
     }
 
     fn resolve(mut self) -> Result<Nodes, String> {
         let targets = self
             .forward_references
             .iter()
-            .map(|name| self.names.get(name).copied().ok_or_else(|| format!("the name {name:?} is not defined")))
+            .map(|name| {
+                self.names
+                    .get(name)
+                    .copied()
+                    .ok_or_else(|| format!("the name {name:?} is not defined"))
+            })
             .collect::<Result<Vec<_>, _>>()?;
         let resolve = |index: &mut usize| {
             if *index >= FORWARD_REFERENCE_BASE {
-                *index = targets.get(*index - FORWARD_REFERENCE_BASE).copied().unwrap_or_default();
+                *index = targets
+                    .get(*index - FORWARD_REFERENCE_BASE)
+                    .copied()
+                    .unwrap_or_default();
             }
         };
         resolve(&mut self.nodes.root);
@@ -274,7 +316,10 @@ impl Builder {
             match node {
                 Node::Array(inner) | Node::Map(inner) => resolve(inner),
                 Node::Union(branches) => branches.iter_mut().for_each(resolve),
-                Node::Record(record) => record.fields.iter_mut().for_each(|field| resolve(&mut field.node)),
+                Node::Record(record) => record
+                    .fields
+                    .iter_mut()
+                    .for_each(|field| resolve(&mut field.node)),
                 _ => {}
             }
         }

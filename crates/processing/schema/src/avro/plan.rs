@@ -1,5 +1,5 @@
-//! Avro's schema resolution: converts values of a writer's schema to rows of a reader's columns. The plan is computed
-//! once per pair of schemas.
+//! Avro's schema resolution: converts values of a writer's schema to rows of a reader's columns.
+//! The plan is computed once per pair of schemas.
 
 use super::datum::Datum;
 use super::nodes::{Logical, Node, Nodes, Record};
@@ -26,8 +26,8 @@ enum Step {
     Struct(Fields),
     List(Box<Step>),
     Map(Box<Step>),
-    /// The types do not match. This is an error only if a value reaches this step, because it may be in an unused union
-    /// branch.
+    /// The types do not match. This is an error only if a value reaches this step, because it may
+    /// be in an unused union branch.
     Incompatible(String),
 }
 
@@ -40,15 +40,27 @@ struct Fields {
 }
 
 impl Plan {
-    /// Creates the plan for reading `writer`'s values into the columns of `reader`, whose shapes are `fields`.
-    pub(crate) fn new(writer: Arc<Nodes>, reader: &Nodes, fields: &[FieldShape], is_record: bool) -> Self {
-        let resolve = Resolver { writer: &writer, reader };
+    /// Creates the plan for reading `writer`'s values into the columns of `reader`, whose shapes
+    /// are `fields`.
+    pub(crate) fn new(
+        writer: Arc<Nodes>,
+        reader: &Nodes,
+        fields: &[FieldShape],
+        is_record: bool,
+    ) -> Self {
+        let resolve = Resolver {
+            writer: &writer,
+            reader,
+        };
         let root = if is_record {
             resolve.root(fields)
         } else {
             let only = fields.first().map_or(&Shape::Json, |field| &field.shape);
             let step = resolve.step(writer.root, reader.root, only);
-            Step::Struct(Fields { written: vec![(step, Some(0), String::new())], absent: Vec::new() })
+            Step::Struct(Fields {
+                written: vec![(step, Some(0), String::new())],
+                absent: Vec::new(),
+            })
         };
         Self { writer, root }
     }
@@ -76,7 +88,13 @@ impl Plan {
         }
     }
 
-    fn step(&self, step: &Step, datum: &mut Datum<'_>, column: &mut Column, depth: usize) -> DecodeResult {
+    fn step(
+        &self,
+        step: &Step,
+        datum: &mut Datum<'_>,
+        column: &mut Column,
+        depth: usize,
+    ) -> DecodeResult {
         match step {
             Step::Skip(node) => return datum.skip(&self.writer, *node, depth),
             Step::Null => {
@@ -91,16 +109,22 @@ impl Plan {
             Step::Text(node) => return text::push(&self.writer, *node, datum, column, depth),
             Step::Scalar(node) => scalar(self.writer.get(*node), datum, column)?,
             Step::Struct(record) => {
-                let Store::Struct(children) = &mut column.store else { return Err(unexpected_column()) };
+                let Store::Struct(children) = &mut column.store else {
+                    return Err(unexpected_column());
+                };
                 self.fields(record, datum, children, depth)?;
             }
             Step::List(item) => {
-                let Store::List { ends, item: items } = &mut column.store else { return Err(unexpected_column()) };
+                let Store::List { ends, item: items } = &mut column.store else {
+                    return Err(unexpected_column());
+                };
                 datum.blocks(|datum| self.step(item, datum, items, depth + 1))?;
                 ends.push(end(items.len()));
             }
             Step::Map(value) => {
-                let Store::Map { ends, keys, values } = &mut column.store else { return Err(unexpected_column()) };
+                let Store::Map { ends, keys, values } = &mut column.store else {
+                    return Err(unexpected_column());
+                };
                 datum.blocks(|datum| {
                     let key = datum.string()?;
                     push_bytes(key.as_bytes(), keys);
@@ -114,7 +138,13 @@ impl Plan {
         Ok(())
     }
 
-    fn fields(&self, record: &Fields, datum: &mut Datum<'_>, columns: &mut [Column], depth: usize) -> DecodeResult {
+    fn fields(
+        &self,
+        record: &Fields,
+        datum: &mut Datum<'_>,
+        columns: &mut [Column],
+        depth: usize,
+    ) -> DecodeResult {
         for (step, child, name) in &record.written {
             let done = match (step, child.and_then(|child| columns.get_mut(child))) {
                 (step, Some(column)) => self.step(step, datum, column, depth + 1),
@@ -124,7 +154,9 @@ impl Plan {
             done.map_err(|mismatch| mismatch.within(name))?;
         }
         for (child, value, shape) in &record.absent {
-            let Some(column) = columns.get_mut(*child) else { return Err(unexpected_column()) };
+            let Some(column) = columns.get_mut(*child) else {
+                return Err(unexpected_column());
+            };
             default::push(value.as_ref(), shape, column);
         }
         Ok(())
@@ -140,7 +172,9 @@ impl Resolver<'_> {
     /// Creates the step for a whole value, which is a record or a nullable record.
     fn root(&self, fields: &[FieldShape]) -> Step {
         let reader = match self.reader.get(self.reader.root) {
-            Node::Union(branches) => nullable_branch(self.reader, branches).unwrap_or(self.reader.root),
+            Node::Union(branches) => {
+                nullable_branch(self.reader, branches).unwrap_or(self.reader.root)
+            }
             _ => self.reader.root,
         };
         self.step(self.writer.root, reader, &Shape::Struct(fields.to_vec()))
@@ -154,7 +188,12 @@ impl Resolver<'_> {
             };
         }
         if let Node::Union(branches) = self.writer.get(w) {
-            return Step::Union(branches.iter().map(|branch| self.step(*branch, r, shape)).collect());
+            return Step::Union(
+                branches
+                    .iter()
+                    .map(|branch| self.step(*branch, r, shape))
+                    .collect(),
+            );
         }
         if let Node::Union(branches) = self.reader.get(r) {
             return match nullable_branch(self.reader, branches) {
@@ -164,7 +203,9 @@ impl Resolver<'_> {
         }
         match (self.writer.get(w), self.reader.get(r), shape) {
             (Node::Null, ..) => Step::Null,
-            (Node::Record(written), Node::Record(read), Shape::Struct(fields)) => self.record(written, read, fields),
+            (Node::Record(written), Node::Record(read), Shape::Struct(fields)) => {
+                self.record(written, read, fields)
+            }
             (Node::Array(written), Node::Array(read), Shape::List(item)) => {
                 Step::List(Box::new(self.step(*written, *read, item)))
             }
@@ -184,26 +225,49 @@ impl Resolver<'_> {
         let mut found = vec![false; read.fields.len()];
         let mut fields = Vec::with_capacity(written.fields.len());
         for field in &written.fields {
-            let by_name = read.fields.iter().position(|reader| reader.name == field.name);
-            let target = by_name.or_else(|| read.fields.iter().position(|reader| reader.aliases.contains(&field.name)));
-            // If two writer fields match one reader field (by name and by alias), the first one is used.
+            let by_name = read
+                .fields
+                .iter()
+                .position(|reader| reader.name == field.name);
+            let target = by_name.or_else(|| {
+                read.fields
+                    .iter()
+                    .position(|reader| reader.aliases.contains(&field.name))
+            });
+            // If two writer fields match one reader field (by name and by alias), the first one is
+            // used.
             let step = match target.filter(|index| !std::mem::replace(&mut found[*index], true)) {
-                Some(index) => (self.step(field.node, read.fields[index].node, &shapes[index].shape), Some(index)),
+                Some(index) => (
+                    self.step(field.node, read.fields[index].node, &shapes[index].shape),
+                    Some(index),
+                ),
                 None => (Step::Skip(field.node), None),
             };
             fields.push((step.0, step.1, field.name.clone()));
         }
-        let absent = read.fields.iter().zip(shapes).enumerate().filter(|(index, _)| !found[*index]);
-        let absent =
-            absent.map(|(index, (field, shape))| (index, field.default.clone(), shape.shape.clone())).collect();
-        Step::Struct(Fields { written: fields, absent })
+        let absent = read
+            .fields
+            .iter()
+            .zip(shapes)
+            .enumerate()
+            .filter(|(index, _)| !found[*index]);
+        let absent = absent
+            .map(|(index, (field, shape))| (index, field.default.clone(), shape.shape.clone()))
+            .collect();
+        Step::Struct(Fields {
+            written: fields,
+            absent,
+        })
     }
 }
 
-/// Returns whether Avro's promotion rules allow reading the writer's primitive type as the reader's.
+/// Returns whether Avro's promotion rules allow reading the writer's primitive type as the
+/// reader's.
 fn promotes(written: &Node, read: &Node) -> bool {
     match (written, read) {
-        (Node::Int(a), Node::Int(b)) | (Node::Long(a), Node::Long(b)) | (Node::Bytes(a), Node::Bytes(b)) => a == b,
+        (Node::Int(a), Node::Int(b))
+        | (Node::Long(a), Node::Long(b))
+        | (Node::Bytes(a), Node::Bytes(b)) => a == b,
         (Node::Fixed(a, x), Node::Fixed(b, y)) => a == b && x == y,
         (Node::Int(Logical::None), Node::Long(Logical::None) | Node::Float | Node::Double)
         | (Node::Long(Logical::None), Node::Float | Node::Double)
@@ -235,7 +299,9 @@ fn scalar(node: &Node, datum: &mut Datum<'_>, column: &mut Column) -> DecodeResu
         }
         Node::Bytes(Logical::Decimal(..)) => decimal(datum.bytes()?, column)?,
         Node::Fixed(size, Logical::Decimal(..)) => decimal(datum.take(*size)?, column)?,
-        Node::Fixed(size, Logical::Uuid) => push_bytes(text::uuid(datum.take(*size)?).as_bytes(), column),
+        Node::Fixed(size, Logical::Uuid) => {
+            push_bytes(text::uuid(datum.take(*size)?).as_bytes(), column)
+        }
         Node::Bytes(_) => push_bytes(datum.bytes()?, column),
         Node::Fixed(size, _) => push_bytes(datum.take(*size)?, column),
         _ => return Err(unexpected_column()),
@@ -271,10 +337,17 @@ fn decimal(bytes: &[u8], column: &mut Column) -> DecodeResult {
     }
     let negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);
     let filler = if negative { 0xff } else { 0 };
-    let skip = bytes.iter().take_while(|byte| **byte == filler).count().min(bytes.len().saturating_sub(16));
+    let skip = bytes
+        .iter()
+        .take_while(|byte| **byte == filler)
+        .count()
+        .min(bytes.len().saturating_sub(16));
     let digits = &bytes[skip..];
     if digits.len() > 16 {
-        return Err(Mismatch::new(format!("a decimal of {} bytes is more than 38 digits", bytes.len())));
+        return Err(Mismatch::new(format!(
+            "a decimal of {} bytes is more than 38 digits",
+            bytes.len()
+        )));
     }
     let mut wide = [filler; 16];
     wide[16 - digits.len()..].copy_from_slice(digits);

@@ -1,5 +1,5 @@
-//! Converts Avro schemas to columns. A union of null and one type becomes a nullable column of that type. Other unions
-//! and recursive types become JSON text.
+//! Converts Avro schemas to columns. A union of null and one type becomes a nullable column of that
+//! type. Other unions and recursive types become JSON text.
 
 use super::nodes::{Logical, Node, Nodes};
 use crate::shape::{FieldShape, Shape};
@@ -15,13 +15,23 @@ const DECIMAL_DIGITS_MAX: usize = 38;
 pub(super) fn fields(nodes: &Nodes) -> (Vec<FieldShape>, bool) {
     match shape(nodes, nodes.root, &mut Vec::new(), &mut 0) {
         Shape::Struct(fields) => (fields, true),
-        shape => (vec![FieldShape { name: String::new(), shape, required: true, nullable: true }], false),
+        shape => (
+            vec![FieldShape {
+                name: String::new(),
+                shape,
+                required: true,
+                nullable: true,
+            }],
+            false,
+        ),
     }
 }
 
 /// Returns the only branch of a union besides null, if there is exactly one.
 pub(super) fn nullable_branch(nodes: &Nodes, branches: &[usize]) -> Option<usize> {
-    let mut others = branches.iter().filter(|branch| !matches!(nodes.get(**branch), Node::Null));
+    let mut others = branches
+        .iter()
+        .filter(|branch| !matches!(nodes.get(**branch), Node::Null));
     match (others.next(), others.next()) {
         (Some(only), None) => Some(*only),
         _ => None,
@@ -46,9 +56,8 @@ fn shape(nodes: &Nodes, index: usize, path: &mut Vec<usize>, count: &mut usize) 
         Node::String | Node::Enum(_) => Shape::Text,
         Node::Array(item) => Shape::List(Box::new(self::shape(nodes, *item, path, count))),
         Node::Map(value) => Shape::Map(Box::new(self::shape(nodes, *value, path, count))),
-        Node::Union(branches) => {
-            nullable_branch(nodes, branches).map_or(Shape::Json, |only| self::shape(nodes, only, path, count))
-        }
+        Node::Union(branches) => nullable_branch(nodes, branches)
+            .map_or(Shape::Json, |only| self::shape(nodes, only, path, count)),
         Node::Record(record) if record.fields.is_empty() => Shape::Json,
         Node::Record(record) => {
             *count += record.fields.len();
@@ -77,7 +86,9 @@ fn long(logical: Logical) -> Shape {
 
 fn binary(logical: Logical) -> Shape {
     match logical {
-        Logical::Decimal(precision, scale) if precision <= DECIMAL_DIGITS_MAX && scale <= precision => {
+        Logical::Decimal(precision, scale)
+            if precision <= DECIMAL_DIGITS_MAX && scale <= precision =>
+        {
             match (u8::try_from(precision), i8::try_from(scale)) {
                 (Ok(precision), Ok(scale)) => Shape::Decimal(precision, scale),
                 _ => Shape::Binary,

@@ -61,14 +61,30 @@ mod tests {
     fn a_json_column_keeps_infinity_decimals_and_branch_names() {
         let schemas = Arc::new(MemorySchemas::new());
         let union = r#"["double","string",{"type":"fixed","name":"F","size":20,"logicalType":"decimal","precision":9,"scale":2}]"#;
-        let schema = format!(r#"{{"type":"record","name":"R","fields":[{{"name":"u","type":{union}}}]}}"#);
-        let registered = schemas.register("t-value", SchemaType::Avro, &schema, &[]).unwrap();
+        let schema =
+            format!(r#"{{"type":"record","name":"R","fields":[{{"name":"u","type":{union}}}]}}"#);
+        let registered = schemas
+            .register("t-value", SchemaType::Avro, &schema, &[])
+            .unwrap();
         let table = TableSchema::of(&registered, schemas.as_ref()).unwrap();
         let mut records = Columns::default();
-        records.push(0, None, Some(&[&[0][..], &f64::INFINITY.to_le_bytes()].concat()), []);
+        records.push(
+            0,
+            None,
+            Some(&[&[0][..], &f64::INFINITY.to_le_bytes()].concat()),
+            [],
+        );
         records.push(0, None, Some(&[&[4][..], &[0xff; 20]].concat()), []);
-        let decoded = Decoder::new(Arc::new(table), &[0], schemas).decode(&records.values).unwrap();
-        let texts: Vec<&str> = decoded.batch.column(0).as_string::<i32>().iter().flatten().collect();
+        let decoded = Decoder::new(Arc::new(table), &[0], schemas)
+            .decode(&records.values)
+            .unwrap();
+        let texts: Vec<&str> = decoded
+            .batch
+            .column(0)
+            .as_string::<i32>()
+            .iter()
+            .flatten()
+            .collect();
         assert_eq!(texts, [r#"{"double":"Infinity"}"#, r#"{"fixed":"-0.01"}"#]);
     }
 }

@@ -1,7 +1,7 @@
 //! Writes an Avro value as JSON text, with fields in the schema's order.
 //!
-//! The format is Avro's JSON encoding with two differences: a union's value has a branch name only if it needs one, and a decimal is written as digits.
-//! [`super::read_json`] accepts this format.
+//! The format is Avro's JSON encoding with two differences: a union's value has a branch name only
+//! if it needs one, and a decimal is written as digits. [`super::read_json`] accepts this format.
 
 use super::datum::Datum;
 use super::nodes::{Logical, Node, Nodes};
@@ -10,7 +10,8 @@ use crate::mismatch::{DecodeResult, Mismatch};
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// Maximum size of the text. A single byte can stand for a long symbol or for the names of a whole record.
+/// Maximum size of the text. A single byte can stand for a long symbol or for the names of a whole
+/// record.
 const TEXT_BYTES_MAX: usize = 64 << 20;
 
 /// Appends the value at `datum` to `out`.
@@ -23,7 +24,9 @@ pub(super) fn write(
 ) -> DecodeResult {
     datum.visit(depth)?;
     if out.len() > TEXT_BYTES_MAX {
-        return Err(Mismatch::new(format!("it has more than {TEXT_BYTES_MAX} bytes as JSON")));
+        return Err(Mismatch::new(format!(
+            "it has more than {TEXT_BYTES_MAX} bytes as JSON"
+        )));
     }
     match nodes.get(index) {
         Node::Null => out.push_str("null"),
@@ -73,7 +76,8 @@ pub(super) fn write(
             for field in &record.fields {
                 text(between.next(out), &field.name);
                 out.push(':');
-                write(nodes, field.node, datum, depth + 1, out).map_err(|mismatch| mismatch.within(&field.name))?;
+                write(nodes, field.node, datum, depth + 1, out)
+                    .map_err(|mismatch| mismatch.within(&field.name))?;
             }
             out.push('}');
         }
@@ -103,8 +107,8 @@ fn number(out: &mut String, value: impl std::fmt::Display) {
     let _ = write!(out, "{value}");
 }
 
-/// JSON has no numbers for infinity and NaN, so they become text. `shown` is the value in its original width, which has
-/// fewer digits.
+/// JSON has no numbers for infinity and NaN, so they become text. `shown` is the value in its
+/// original width, which has fewer digits.
 fn float(out: &mut String, is_finite: bool, value: f64, shown: impl serde::Serialize) {
     match serde_json::to_string(&shown) {
         Ok(digits) if is_finite => out.push_str(&digits),
@@ -126,7 +130,11 @@ fn text(out: &mut String, value: &str) {
 }
 
 fn bytes(out: &mut String, bytes: &[u8], logical: Logical) {
-    let digits = if let Logical::Decimal(_, scale) = logical { decimal(bytes, scale) } else { None };
+    let digits = if let Logical::Decimal(_, scale) = logical {
+        decimal(bytes, scale)
+    } else {
+        None
+    };
     text(out, &digits.unwrap_or_else(|| characters(bytes)));
 }
 
@@ -134,12 +142,17 @@ fn bytes(out: &mut String, bytes: &[u8], logical: Logical) {
 fn decimal(bytes: &[u8], scale: usize) -> Option<String> {
     let first = *bytes.first()?;
     let sign = if first & 0x80 == 0 { 0 } else { -1 };
-    let unscaled =
-        bytes.iter().try_fold(sign, |value: i128, byte| Some(value.checked_mul(256)? | i128::from(*byte)))?;
+    let unscaled = bytes.iter().try_fold(sign, |value: i128, byte| {
+        Some(value.checked_mul(256)? | i128::from(*byte))
+    })?;
     let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     let minus = if unscaled < 0 { "-" } else { "" };
-    Some(if fraction.is_empty() { format!("{minus}{whole}") } else { format!("{minus}{whole}.{fraction}") })
+    Some(if fraction.is_empty() {
+        format!("{minus}{whole}")
+    } else {
+        format!("{minus}{whole}.{fraction}")
+    })
 }
 
 /// Returns `payload` as text after checking that it is exactly one value.

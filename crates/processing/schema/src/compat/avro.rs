@@ -1,5 +1,5 @@
-//! Avro compatibility: checks by the rules of schema resolution whether the reader's type can read every value of the
-//! writer's type.
+//! Avro compatibility: checks by the rules of schema resolution whether the reader's type can read
+//! every value of the writer's type.
 
 use super::CONFLICTS_MAX;
 use crate::avro::{DEPTH_MAX, Logical, Node, Nodes, Record};
@@ -9,8 +9,20 @@ use std::collections::HashSet;
 const STEPS_MAX: usize = 500_000;
 
 pub(super) fn conflicts(writer: &Nodes, reader: &Nodes) -> Vec<String> {
-    let (seen, order, path, conflicts) = (HashSet::new(), Vec::new(), Vec::new(), Vec::new());
-    let mut check = Check { writer, reader, seen, order, steps: 0, path, depth: 0, conflicts };
+    let seen = HashSet::new();
+    let order = Vec::new();
+    let path = Vec::new();
+    let conflicts = Vec::new();
+    let mut check = Check {
+        writer,
+        reader,
+        seen,
+        order,
+        steps: 0,
+        path,
+        depth: 0,
+        conflicts,
+    };
     check.pair(writer.root, reader.root);
     if check.steps > STEPS_MAX {
         return vec!["the schemas are too large to be compared".to_owned()];
@@ -34,16 +46,20 @@ struct Check<'a> {
 impl<'a> Check<'a> {
     fn add_conflict(&mut self, conflict: impl Into<String>) {
         if self.conflicts.len() < CONFLICTS_MAX {
-            let place =
-                if self.path.is_empty() { "the value".to_owned() } else { format!("{:?}", self.path.join(".")) };
+            let place = if self.path.is_empty() {
+                "the value".to_owned()
+            } else {
+                format!("{:?}", self.path.join("."))
+            };
             self.conflicts.push(format!("{place}: {}", conflict.into()));
         }
     }
 
-    /// Returns whether a pair is compatible, without recording conflicts. The parts of a compatible pair stay in `seen`,
-    /// so that a named type is compared once and not once for each path to it.
+    /// Returns whether a pair is compatible, without recording conflicts. The parts of a compatible
+    /// pair stay in `seen`, so that a named type is compared once and not once for each path to it.
     fn is_compatible_pair(&mut self, w: usize, r: usize) -> bool {
-        let (known, earlier) = (self.order.len(), std::mem::take(&mut self.conflicts));
+        let known = self.order.len();
+        let earlier = std::mem::take(&mut self.conflicts);
         self.pair(w, r);
         let agrees = std::mem::replace(&mut self.conflicts, earlier).is_empty();
         if !agrees {
@@ -69,12 +85,19 @@ impl<'a> Check<'a> {
     }
 
     fn shapes(&mut self, w: usize, r: usize) {
-        let (writer, reader) = (self.writer, self.reader);
+        let writer = self.writer;
+        let reader = self.reader;
         match (writer.get(w), reader.get(r)) {
             (Node::Union(branches), _) => branches.iter().for_each(|branch| self.pair(*branch, r)),
             (written, Node::Union(branches)) => {
-                if !branches.iter().any(|branch| self.is_compatible_pair(w, *branch)) {
-                    self.add_conflict(format!("no type of the reader's union takes {}", written.type_name()));
+                if !branches
+                    .iter()
+                    .any(|branch| self.is_compatible_pair(w, *branch))
+                {
+                    self.add_conflict(format!(
+                        "no type of the reader's union takes {}",
+                        written.type_name()
+                    ));
                 }
             }
             (Node::Array(w), Node::Array(r)) | (Node::Map(w), Node::Map(r)) => self.pair(*w, *r),
@@ -86,18 +109,29 @@ impl<'a> Check<'a> {
                         written.names.name, read.names.name
                     ));
                 }
-                let lost: Vec<&String> =
-                    written.symbols.iter().filter(|symbol| !read.symbols.contains(symbol)).collect();
+                let lost: Vec<&String> = written
+                    .symbols
+                    .iter()
+                    .filter(|symbol| !read.symbols.contains(symbol))
+                    .collect();
                 if !lost.is_empty() && !read.has_default {
-                    self.add_conflict(format!("the reader's enum lacks the symbols {lost:?} and has no default"));
+                    self.add_conflict(format!(
+                        "the reader's enum lacks the symbols {lost:?} and has no default"
+                    ));
                 }
             }
             (Node::Fixed(a, _), Node::Fixed(b, _)) if a != b => {
                 self.add_conflict(format!("a fixed of {a} bytes is read as one of {b}"))
             }
-            (Node::Fixed(_, a) | Node::Bytes(a), Node::Fixed(_, b) | Node::Bytes(b)) => self.decimals(*a, *b),
+            (Node::Fixed(_, a) | Node::Bytes(a), Node::Fixed(_, b) | Node::Bytes(b)) => {
+                self.decimals(*a, *b)
+            }
             (written, read) if promotes(written, read) => {}
-            (written, read) => self.add_conflict(format!("{} is read as {}", written.type_name(), read.type_name())),
+            (written, read) => self.add_conflict(format!(
+                "{} is read as {}",
+                written.type_name(),
+                read.type_name()
+            )),
         }
     }
 
@@ -111,16 +145,22 @@ impl<'a> Check<'a> {
 
     fn record(&mut self, written: &'a Record, read: &'a Record) {
         if !read.names.take(&written.names) {
-            self.add_conflict(format!("a record {:?} is read as the record {:?}", written.names.name, read.names.name));
+            self.add_conflict(format!(
+                "a record {:?} is read as the record {:?}",
+                written.names.name, read.names.name
+            ));
         }
         for field in &read.fields {
-            let found = written.fields.iter().find(|one| one.name == field.name || field.aliases.contains(&one.name));
+            let found = written
+                .fields
+                .iter()
+                .find(|one| one.name == field.name || field.aliases.contains(&one.name));
             self.path.push(&field.name);
             match found {
                 Some(one) => self.pair(one.node, field.node),
-                None if field.default.is_none() => {
-                    self.add_conflict("the writer has no such field and the reader has no default for it")
-                }
+                None if field.default.is_none() => self.add_conflict(
+                    "the writer has no such field and the reader has no default for it",
+                ),
                 None => {}
             }
             self.path.pop();
@@ -128,14 +168,17 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Returns whether the promotion rules of Avro's specification allow reading the writer's primitive type as the
-/// reader's. Logical types are ignored.
+/// Returns whether the promotion rules of Avro's specification allow reading the writer's primitive
+/// type as the reader's. Logical types are ignored.
 const fn promotes(written: &Node, read: &Node) -> bool {
     matches!(
         (written, read),
         (Node::Null, Node::Null)
             | (Node::Boolean, Node::Boolean)
-            | (Node::Int(_), Node::Int(_) | Node::Long(_) | Node::Float | Node::Double)
+            | (
+                Node::Int(_),
+                Node::Int(_) | Node::Long(_) | Node::Float | Node::Double
+            )
             | (Node::Long(_), Node::Long(_) | Node::Float | Node::Double)
             | (Node::Float, Node::Float | Node::Double)
             | (Node::Double, Node::Double)
@@ -148,7 +191,9 @@ mod tests {
     use crate::{Compatibility, Level, MemorySchemas, Schema, SchemaType};
 
     fn record(fields: &str) -> Schema {
-        parse(&format!(r#"{{"type":"record","name":"R","fields":[{fields}]}}"#))
+        parse(&format!(
+            r#"{{"type":"record","name":"R","fields":[{fields}]}}"#
+        ))
     }
 
     fn parse(text: &str) -> Schema {
@@ -162,13 +207,48 @@ mod tests {
         // (fields before, fields after, compatible by BACKWARD, by FORWARD)
         let with = |field: &str| format!("{ID},{field}");
         let table = [
-            (ID.to_owned(), with(r#"{"name":"n","type":"int","default":1}"#), true, true),
-            (ID.to_owned(), with(r#"{"name":"n","type":"int"}"#), false, true),
-            (with(r#"{"name":"n","type":"int"}"#), ID.to_owned(), true, false),
-            (with(r#"{"name":"n","type":"int"}"#), with(r#"{"name":"n","type":"long"}"#), true, false),
-            (with(r#"{"name":"n","type":"int"}"#), with(r#"{"name":"n","type":["null","int"]}"#), true, false),
-            (with(r#"{"name":"n","type":"int"}"#), with(r#"{"name":"n","type":"string"}"#), false, false),
-            (with(r#"{"name":"n","type":"int"}"#), with(r#"{"name":"m","type":"int","aliases":["n"]}"#), true, false),
+            (
+                ID.to_owned(),
+                with(r#"{"name":"n","type":"int","default":1}"#),
+                true,
+                true,
+            ),
+            (
+                ID.to_owned(),
+                with(r#"{"name":"n","type":"int"}"#),
+                false,
+                true,
+            ),
+            (
+                with(r#"{"name":"n","type":"int"}"#),
+                ID.to_owned(),
+                true,
+                false,
+            ),
+            (
+                with(r#"{"name":"n","type":"int"}"#),
+                with(r#"{"name":"n","type":"long"}"#),
+                true,
+                false,
+            ),
+            (
+                with(r#"{"name":"n","type":"int"}"#),
+                with(r#"{"name":"n","type":["null","int"]}"#),
+                true,
+                false,
+            ),
+            (
+                with(r#"{"name":"n","type":"int"}"#),
+                with(r#"{"name":"n","type":"string"}"#),
+                false,
+                false,
+            ),
+            (
+                with(r#"{"name":"n","type":"int"}"#),
+                with(r#"{"name":"m","type":"int","aliases":["n"]}"#),
+                true,
+                false,
+            ),
             (
                 with(r#"{"name":"e","type":{"type":"enum","name":"E","symbols":["A"]}}"#),
                 with(r#"{"name":"e","type":{"type":"enum","name":"E","symbols":["A","B"]}}"#),
@@ -190,11 +270,18 @@ mod tests {
     fn assert_levels(before: &str, after: &str, backward: bool, forward: bool) {
         let old = record(before);
         let new = record(after);
-        for (level, expected) in
-            [(Level::Backward, backward), (Level::Forward, forward), (Level::Full, backward && forward)]
-        {
+        for (level, expected) in [
+            (Level::Backward, backward),
+            (Level::Forward, forward),
+            (Level::Full, backward && forward),
+        ] {
             let outcome = Compatibility::check(level, &new, std::slice::from_ref(&old));
-            assert_eq!(outcome.is_compatible(), expected, "{level} from {before} to {after}: {:?}", outcome.conflicts);
+            assert_eq!(
+                outcome.is_compatible(),
+                expected,
+                "{level} from {before} to {after}: {:?}",
+                outcome.conflicts
+            );
         }
     }
 
@@ -205,7 +292,10 @@ mod tests {
         assert!(Compatibility::check(Level::Backward, &new, &versions).is_compatible());
         let outcome = Compatibility::check(Level::BackwardTransitive, &new, &versions);
         assert!(
-            outcome.conflicts.iter().any(|conflict| conflict.contains("\"n\": string is read as int")),
+            outcome
+                .conflicts
+                .iter()
+                .any(|conflict| conflict.contains("\"n\": string is read as int")),
             "{:?}",
             outcome.conflicts
         );
@@ -215,7 +305,9 @@ mod tests {
     #[test]
     fn a_recursive_type_is_compared_once() {
         let list = |extra: &str| {
-            parse(&format!(r#"{{"type":"record","name":"L","fields":[{{"name":"next","type":["null","L"]}}{extra}]}}"#))
+            parse(&format!(
+                r#"{{"type":"record","name":"L","fields":[{{"name":"next","type":["null","L"]}}{extra}]}}"#
+            ))
         };
         assert!(Compatibility::check(Level::Full, &list(""), &[list("")]).is_compatible());
         let more = list(r#",{"name":"v","type":"int"}"#);
@@ -225,35 +317,59 @@ mod tests {
     #[test]
     fn a_named_type_with_many_paths_to_it_is_compared_in_limited_time() {
         let nested = |leaf: &str| {
-            let first = format!(r#"{{"type":"record","name":"T0","fields":[{{"name":"n","type":"{leaf}"}}]}}"#);
+            let first = format!(
+                r#"{{"type":"record","name":"T0","fields":[{{"name":"n","type":"{leaf}"}}]}}"#
+            );
             let next = |level: usize| {
-                let field = |name: usize| format!(r#"{{"name":"f{name}","type":["null","T{}"]}}"#, level - 1);
+                let field = |name: usize| {
+                    format!(r#"{{"name":"f{name}","type":["null","T{}"]}}"#, level - 1)
+                };
                 let fields: Vec<String> = (0..8).map(field).collect();
-                format!(r#"{{"type":"record","name":"T{level}","fields":[{}]}}"#, fields.join(","))
+                format!(
+                    r#"{{"type":"record","name":"T{level}","fields":[{}]}}"#,
+                    fields.join(",")
+                )
             };
             let types = std::iter::once(first).chain((1..16).map(next)).enumerate();
-            let fields: Vec<String> =
-                types.map(|(at, one)| format!(r#"{{"name":"t{at}","type":["null",{one}]}}"#)).collect();
+            let fields: Vec<String> = types
+                .map(|(at, one)| format!(r#"{{"name":"t{at}","type":["null",{one}]}}"#))
+                .collect();
             record(&fields.join(","))
         };
-        assert!(Compatibility::check(Level::Backward, &nested("long"), &[nested("int")]).is_compatible());
-        assert!(!Compatibility::check(Level::Backward, &nested("string"), &[nested("int")]).is_compatible());
+        assert!(
+            Compatibility::check(Level::Backward, &nested("long"), &[nested("int")])
+                .is_compatible()
+        );
+        assert!(
+            !Compatibility::check(Level::Backward, &nested("string"), &[nested("int")])
+                .is_compatible()
+        );
     }
 
     #[test]
     fn another_schema_type_is_never_compatible() {
-        let json = Schema::parse(SchemaType::Json, "{}", &[], &MemorySchemas::new()).expect("valid");
+        let json =
+            Schema::parse(SchemaType::Json, "{}", &[], &MemorySchemas::new()).expect("valid");
         assert!(!Compatibility::check(Level::Backward, &json, &[parse("\"int\"")]).is_compatible());
     }
 
     #[test]
     fn levels_have_the_names_of_the_registry_api() {
-        for word in
-            ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]
-        {
+        for word in [
+            "NONE",
+            "BACKWARD",
+            "BACKWARD_TRANSITIVE",
+            "FORWARD",
+            "FORWARD_TRANSITIVE",
+            "FULL",
+            "FULL_TRANSITIVE",
+        ] {
             let level: Level = word.parse().expect(word);
             assert_eq!(level.to_string(), word);
-            assert_eq!(serde_json::to_string(&level).expect("a word"), format!("{word:?}"));
+            assert_eq!(
+                serde_json::to_string(&level).expect("a word"),
+                format!("{word:?}")
+            );
         }
         assert!("SIDEWAYS".parse::<Level>().is_err());
     }

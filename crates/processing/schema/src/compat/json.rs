@@ -1,7 +1,8 @@
-//! JSON Schema compatibility: checks whether the reader's schema accepts every value that the writer's schema accepts.
-//! Keywords that cannot be compared must be equal in both, so that the result "compatible" is always proven. As in the
-//! Confluent registry, an object without `additionalProperties` is open. A new property in it is a conflict, because
-//! existing data may have any value under that name.
+//! JSON Schema compatibility: checks whether the reader's schema accepts every value that the
+//! writer's schema accepts. Keywords that cannot be compared must be equal in both, so that the
+//! result "compatible" is always proven. As in the Confluent registry, an object without
+//! `additionalProperties` is open. A new property in it is a conflict, because existing data may
+//! have any value under that name.
 
 use super::CONFLICTS_MAX;
 use crate::json::Parsed;
@@ -9,8 +10,24 @@ use crate::text::Json;
 use std::collections::HashSet;
 
 pub(super) fn conflicts(writer: &Parsed, reader: &Parsed) -> Vec<String> {
-    let mut check = Check { writer, reader, seen: HashSet::new(), path: Vec::new(), conflicts: Vec::new(), steps: 0 };
-    check.pair(Side { tree: &writer.root, document: None }, Side { tree: &reader.root, document: None });
+    let mut check = Check {
+        writer,
+        reader,
+        seen: HashSet::new(),
+        path: Vec::new(),
+        conflicts: Vec::new(),
+        steps: 0,
+    };
+    check.pair(
+        Side {
+            tree: &writer.root,
+            document: None,
+        },
+        Side {
+            tree: &reader.root,
+            document: None,
+        },
+    );
     check.conflicts
 }
 
@@ -37,9 +54,21 @@ struct Check<'a> {
 }
 
 /// Keywords whose value may only increase or stay absent from writer to reader.
-const UPPER: [&str; 5] = ["maximum", "exclusiveMaximum", "maxLength", "maxItems", "maxProperties"];
+const UPPER: [&str; 5] = [
+    "maximum",
+    "exclusiveMaximum",
+    "maxLength",
+    "maxItems",
+    "maxProperties",
+];
 /// Keywords whose value may only decrease or be removed.
-const LOWER: [&str; 5] = ["minimum", "exclusiveMinimum", "minLength", "minItems", "minProperties"];
+const LOWER: [&str; 5] = [
+    "minimum",
+    "exclusiveMinimum",
+    "minLength",
+    "minItems",
+    "minProperties",
+];
 /// Keywords that the reader may remove, but not add or change.
 const EQUAL: [&str; 13] = [
     "pattern",
@@ -60,22 +89,34 @@ const EQUAL: [&str; 13] = [
 impl<'a> Check<'a> {
     fn add_conflict(&mut self, conflict: impl Into<String>) {
         if self.conflicts.len() < CONFLICTS_MAX {
-            let place =
-                if self.path.is_empty() { "the value".to_owned() } else { format!("{:?}", self.path.join(".")) };
+            let place = if self.path.is_empty() {
+                "the value".to_owned()
+            } else {
+                format!("{:?}", self.path.join("."))
+            };
             self.conflicts.push(format!("{place}: {}", conflict.into()));
         }
     }
 
     fn is_compatible_pair(&mut self, w: Side<'a>, r: Side<'a>) -> bool {
-        let mut trial = Check { seen: self.seen.clone(), path: self.path.clone(), conflicts: Vec::new(), ..*self };
+        let mut trial = Check {
+            seen: self.seen.clone(),
+            path: self.path.clone(),
+            conflicts: Vec::new(),
+            ..*self
+        };
         trial.pair(w, r);
         self.steps = trial.steps;
         trial.conflicts.is_empty()
     }
 
     fn pair(&mut self, w: Side<'a>, r: Side<'a>) {
-        let (w, r) = (follow(self.writer, w), follow(self.reader, r));
-        if accepts_all(r.tree) || *w.tree == Json::Bool(false) || !self.seen.insert((w.tree, r.tree)) {
+        let w = follow(self.writer, w);
+        let r = follow(self.reader, r);
+        if accepts_all(r.tree)
+            || *w.tree == Json::Bool(false)
+            || !self.seen.insert((w.tree, r.tree))
+        {
             return;
         }
         self.steps += 1;
@@ -94,10 +135,11 @@ impl<'a> Check<'a> {
         self.array(w, r);
     }
 
-    /// Compares `anyOf` and `oneOf`: the reader must have a compatible alternative for each one of the writer. Returns
-    /// whether the comparison is complete.
+    /// Compares `anyOf` and `oneOf`: the reader must have a compatible alternative for each one of
+    /// the writer. Returns whether the comparison is complete.
     fn combined(&mut self, w: Side<'a>, r: Side<'a>) -> bool {
-        let (written, read) = (alternatives(w), alternatives(r));
+        let written = alternatives(w);
+        let read = alternatives(r);
         if written.is_empty() && read.is_empty() {
             if w.tree.get("allOf") != r.tree.get("allOf") && r.tree.get("allOf").is_some() {
                 self.all_of(w, r);
@@ -107,7 +149,10 @@ impl<'a> Check<'a> {
         let written = if written.is_empty() { vec![w] } else { written };
         let read = if read.is_empty() { vec![r] } else { read };
         for (index, one) in written.iter().enumerate() {
-            if !read.iter().any(|other| self.is_compatible_pair(*one, *other)) {
+            if !read
+                .iter()
+                .any(|other| self.is_compatible_pair(*one, *other))
+            {
                 self.add_conflict(format!(
                     "alternative {} of the writer matches no alternative of the reader",
                     index + 1
@@ -117,28 +162,42 @@ impl<'a> Check<'a> {
         true
     }
 
-    /// Compares `allOf`: each part of the reader must be compatible with the writer's schema or one of its parts.
+    /// Compares `allOf`: each part of the reader must be compatible with the writer's schema or one
+    /// of its parts.
     fn all_of(&mut self, w: Side<'a>, r: Side<'a>) {
         let parts = |side: Side<'a>| -> Vec<Side<'a>> {
-            side.tree.get("allOf").map_or(&[][..], Json::items).iter().map(|tree| Side { tree, ..side }).collect()
+            side.tree
+                .get("allOf")
+                .map_or(&[][..], Json::items)
+                .iter()
+                .map(|tree| Side { tree, ..side })
+                .collect()
         };
         let mut written = parts(w);
         written.push(w);
         for (index, part) in parts(r).into_iter().enumerate() {
-            if !written.iter().any(|one| self.is_compatible_pair(*one, part)) {
-                self.add_conflict(format!("part {} of the reader's allOf is not met by the writer", index + 1));
+            if !written
+                .iter()
+                .any(|one| self.is_compatible_pair(*one, part))
+            {
+                self.add_conflict(format!(
+                    "part {} of the reader's allOf is not met by the writer",
+                    index + 1
+                ));
             }
         }
     }
 
     fn types(&mut self, w: Side<'a>, r: Side<'a>) {
-        let (written, read) = (type_names(w.tree), type_names(r.tree));
+        let written = type_names(w.tree);
+        let read = type_names(r.tree);
         if let Some(read) = &read {
             match &written {
                 None => self.add_conflict(format!("any type is read as {}", read.join(" or "))),
                 Some(written) => {
                     for word in written {
-                        if !(read.contains(word) || *word == "integer" && read.contains(&"number")) {
+                        if !(read.contains(word) || *word == "integer" && read.contains(&"number"))
+                        {
                             self.add_conflict(format!("{word} is read as {}", read.join(" or ")));
                         }
                     }
@@ -151,7 +210,10 @@ impl<'a> Check<'a> {
                 return self.add_conflict("the reader allows only some values");
             };
             if let Some(lost) = written.iter().find(|value| !read.items().contains(value)) {
-                self.add_conflict(format!("the value {} is not among the reader's", lost.to_value()));
+                self.add_conflict(format!(
+                    "the value {} is not among the reader's",
+                    lost.to_value()
+                ));
             }
         }
     }
@@ -159,7 +221,9 @@ impl<'a> Check<'a> {
     fn ranges(&mut self, w: Side<'a>, r: Side<'a>) {
         for (words, grows) in [(UPPER, true), (LOWER, false)] {
             for word in words {
-                let Some(read) = r.tree.get(word) else { continue };
+                let Some(read) = r.tree.get(word) else {
+                    continue;
+                };
                 let within = match (w.tree.get(word).and_then(Json::as_f64), read.as_f64()) {
                     (Some(written), Some(read)) => {
                         if grows {
@@ -195,7 +259,8 @@ impl<'a> Check<'a> {
     }
 
     fn object(&mut self, w: Side<'a>, r: Side<'a>) {
-        let may_be_object = |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"object"));
+        let may_be_object =
+            |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"object"));
         if !may_be_object(w) || !may_be_object(r) {
             return;
         }
@@ -214,13 +279,15 @@ impl<'a> Check<'a> {
             }
             self.path.pop();
         }
-        for (name, tree) in read.iter().filter(|(name, _)| !written.iter().any(|(other, _)| other == name)) {
+        for (name, tree) in read
+            .iter()
+            .filter(|(name, _)| !written.iter().any(|(other, _)| other == name))
+        {
             self.path.push(name.clone());
             let property = Side { tree, ..r };
             match additional(w) {
-                Additional::Open if !accepts_all(tree) => {
-                    self.add_conflict("the property is added and the writer allowed any value there")
-                }
+                Additional::Open if !accepts_all(tree) => self
+                    .add_conflict("the property is added and the writer allowed any value there"),
                 Additional::Of(rest) => self.pair(rest, property),
                 _ => {}
             }
@@ -233,7 +300,11 @@ impl<'a> Check<'a> {
     fn required(&mut self, w: Side<'a>, r: Side<'a>) {
         let demanded = |side: Side<'a>| side.tree.get("required").map_or(&[][..], Json::items);
         for name in demanded(r).iter().filter_map(Json::as_str) {
-            let has_default = r.tree.get("properties").and_then(|all| all.get(name)?.get("default")).is_some();
+            let has_default = r
+                .tree
+                .get("properties")
+                .and_then(|all| all.get(name)?.get("default"))
+                .is_some();
             if !has_default && !demanded(w).iter().any(|other| other.as_str() == Some(name)) {
                 self.path.push(name.to_owned());
                 self.add_conflict("the reader requires the property and the writer does not");
@@ -251,7 +322,9 @@ impl<'a> Check<'a> {
         }
         match (additional(w), additional(r)) {
             (_, Additional::Open) | (Additional::Closed, _) => {}
-            (_, Additional::Closed) => self.add_conflict("the reader allows no further properties and the writer does"),
+            (_, Additional::Closed) => {
+                self.add_conflict("the reader allows no further properties and the writer does")
+            }
             (Additional::Open, Additional::Of(_)) => {
                 self.add_conflict("the reader restricts further properties and the writer does not")
             }
@@ -260,18 +333,25 @@ impl<'a> Check<'a> {
     }
 
     fn array(&mut self, w: Side<'a>, r: Side<'a>) {
-        let may_be_array = |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"array"));
-        let Some(read) = r.tree.get("items").filter(|items| !accepts_all(items)) else { return };
+        let may_be_array =
+            |side: Side<'a>| type_names(side.tree).is_none_or(|words| words.contains(&"array"));
+        let Some(read) = r.tree.get("items").filter(|items| !accepts_all(items)) else {
+            return;
+        };
         if !may_be_array(w) {
             return;
         }
         self.path.push("[]".to_owned());
         match w.tree.get("items") {
-            Some(written @ (Json::Object(_) | Json::Bool(_))) if !matches!(read, Json::Array(_)) => {
+            Some(written @ (Json::Object(_) | Json::Bool(_)))
+                if !matches!(read, Json::Array(_)) =>
+            {
                 self.pair(Side { tree: written, ..w }, Side { tree: read, ..r });
             }
             written if written == Some(read) => {}
-            _ => self.add_conflict("the reader restricts the items and the writer does not in the same way"),
+            _ => self.add_conflict(
+                "the reader restricts the items and the writer does not in the same way",
+            ),
         }
         self.path.pop();
     }
@@ -285,7 +365,11 @@ enum Additional<'a> {
 }
 
 fn additional(side: Side<'_>) -> Additional<'_> {
-    match side.tree.get("additionalProperties").or_else(|| side.tree.get("unevaluatedProperties")) {
+    match side
+        .tree
+        .get("additionalProperties")
+        .or_else(|| side.tree.get("unevaluatedProperties"))
+    {
         None | Some(Json::Bool(true)) => Additional::Open,
         Some(Json::Bool(false)) => Additional::Closed,
         Some(tree) if accepts_all(tree) => Additional::Open,
@@ -293,10 +377,12 @@ fn additional(side: Side<'_>) -> Additional<'_> {
     }
 }
 
-/// Returns whether the reader has `patternProperties`. They may match a removed property and are not compared, so the
-/// removal alone is not a conflict.
+/// Returns whether the reader has `patternProperties`. They may match a removed property and are
+/// not compared, so the removal alone is not a conflict.
 fn has_patterns(side: Side<'_>) -> bool {
-    side.tree.get("patternProperties").is_some_and(|patterns| !patterns.members().is_empty())
+    side.tree
+        .get("patternProperties")
+        .is_some_and(|patterns| !patterns.members().is_empty())
 }
 
 /// Keywords that do not restrict values.
@@ -318,17 +404,24 @@ const ANNOTATIONS: [&str; 12] = [
 fn accepts_all(tree: &Json) -> bool {
     match tree {
         Json::Bool(all) => *all,
-        Json::Object(members) => members.iter().all(|(word, _)| ANNOTATIONS.contains(&word.as_str())),
+        Json::Object(members) => members
+            .iter()
+            .all(|(word, _)| ANNOTATIONS.contains(&word.as_str())),
         _ => false,
     }
 }
 
 fn alternatives(side: Side<'_>) -> Vec<Side<'_>> {
     let branches = side.tree.get("anyOf").or_else(|| side.tree.get("oneOf"));
-    branches.map_or(&[][..], Json::items).iter().map(|tree| Side { tree, ..side }).collect()
+    branches
+        .map_or(&[][..], Json::items)
+        .iter()
+        .map(|tree| Side { tree, ..side })
+        .collect()
 }
 
-/// Returns the types that a schema allows, from `type`, `const` or `enum`. Returns `None` if all types are allowed.
+/// Returns the types that a schema allows, from `type`, `const` or `enum`. Returns `None` if all
+/// types are allowed.
 fn type_names(tree: &Json) -> Option<Vec<&str>> {
     match tree.get("type") {
         Some(Json::String(word)) => Some(vec![word]),
@@ -341,11 +434,16 @@ fn type_names(tree: &Json) -> Option<Vec<&str>> {
     }
 }
 
-/// Follows references. Returns the last subschema if a reference cannot be resolved or there are too many.
+/// Follows references. Returns the last subschema if a reference cannot be resolved or there are
+/// too many.
 fn follow<'a>(parsed: &'a Parsed, mut side: Side<'a>) -> Side<'a> {
     for _ in 0..DEPTH_MAX {
-        let Some(reference) = side.tree.get("$ref").and_then(Json::as_str) else { break };
-        let Some((tree, document)) = parsed.lookup(reference, side.document) else { break };
+        let Some(reference) = side.tree.get("$ref").and_then(Json::as_str) else {
+            break;
+        };
+        let Some((tree, document)) = parsed.lookup(reference, side.document) else {
+            break;
+        };
         side = Side { tree, document };
     }
     side
@@ -366,8 +464,11 @@ mod tests {
 
     /// (before, after, BACKWARD, FORWARD)
     fn table() -> Vec<(String, String, bool, bool)> {
-        let closed =
-            |properties: &str| object(&format!(r#""additionalProperties":false,"properties":{{{properties}}}"#));
+        let closed = |properties: &str| {
+            object(&format!(
+                r#""additionalProperties":false,"properties":{{{properties}}}"#
+            ))
+        };
         let open = |properties: &str| object(&format!(r#""properties":{{{properties}}}"#));
         let a = r#""a":{"type":"integer"}"#;
         let ab = r#""a":{"type":"integer"},"b":{"type":"string"}"#;
@@ -421,10 +522,13 @@ mod tests {
     #[test]
     fn rules_hold_in_both_directions() {
         for (before, after, backward, forward) in table() {
-            let (old, new) = (parse(&before), parse(&after));
-            for (level, expected) in
-                [(Level::Backward, backward), (Level::Forward, forward), (Level::Full, backward && forward)]
-            {
+            let old = parse(&before);
+            let new = parse(&after);
+            for (level, expected) in [
+                (Level::Backward, backward),
+                (Level::Forward, forward),
+                (Level::Full, backward && forward),
+            ] {
                 let outcome = Compatibility::check(level, &new, std::slice::from_ref(&old));
                 assert_eq!(
                     outcome.is_compatible(),
@@ -438,14 +542,18 @@ mod tests {
 
     #[test]
     fn a_conflict_names_the_property() {
-        let old =
-            parse(r#"{"type":"object","properties":{"a":{"type":"object","properties":{"b":{"type":"integer"}}}}}"#);
-        let new =
-            parse(r#"{"type":"object","properties":{"a":{"type":"object","properties":{"b":{"type":"string"}}}}}"#);
+        let old = parse(
+            r#"{"type":"object","properties":{"a":{"type":"object","properties":{"b":{"type":"integer"}}}}}"#,
+        );
+        let new = parse(
+            r#"{"type":"object","properties":{"a":{"type":"object","properties":{"b":{"type":"string"}}}}}"#,
+        );
         let outcome = Compatibility::check(Level::Backward, &new, &[old]);
         assert_eq!(
             outcome.conflicts,
-            [r#"the new schema can't read what the old one wrote: "a.b": integer is read as string"#]
+            [
+                r#"the new schema can't read what the old one wrote: "a.b": integer is read as string"#
+            ]
         );
     }
 
@@ -457,22 +565,38 @@ mod tests {
             ))
         };
         assert!(
-            Compatibility::check(Level::Full, &tree(r#"{"type":"integer"}"#), &[tree(r#"{"type":"integer"}"#)])
-                .is_compatible()
+            Compatibility::check(
+                Level::Full,
+                &tree(r#"{"type":"integer"}"#),
+                &[tree(r#"{"type":"integer"}"#)]
+            )
+            .is_compatible()
         );
         assert!(
-            !Compatibility::check(Level::Backward, &tree(r#"{"type":"string"}"#), &[tree(r#"{"type":"integer"}"#)])
-                .is_compatible()
+            !Compatibility::check(
+                Level::Backward,
+                &tree(r#"{"type":"string"}"#),
+                &[tree(r#"{"type":"integer"}"#)]
+            )
+            .is_compatible()
         );
     }
 
     #[test]
     fn references_to_other_subjects_are_followed() {
         let schemas = MemorySchemas::new();
-        schemas.register("money", SchemaType::Json, r#"{"type":"integer"}"#, &[]).expect("valid");
-        schemas.register("money", SchemaType::Json, r#"{"type":"string"}"#, &[]).expect("valid");
+        schemas
+            .register("money", SchemaType::Json, r#"{"type":"integer"}"#, &[])
+            .expect("valid");
+        schemas
+            .register("money", SchemaType::Json, r#"{"type":"string"}"#, &[])
+            .expect("valid");
         let order = |version| {
-            let reference = Reference { name: "money.json".into(), subject: "money".into(), version };
+            let reference = Reference {
+                name: "money.json".into(),
+                subject: "money".into(),
+                version,
+            };
             let text = r#"{"type":"object","properties":{"total":{"$ref":"money.json"}}}"#;
             Schema::parse(SchemaType::Json, text, &[reference], &schemas).expect("valid")
         };

@@ -7,7 +7,8 @@ pub(crate) fn days(text: &[u8]) -> Option<i32> {
     match text {
         [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] => {
             let year = i64::from(number(&[*y0, *y1, *y2, *y3])?);
-            let (month, day) = (i64::from(number(&[*m0, *m1])?), i64::from(number(&[*d0, *d1])?));
+            let month = i64::from(number(&[*m0, *m1])?);
+            let day = i64::from(number(&[*d0, *d1])?);
             let valid = (1..=12).contains(&month) && (1..=month_days(year, month)).contains(&day);
             valid.then(|| i32::try_from(days_from_civil(year, month, day)).ok())?
         }
@@ -15,32 +16,44 @@ pub(crate) fn days(text: &[u8]) -> Option<i32> {
     }
 }
 
-/// Parses a timestamp such as `2013-01-31T10:00:00.123+01:00` to microseconds since 1970-01-01 UTC. Smaller fractions
-/// are truncated. Also accepts two common variations: a space instead of `T`, and a missing time zone, which means UTC.
+/// Parses a timestamp such as `2013-01-31T10:00:00.123+01:00` to microseconds since 1970-01-01 UTC.
+/// Smaller fractions are truncated. Also accepts two common variations: a space instead of `T`, and
+/// a missing time zone, which means UTC.
 pub(crate) fn micros(text: &[u8]) -> Option<i64> {
     let (date, rest) = text.split_at_checked(10)?;
     let days = i64::from(days(date)?);
-    let ([b'T' | b't' | b' '], rest) = rest.split_at_checked(1)? else { return None };
+    let ([b'T' | b't' | b' '], rest) = rest.split_at_checked(1)? else {
+        return None;
+    };
     let (clock, rest) = rest.split_at_checked(8)?;
-    let [h0, h1, b':', m0, m1, b':', s0, s1] = clock else { return None };
-    let (hour, minute, second) = (number(&[*h0, *h1])?, number(&[*m0, *m1])?, number(&[*s0, *s1])?);
+    let [h0, h1, b':', m0, m1, b':', s0, s1] = clock else {
+        return None;
+    };
+    let hour = number(&[*h0, *h1])?;
+    let minute = number(&[*m0, *m1])?;
+    let second = number(&[*s0, *s1])?;
     // RFC 3339 allows a leap second. It is treated as the first second of the next minute.
     if hour > 23 || minute > 59 || second > 60 {
         return None;
     }
     let (fraction, zone) = fraction(rest)?;
-    let seconds = i64::from(hour) * 3600 + i64::from(minute) * 60 + i64::from(second) - zone_seconds(zone)?;
+    let seconds =
+        i64::from(hour) * 3600 + i64::from(minute) * 60 + i64::from(second) - zone_seconds(zone)?;
     Some(days * DAY_MICROS + seconds * 1_000_000 + fraction)
 }
 
 fn fraction(rest: &[u8]) -> Option<(i64, &[u8])> {
-    let Some((b'.', rest)) = rest.split_first() else { return Some((0, rest)) };
+    let Some((b'.', rest)) = rest.split_first() else {
+        return Some((0, rest));
+    };
     let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
     if digits == 0 {
         return None;
     }
     let (digits, zone) = rest.split_at(digits);
-    let micros = (0..6).fold(0, |value, place| value * 10 + digits.get(place).map_or(0, |byte| i64::from(byte - b'0')));
+    let micros = (0..6).fold(0, |value, place| {
+        value * 10 + digits.get(place).map_or(0, |byte| i64::from(byte - b'0'))
+    });
     Some((micros, zone))
 }
 
@@ -48,7 +61,8 @@ fn zone_seconds(zone: &[u8]) -> Option<i64> {
     match zone {
         [] | [b'Z' | b'z'] => Some(0),
         [sign @ (b'+' | b'-'), h0, h1, b':', m0, m1] => {
-            let (hours, minutes) = (number(&[*h0, *h1])?, number(&[*m0, *m1])?);
+            let hours = number(&[*h0, *h1])?;
+            let minutes = number(&[*m0, *m1])?;
             let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60;
             (hours < 24 && minutes < 60).then_some(if *sign == b'-' { -seconds } else { seconds })
         }
@@ -57,7 +71,10 @@ fn zone_seconds(zone: &[u8]) -> Option<i64> {
 }
 
 fn number(digits: &[u8]) -> Option<u32> {
-    digits.iter().try_fold(0, |value, byte| byte.is_ascii_digit().then(|| value * 10 + u32::from(byte - b'0')))
+    digits.iter().try_fold(0, |value, byte| {
+        byte.is_ascii_digit()
+            .then(|| value * 10 + u32::from(byte - b'0'))
+    })
 }
 
 const fn is_leap(year: i64) -> bool {

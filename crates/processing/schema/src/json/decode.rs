@@ -1,5 +1,5 @@
-//! Decodes JSON text directly into columns in one pass, without building a tree. Fields that are not selected are
-//! validated but not stored.
+//! Decodes JSON text directly into columns in one pass, without building a tree. Fields that are
+//! not selected are validated but not stored.
 
 use super::date;
 use super::scan::{Cursor, DEPTH_MAX, Quoted};
@@ -47,12 +47,16 @@ impl Plan {
         };
         Self {
             fields: fields.iter().map(entry).collect(),
-            by_name: fields.iter().enumerate().map(|(index, field)| (field.name.clone().into_bytes(), index)).collect(),
+            by_name: fields
+                .iter()
+                .enumerate()
+                .map(|(index, field)| (field.name.clone().into_bytes(), index))
+                .collect(),
         }
     }
 
-    /// Returns the index of a field. Producers usually write fields in a fixed order, so the field after the previous
-    /// one is tried first.
+    /// Returns the index of a field. Producers usually write fields in a fixed order, so the field
+    /// after the previous one is tried first.
     fn find(&self, name: &Quoted<'_>, hint: usize) -> DecodeResult<Option<usize>> {
         if name.escaped {
             let mut text = Vec::new();
@@ -74,7 +78,9 @@ impl Plan {
         depth: usize,
     ) -> DecodeResult {
         if depth >= DEPTH_MAX {
-            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!(
+                "it nests more than {DEPTH_MAX} deep"
+            )));
         }
         if cursor.peek() != b'{' {
             return Err(type_mismatch("an object", cursor));
@@ -90,7 +96,12 @@ impl Plan {
                 match self.find(&name, hint)? {
                     None => drop(cursor.skip(depth + 1)?),
                     Some(index) => {
-                        found += usize::from(self.member(index, cursor, columns, RowPosition { row, depth })?);
+                        found += usize::from(self.member(
+                            index,
+                            cursor,
+                            columns,
+                            RowPosition { row, depth },
+                        )?);
                         hint = index + 1;
                     }
                 }
@@ -100,7 +111,11 @@ impl Plan {
                 }
             }
         }
-        if found < self.fields.len() { self.absent(columns, row) } else { Ok(()) }
+        if found < self.fields.len() {
+            self.absent(columns, row)
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads the value of a field. Returns false if the object already had a field with this name.
@@ -112,7 +127,8 @@ impl Plan {
         place: RowPosition,
     ) -> DecodeResult<bool> {
         let RowPosition { row, depth } = place;
-        let (entry, column) = (&self.fields[index], &mut columns[index]);
+        let entry = &self.fields[index];
+        let column = &mut columns[index];
         let first = column.len() == row;
         // The last of several fields with the same name wins, as in other JSON parsers.
         if !first {
@@ -120,13 +136,21 @@ impl Plan {
         }
         if cursor.peek() == b'n' {
             cursor.literal(b"null")?;
-            if entry.required && !entry.nullable && !matches!(entry.value, Value::Scalar(Shape::Json)) {
-                return Err(Mismatch::new("it is null and must not be".to_owned()).within(&entry.name));
+            if entry.required
+                && !entry.nullable
+                && !matches!(entry.value, Value::Scalar(Shape::Json))
+            {
+                return Err(
+                    Mismatch::new("it is null and must not be".to_owned()).within(&entry.name)
+                );
             }
             column.push_null();
             return Ok(first);
         }
-        entry.value.read(cursor, column, depth + 1).map_err(|mismatch| mismatch.within(&entry.name))?;
+        entry
+            .value
+            .read(cursor, column, depth + 1)
+            .map_err(|mismatch| mismatch.within(&entry.name))?;
         Ok(first)
     }
 
@@ -134,7 +158,9 @@ impl Plan {
         for (entry, column) in self.fields.iter().zip(columns) {
             if column.len() == row {
                 if entry.required {
-                    return Err(Mismatch::new("it is required and absent".to_owned()).within(&entry.name));
+                    return Err(
+                        Mismatch::new("it is required and absent".to_owned()).within(&entry.name)
+                    );
                 }
                 column.push_null();
             }
@@ -154,22 +180,37 @@ impl Value {
     }
 
     /// Reads a value other than null and adds it as a row to `column`.
-    pub(crate) fn read(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
+    pub(crate) fn read(
+        &self,
+        cursor: &mut Cursor<'_>,
+        column: &mut Column,
+        depth: usize,
+    ) -> DecodeResult {
         match self {
             Self::Scalar(shape) => return scalar(shape, cursor, column, depth),
             Self::Struct(plan) => {
                 let row = column.len();
-                let Store::Struct(children) = &mut column.store else { return Err(unexpected_column()) };
+                let Store::Struct(children) = &mut column.store else {
+                    return Err(unexpected_column());
+                };
                 plan.read(cursor, children, row, depth)?;
             }
             Self::List(item) => {
-                let Store::List { ends, item: items } = &mut column.store else { return Err(unexpected_column()) };
-                elements(cursor, depth, |cursor| item.read_or_null(cursor, items, depth + 1))?;
+                let Store::List { ends, item: items } = &mut column.store else {
+                    return Err(unexpected_column());
+                };
+                elements(cursor, depth, |cursor| {
+                    item.read_or_null(cursor, items, depth + 1)
+                })?;
                 ends.push(end(items.len()));
             }
             Self::Map(value) => {
-                let Store::Map { ends, keys, values } = &mut column.store else { return Err(unexpected_column()) };
-                entries(cursor, depth, keys, |cursor| value.read_or_null(cursor, values, depth + 1))?;
+                let Store::Map { ends, keys, values } = &mut column.store else {
+                    return Err(unexpected_column());
+                };
+                entries(cursor, depth, keys, |cursor| {
+                    value.read_or_null(cursor, values, depth + 1)
+                })?;
                 ends.push(end(values.len()));
             }
         }
@@ -177,7 +218,12 @@ impl Value {
         Ok(())
     }
 
-    fn read_or_null(&self, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
+    fn read_or_null(
+        &self,
+        cursor: &mut Cursor<'_>,
+        column: &mut Column,
+        depth: usize,
+    ) -> DecodeResult {
         if cursor.peek() == b'n' {
             cursor.literal(b"null")?;
             column.push_null();
@@ -196,7 +242,9 @@ fn elements(
         return Err(type_mismatch("an array", cursor));
     }
     if depth >= DEPTH_MAX {
-        return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
+        return Err(Mismatch::new(format!(
+            "it nests more than {DEPTH_MAX} deep"
+        )));
     }
     cursor.at += 1;
     if cursor.take(b']') {
@@ -220,7 +268,9 @@ fn entries(
         return Err(type_mismatch("an object", cursor));
     }
     if depth >= DEPTH_MAX {
-        return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
+        return Err(Mismatch::new(format!(
+            "it nests more than {DEPTH_MAX} deep"
+        )));
     }
     cursor.at += 1;
     if cursor.take(b'}') {
@@ -238,7 +288,12 @@ fn entries(
     }
 }
 
-fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: usize) -> DecodeResult {
+fn scalar(
+    shape: &Shape,
+    cursor: &mut Cursor<'_>,
+    column: &mut Column,
+    depth: usize,
+) -> DecodeResult {
     let first = cursor.peek();
     match (shape, first) {
         (Shape::Json, _) => {
@@ -279,7 +334,9 @@ fn scalar(shape: &Shape, cursor: &mut Cursor<'_>, column: &mut Column, depth: us
             column.pushed();
             Ok(())
         }
-        (Shape::Decimal(precision, scale), b'-' | b'0'..=b'9') => decimal(*precision, *scale, cursor, column),
+        (Shape::Decimal(precision, scale), b'-' | b'0'..=b'9') => {
+            decimal(*precision, *scale, cursor, column)
+        }
         (Shape::Text, b'"') => {
             let text = cursor.string()?;
             push_text(&text, column)
@@ -307,8 +364,12 @@ fn push_text(text: &Quoted<'_>, column: &mut Column) -> DecodeResult {
 
 fn decimal(precision: u8, scale: i8, cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
     let start = cursor.at;
-    let value = crate::decimal::unscaled(&String::from_utf8_lossy(cursor.number()?.text), scale.unsigned_abs().into());
-    let Some(value) = value.filter(|value| value.unsigned_abs() < 10u128.pow(precision.into())) else {
+    let value = crate::decimal::unscaled(
+        &String::from_utf8_lossy(cursor.number()?.text),
+        scale.unsigned_abs().into(),
+    );
+    let Some(value) = value.filter(|value| value.unsigned_abs() < 10u128.pow(precision.into()))
+    else {
         cursor.at = start;
         return Err(type_mismatch(
             &format!("a decimal of at most {precision} digits, {scale} after the point"),

@@ -1,6 +1,6 @@
-//! Limits the work of the validator. With `$ref` and `anyOf`, its time and the size of its errors can double with each
-//! level of a schema or of a value. It has no limit of its own, so it gets values that count each access and unwind the
-//! stack when the limit is reached.
+//! Limits the work of the validator. With `$ref` and `anyOf`, its time and the size of its errors
+//! can double with each level of a schema or of a value. It has no limit of its own, so it gets
+//! values that count each access and unwind the stack when the limit is reached.
 
 use jsonschema::JsonType;
 use jsonschema::json::{Array, Json, Node, NodeIdentity, Object, SerdeJson};
@@ -59,7 +59,11 @@ impl Json for Metered {
         key.to_owned()
     }
 
-    fn with_string_node<T>(buffer: &mut Value, string: &str, f: impl FnOnce(MeteredNode<&Value>) -> T) -> T {
+    fn with_string_node<T>(
+        buffer: &mut Value,
+        string: &str,
+        f: impl FnOnce(MeteredNode<&Value>) -> T,
+    ) -> T {
         SerdeJson::with_string_node(buffer, string, |value| f(MeteredNode(value)))
     }
 }
@@ -120,13 +124,16 @@ impl<'a> Object<'a, Metered> for MeteredNode<&'a Map<String, Value>> {
     }
 
     fn members(&self) -> Self::MembersIter {
-        self.0.iter().map(|(name, value)| (name.as_str(), MeteredNode(value)))
+        self.0
+            .iter()
+            .map(|(name, value)| (name.as_str(), MeteredNode(value)))
     }
 }
 
 impl<'a> Array<'a, Metered> for MeteredNode<&'a [Value]> {
     type Node = MeteredNode<&'a Value>;
-    type ElementsIter = std::iter::Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> MeteredNode<&'a Value>>;
+    type ElementsIter =
+        std::iter::Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> MeteredNode<&'a Value>>;
 
     fn len(&self) -> usize {
         <[Value]>::len(self.0)

@@ -54,7 +54,11 @@ impl<'a> Cursor<'a> {
 
     /// Consumes `byte`, or fails if another byte is next.
     pub(crate) fn expect(&mut self, byte: u8) -> DecodeResult {
-        if self.take(byte) { Ok(()) } else { Err(self.syntax_error(format!("expected {:?}", char::from(byte)))) }
+        if self.take(byte) {
+            Ok(())
+        } else {
+            Err(self.syntax_error(format!("expected {:?}", char::from(byte))))
+        }
     }
 
     /// Creates an error for invalid JSON at the current position.
@@ -63,16 +67,27 @@ impl<'a> Cursor<'a> {
         let found = match self.text.get(self.at) {
             None => "the text ends".to_owned(),
             Some(_) => {
-                format!("{:?} stands", String::from_utf8_lossy(&self.text[self.at..self.text.len().min(self.at + 12)]))
+                format!(
+                    "{:?} stands",
+                    String::from_utf8_lossy(&self.text[self.at..self.text.len().min(self.at + 12)])
+                )
             }
         };
-        Mismatch::new(format!("not JSON: {} where {found}, at byte {}", what.into(), self.at))
+        Mismatch::new(format!(
+            "not JSON: {} where {found}, at byte {}",
+            what.into(),
+            self.at
+        ))
     }
 
     /// Checks that only whitespace is left.
     pub(crate) fn end(&mut self) -> DecodeResult {
         self.peek();
-        if self.at == self.text.len() { Ok(()) } else { Err(self.syntax_error("expected the end")) }
+        if self.at == self.text.len() {
+            Ok(())
+        } else {
+            Err(self.syntax_error("expected the end"))
+        }
     }
 
     /// Reads a literal such as `null`.
@@ -100,7 +115,10 @@ impl<'a> Cursor<'a> {
             match self.text[self.at] {
                 b'"' => {
                     self.at += 1;
-                    return Ok(Quoted { raw: &self.text[start..self.at - 1], escaped });
+                    return Ok(Quoted {
+                        raw: &self.text[start..self.at - 1],
+                        escaped,
+                    });
                 }
                 b'\\' => {
                     escaped = true;
@@ -125,7 +143,13 @@ impl<'a> Cursor<'a> {
         let start = self.at;
         let negative = self.text.get(self.at) == Some(&b'-');
         self.at += usize::from(negative);
-        let mut number = Number { text: &[], mantissa: Some(0), fraction: 0, exponent: 0, negative };
+        let mut number = Number {
+            text: &[],
+            mantissa: Some(0),
+            fraction: 0,
+            exponent: 0,
+            negative,
+        };
         let first = self.text.get(self.at).copied();
         let whole = self.digits(&mut number.mantissa)?;
         if whole > 1 && first == Some(b'0') {
@@ -142,8 +166,14 @@ impl<'a> Cursor<'a> {
             self.at += usize::from(matches!(sign, Some(b'+' | b'-')));
             let mut exponent = Some(0);
             self.digits(&mut exponent)?;
-            let exponent = exponent.and_then(|value| i32::try_from(value).ok()).unwrap_or(i32::MAX);
-            number.exponent = if sign == Some(b'-') { -exponent } else { exponent };
+            let exponent = exponent
+                .and_then(|value| i32::try_from(value).ok())
+                .unwrap_or(i32::MAX);
+            number.exponent = if sign == Some(b'-') {
+                -exponent
+            } else {
+                exponent
+            };
         }
         number.text = &self.text[start..self.at];
         Ok(number)
@@ -152,10 +182,15 @@ impl<'a> Cursor<'a> {
     fn digits(&mut self, value: &mut Option<u64>) -> DecodeResult<usize> {
         let start = self.at;
         while let Some(byte @ b'0'..=b'9') = self.text.get(self.at) {
-            *value = value.and_then(|value| value.checked_mul(10)?.checked_add(u64::from(byte - b'0')));
+            *value =
+                value.and_then(|value| value.checked_mul(10)?.checked_add(u64::from(byte - b'0')));
             self.at += 1;
         }
-        if self.at == start { Err(self.syntax_error("expected a digit")) } else { Ok(self.at - start) }
+        if self.at == start {
+            Err(self.syntax_error("expected a digit"))
+        } else {
+            Ok(self.at - start)
+        }
     }
 
     /// Skips a value of any type and returns its text.
@@ -177,7 +212,9 @@ impl<'a> Cursor<'a> {
 
     fn skip_members(&mut self, depth: usize, named: bool) -> DecodeResult {
         if depth >= DEPTH_MAX {
-            return Err(Mismatch::new(format!("it nests more than {DEPTH_MAX} deep")));
+            return Err(Mismatch::new(format!(
+                "it nests more than {DEPTH_MAX} deep"
+            )));
         }
         let close = if named { b'}' } else { b']' };
         self.at += 1;
@@ -198,7 +235,8 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Bytes that end a run of plain characters in a string: the quote, the backslash and control characters.
+/// Bytes that end a run of plain characters in a string: the quote, the backslash and control
+/// characters.
 const STOPS: [bool; 256] = {
     let mut stops = [false; 256];
     let mut byte = 0;
@@ -212,19 +250,22 @@ const STOPS: [bool; 256] = {
 };
 
 const POWERS_OF_TEN: [f64; 23] = [
-    1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20,
-    1e21, 1e22,
+    1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16,
+    1e17, 1e18, 1e19, 1e20, 1e21, 1e22,
 ];
 /// Largest integer below which all integers can be represented as a float.
 const EXACT_MAX: u64 = 1 << 53;
 
 impl Number<'_> {
-    /// Returns the number as an integer if it is one: `5`, or `5.0` and `5e3` as JSON Schema allows. The result is exact.
+    /// Returns the number as an integer if it is one: `5`, or `5.0` and `5e3` as JSON Schema
+    /// allows. The result is exact.
     pub(crate) fn integer(&self) -> Option<i64> {
         let power = self.exponent.saturating_sub(self.fraction);
         let Some(mantissa) = self.mantissa else {
             // Only zeros after the decimal point can make a number with so many digits an integer.
-            let text = std::str::from_utf8(self.text).ok().filter(|_| self.exponent == 0)?;
+            let text = std::str::from_utf8(self.text)
+                .ok()
+                .filter(|_| self.exponent == 0)?;
             return text
                 .split_once('.')
                 .filter(|(_, fraction)| fraction.bytes().all(|digit| digit == b'0'))?
@@ -232,7 +273,11 @@ impl Number<'_> {
                 .parse()
                 .ok();
         };
-        let mantissa = if self.negative { -i128::from(mantissa) } else { i128::from(mantissa) };
+        let mantissa = if self.negative {
+            -i128::from(mantissa)
+        } else {
+            i128::from(mantissa)
+        };
         let scale = 10i128.checked_pow(power.unsigned_abs());
         let whole = match scale {
             _ if mantissa == 0 => 0,
@@ -246,13 +291,25 @@ impl Number<'_> {
     /// Returns the nearest float, or infinity if the number is too large.
     pub(crate) fn float(&self) -> f64 {
         let power = self.exponent.saturating_sub(self.fraction);
-        // If the mantissa and the power of ten are both exact, one operation returns the nearest float (Clinger 1990).
+        // If the mantissa and the power of ten are both exact, one operation returns the nearest
+        // float (Clinger 1990).
         let value = match (self.mantissa, usize::try_from(power.unsigned_abs())) {
-            (Some(mantissa), Ok(places)) if mantissa <= EXACT_MAX && places < POWERS_OF_TEN.len() => {
+            (Some(mantissa), Ok(places))
+                if mantissa <= EXACT_MAX && places < POWERS_OF_TEN.len() =>
+            {
                 let mantissa = mantissa as f64;
-                if power < 0 { mantissa / POWERS_OF_TEN[places] } else { mantissa * POWERS_OF_TEN[places] }
+                if power < 0 {
+                    mantissa / POWERS_OF_TEN[places]
+                } else {
+                    mantissa * POWERS_OF_TEN[places]
+                }
             }
-            _ => return std::str::from_utf8(self.text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN),
+            _ => {
+                return std::str::from_utf8(self.text)
+                    .ok()
+                    .and_then(|text| text.parse().ok())
+                    .unwrap_or(f64::NAN);
+            }
         };
         if self.negative { -value } else { value }
     }
@@ -285,14 +342,20 @@ impl Quoted<'_> {
         Ok(())
     }
 
-    /// Decodes the character of `\uXXXX`, or of a surrogate pair, and returns the position after it.
+    /// Decodes the character of `\uXXXX`, or of a surrogate pair, and returns the position after
+    /// it.
     fn unicode(&self, at: usize, out: &mut Vec<u8>) -> DecodeResult<usize> {
         let lone = || Mismatch::new("a string holds half of a surrogate pair".to_owned());
         let first = hex(self.raw, at).ok_or_else(lone)?;
         let (code, next) = match first {
             0xD800..=0xDBFF if self.raw.get(at + 4..at + 6) == Some(b"\\u") => {
-                let second = hex(self.raw, at + 6).filter(|code| (0xDC00..=0xDFFF).contains(code)).ok_or_else(lone)?;
-                (0x10000 + ((first - 0xD800) << 10) + (second - 0xDC00), at + 10)
+                let second = hex(self.raw, at + 6)
+                    .filter(|code| (0xDC00..=0xDFFF).contains(code))
+                    .ok_or_else(lone)?;
+                (
+                    0x10000 + ((first - 0xD800) << 10) + (second - 0xDC00),
+                    at + 10,
+                )
             }
             code => (code, at + 4),
         };
@@ -303,7 +366,9 @@ impl Quoted<'_> {
 }
 
 fn hex(text: &[u8], at: usize) -> Option<u32> {
-    text.get(at..at + 4)?.iter().try_fold(0, |value, byte| Some(value * 16 + char::from(*byte).to_digit(16)?))
+    text.get(at..at + 4)?.iter().try_fold(0, |value, byte| {
+        Some(value * 16 + char::from(*byte).to_digit(16)?)
+    })
 }
 
 #[cfg(test)]
@@ -330,7 +395,10 @@ mod tests {
             ("1e-999999999999", None),
         ] {
             assert_eq!(
-                Cursor::new(text.as_bytes()).number().ok().and_then(|number| number.integer()),
+                Cursor::new(text.as_bytes())
+                    .number()
+                    .ok()
+                    .and_then(|number| number.integer()),
                 expected,
                 "{text}"
             );

@@ -1,21 +1,34 @@
-//! Converts JSON Schemas to columns. A value with a single type becomes a column of that type. A value with several
-//! possible types becomes JSON text.
+//! Converts JSON Schemas to columns. A value with a single type becomes a column of that type. A
+//! value with several possible types becomes JSON text.
 
 use super::Parsed;
 use crate::shape::{FieldShape, Shape};
 use crate::text::Json;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, TimeUnit};
 
-/// Maximum nesting depth of columns. Deeper values become JSON text, which also covers recursive schemas.
+/// Maximum nesting depth of columns. Deeper values become JSON text, which also covers recursive
+/// schemas.
 const DEPTH_MAX: usize = 24;
 /// Maximum number of columns per schema, including nested ones. Further values become JSON text.
 const FIELDS_MAX: usize = 10_000;
 
 pub(super) fn fields(parsed: &Parsed) -> (Vec<FieldShape>, bool) {
-    let mut walk = Walk { parsed, path: Vec::new(), fields: 0 };
+    let mut walk = Walk {
+        parsed,
+        path: Vec::new(),
+        fields: 0,
+    };
     match walk.shape(&parsed.root, None).shape {
         Shape::Struct(fields) => (fields, true),
-        shape => (vec![FieldShape { name: String::new(), shape, required: true, nullable: true }], false),
+        shape => (
+            vec![FieldShape {
+                name: String::new(),
+                shape,
+                required: true,
+                nullable: true,
+            }],
+            false,
+        ),
     }
 }
 
@@ -47,11 +60,15 @@ impl<'a> Walk<'a> {
         let shape = match types.as_slice() {
             ["boolean"] => Shape::Boolean,
             ["integer"] => Shape::Int64,
-            ["number"] | ["integer", "number"] | ["number", "integer"] => decimal(schema).unwrap_or(Shape::Float64),
+            ["number"] | ["integer", "number"] | ["number", "integer"] => {
+                decimal(schema).unwrap_or(Shape::Float64)
+            }
             ["string"] => text(schema),
             ["array"] => self.list(schema, document),
             ["object"] => self.object(schema, document),
-            [] if schema.get("properties").is_some() || schema.get("allOf").is_some() => self.object(schema, document),
+            [] if schema.get("properties").is_some() || schema.get("allOf").is_some() => {
+                self.object(schema, document)
+            }
             _ => Shape::Json,
         };
         Typed { shape, nullable }
@@ -61,7 +78,9 @@ impl<'a> Walk<'a> {
         if self.path.contains(&reference) {
             return Typed::json();
         }
-        let Some((target, document)) = self.parsed.lookup(reference, document) else { return Typed::json() };
+        let Some((target, document)) = self.parsed.lookup(reference, document) else {
+            return Typed::json();
+        };
         self.path.push(reference);
         let typed = self.shape(target, document);
         self.path.pop();
@@ -77,7 +96,10 @@ impl<'a> Walk<'a> {
                 self.path.push("");
                 let typed = self.shape(only, document);
                 self.path.pop();
-                Typed { nullable: typed.nullable || branches.len() > 1, ..typed }
+                Typed {
+                    nullable: typed.nullable || branches.len() > 1,
+                    ..typed
+                }
             }
             _ => Typed::json(),
         }
@@ -113,7 +135,12 @@ impl<'a> Walk<'a> {
     }
 
     /// Collects the properties of an object and of all parts of its `allOf`.
-    fn collect(&mut self, schema: &'a Json, document: Option<&'a str>, fields: &mut Vec<FieldShape>) {
+    fn collect(
+        &mut self,
+        schema: &'a Json,
+        document: Option<&'a str>,
+        fields: &mut Vec<FieldShape>,
+    ) {
         self.fields += 1;
         if self.path.len() > DEPTH_MAX || self.fields > FIELDS_MAX {
             return;
@@ -125,7 +152,13 @@ impl<'a> Walk<'a> {
         {
             parts.push((target, inside, reference));
         }
-        parts.extend(schema.get("allOf").map_or(&[][..], Json::items).iter().map(|part| (part, document, "")));
+        parts.extend(
+            schema
+                .get("allOf")
+                .map_or(&[][..], Json::items)
+                .iter()
+                .map(|part| (part, document, "")),
+        );
         for (part, inside, name) in parts {
             self.path.push(name);
             self.collect(part, inside, fields);
@@ -134,7 +167,12 @@ impl<'a> Walk<'a> {
         for (name, property) in schema.get("properties").map_or(&[][..], Json::members) {
             self.fields += 1;
             let Typed { shape, nullable } = self.shape(property, document);
-            let field = FieldShape { name: name.clone(), shape, required: false, nullable };
+            let field = FieldShape {
+                name: name.clone(),
+                shape,
+                required: false,
+                nullable,
+            };
             match fields.iter_mut().find(|field| field.name == *name) {
                 Some(same) => *same = field,
                 None => fields.push(field),
@@ -142,33 +180,46 @@ impl<'a> Walk<'a> {
         }
         let required = schema.get("required").map_or(&[][..], Json::items);
         for name in required.iter().filter_map(Json::as_str) {
-            fields.iter_mut().filter(|field| field.name == name).for_each(|field| field.required = true);
+            fields
+                .iter_mut()
+                .filter(|field| field.name == name)
+                .for_each(|field| field.required = true);
         }
     }
 }
 
 impl Typed {
     const fn json() -> Self {
-        Self { shape: Shape::Json, nullable: true }
+        Self {
+            shape: Shape::Json,
+            nullable: true,
+        }
     }
 }
 
-/// Returns the types that a schema allows besides null, and whether it allows null. Without `type`, they are derived
-/// from `enum` or `const`.
+/// Returns the types that a schema allows besides null, and whether it allows null. Without `type`,
+/// they are derived from `enum` or `const`.
 fn types(schema: &Json) -> (Vec<&str>, bool) {
     let named: Vec<&str> = match schema.get("type") {
         Some(Json::String(word)) => vec![word],
         Some(list) => list.items().iter().filter_map(Json::as_str).collect(),
         None => {
             let constant = schema.get("const").map(std::slice::from_ref);
-            let values = schema.get("enum").map(Json::items).or(constant).unwrap_or_default();
+            let values = schema
+                .get("enum")
+                .map(Json::items)
+                .or(constant)
+                .unwrap_or_default();
             let mut words: Vec<&str> = values.iter().map(type_of).collect();
             words.dedup();
             words
         }
     };
     let nullable = named.contains(&"null");
-    (named.into_iter().filter(|word| *word != "null").collect(), nullable)
+    (
+        named.into_iter().filter(|word| *word != "null").collect(),
+        nullable,
+    )
 }
 
 pub(crate) fn type_of(value: &Json) -> &'static str {
@@ -184,7 +235,8 @@ pub(crate) fn type_of(value: &Json) -> &'static str {
 }
 
 fn decimal(schema: &Json) -> Option<Shape> {
-    let (precision, scale): (u8, u8) = serde_json::from_value(schema.get(crate::decimal::KEYWORD)?.to_value()).ok()?;
+    let (precision, scale): (u8, u8) =
+        serde_json::from_value(schema.get(crate::decimal::KEYWORD)?.to_value()).ok()?;
     let is_valid = (1..=DECIMAL128_MAX_PRECISION).contains(&precision) && scale <= precision;
     is_valid.then_some(Shape::Decimal(precision, i8::try_from(scale).ok()?))
 }

@@ -5,7 +5,8 @@ use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{ScalarValue, internal_err};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
 };
 use std::sync::{Arc, LazyLock};
 
@@ -16,7 +17,9 @@ struct Concat {
 }
 
 pub(super) static CONCAT: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-    Arc::new(ScalarUDF::new_from_impl(Concat { signature: Signature::any(2, Volatility::Immutable) }))
+    Arc::new(ScalarUDF::new_from_impl(Concat {
+        signature: Signature::any(2, Volatility::Immutable),
+    }))
 });
 
 impl ScalarUDFImpl for Concat {
@@ -25,7 +28,10 @@ impl ScalarUDFImpl for Concat {
     }
 
     fn schema_name(&self, args: &[Expr]) -> Result<String, DataFusionError> {
-        let names: Vec<String> = args.iter().map(|arg| arg.schema_name().to_string()).collect();
+        let names: Vec<String> = args
+            .iter()
+            .map(|arg| arg.schema_name().to_string())
+            .collect();
         Ok(names.join(" || "))
     }
 
@@ -40,10 +46,21 @@ impl ScalarUDFImpl for Concat {
         }
     }
 
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef, DataFusionError> {
-        let types: Vec<DataType> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
+    fn return_field_from_args(
+        &self,
+        args: ReturnFieldArgs<'_>,
+    ) -> Result<FieldRef, DataFusionError> {
+        let types: Vec<DataType> = args
+            .arg_fields
+            .iter()
+            .map(|field| field.data_type().clone())
+            .collect();
         let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(self.name(), self.return_type(&types)?, nullable)))
+        Ok(Arc::new(Field::new(
+            self.name(),
+            self.return_type(&types)?,
+            nullable,
+        )))
     }
 
     fn is_strict(&self) -> bool {
@@ -51,13 +68,24 @@ impl ScalarUDFImpl for Concat {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        let is_scalar = args.args.iter().all(|value| matches!(value, ColumnarValue::Scalar(_)));
+        let is_scalar = args
+            .args
+            .iter()
+            .all(|value| matches!(value, ColumnarValue::Scalar(_)));
         let rows = if is_scalar { 1 } else { args.number_rows };
-        let arrays = args.args.into_iter().map(|value| value.into_array(rows)).collect::<Result<Vec<_>, _>>()?;
-        let [left, right] = arrays.as_slice() else { return internal_err!("|| has two sides") };
+        let arrays = args
+            .args
+            .into_iter()
+            .map(|value| value.into_array(rows))
+            .collect::<Result<Vec<_>, _>>()?;
+        let [left, right] = arrays.as_slice() else {
+            return internal_err!("|| has two sides");
+        };
         let joined = concat_elements_dyn(left, right)?;
         match is_scalar {
-            true => Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&joined, 0)?)),
+            true => Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
+                &joined, 0,
+            )?)),
             false => Ok(ColumnarValue::Array(joined)),
         }
     }

@@ -14,14 +14,15 @@ use datafusion::logical_expr::preimage::PreimageResult;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{
-    ColumnarValue, Documentation, Expr, ExpressionPlacement, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, StructFieldMapping,
+    ColumnarValue, Documentation, Expr, ExpressionPlacement, ReturnFieldArgs, ScalarFunctionArgs,
+    ScalarUDF, ScalarUDFImpl, Signature, StructFieldMapping,
 };
 use std::sync::Arc;
 
 /// Maximum bytes that one call reads or returns. Larger calls are split by rows.
 const CALL_BYTES_MAX: usize = 8 << 20;
-/// Maximum bytes that a call for a single row reads. Such a call takes about a second and can't be cancelled.
+/// Maximum bytes that a call for a single row reads. Such a call takes about a second and can't be
+/// cancelled.
 const ROW_READ_BYTES_MAX: usize = 1 << 30;
 
 /// Wrapped function.
@@ -32,25 +33,36 @@ pub(crate) struct Bounded {
     bytes_max: usize,
 }
 
-/// Wraps `function`, except functions that optimizer rules recognize by their type. Their results are at most a fixed
-/// multiple of their arguments.
+/// Wraps `function`, except functions that optimizer rules recognize by their type. Their results
+/// are at most a fixed multiple of their arguments.
 pub(crate) fn bounded(function: Arc<ScalarUDF>, bytes_max: usize) -> Arc<ScalarUDF> {
     let name = function.name();
-    let found_by_type = ["get_field", "arithmetic", "hop_starts"].contains(&name) || name.starts_with("json_");
+    let found_by_type =
+        ["get_field", "arithmetic", "hop_starts"].contains(&name) || name.starts_with("json_");
     if function.inner().is::<Bounded>() || found_by_type {
         return function;
     }
-    Arc::new(ScalarUDF::new_from_impl(Bounded { inner: function, bytes_max }))
+    Arc::new(ScalarUDF::new_from_impl(Bounded {
+        inner: function,
+        bytes_max,
+    }))
 }
 
 /// Wraps all functions in `expr`.
-pub(super) fn bound_all(expr: Expr, bytes_max: usize) -> Result<Transformed<Expr>, DataFusionError> {
+pub(super) fn bound_all(
+    expr: Expr,
+    bytes_max: usize,
+) -> Result<Transformed<Expr>, DataFusionError> {
     expr.transform_up(|expr| match expr {
         Expr::ScalarFunction(ScalarFunction { func, args }) => {
             let new = bounded(func.clone(), bytes_max);
             let changed = !Arc::ptr_eq(&new, &func);
             let expr = Expr::ScalarFunction(ScalarFunction { func: new, args });
-            Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
+            Ok(if changed {
+                Transformed::yes(expr)
+            } else {
+                Transformed::no(expr)
+            })
         }
         other => Ok(Transformed::no(other)),
     })
@@ -59,7 +71,8 @@ pub(super) fn bound_all(expr: Expr, bytes_max: usize) -> Result<Transformed<Expr
 impl Bounded {
     /// Fails if a call for a single row needs too much memory or time.
     fn check(&self, cost: Cost, budget: &QueryBudget) -> Result<(), DataFusionError> {
-        let (name, value_bytes_max) = (self.name(), budget.value_bytes_max());
+        let name = self.name();
+        let value_bytes_max = budget.value_bytes_max();
         if cost.result_bytes > value_bytes_max {
             return Err(DataFusionError::ResourcesExhausted(format!(
                 "{name} would make a value of up to {} bytes, and a single value may take {value_bytes_max}",
@@ -85,7 +98,9 @@ impl Bounded {
         budget.check()?;
         let rows = args.number_rows;
         let cost = cost(self.name(), &args, rows)?;
-        if rows > 1 && cost.read_bytes.max(cost.result_bytes) > CALL_BYTES_MAX.min(budget.value_bytes_max()) {
+        if rows > 1
+            && cost.read_bytes.max(cost.result_bytes) > CALL_BYTES_MAX.min(budget.value_bytes_max())
+        {
             let half = rows / 2;
             self.call(slice_args(&args, 0, half), budget, results)?;
             return self.call(slice_args(&args, half, rows - half), budget, results);
@@ -114,8 +129,13 @@ fn slice_args(args: &ScalarFunctionArgs, from: usize, count: usize) -> ScalarFun
 
 impl ScalarUDFImpl for Bounded {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue, DataFusionError> {
-        let budget = QueryBudget::current().unwrap_or_else(|| Arc::new(QueryBudget::new(self.bytes_max)));
-        if args.args.iter().all(|value| matches!(value, ColumnarValue::Scalar(_))) {
+        let budget =
+            QueryBudget::current().unwrap_or_else(|| Arc::new(QueryBudget::new(self.bytes_max)));
+        if args
+            .args
+            .iter()
+            .all(|value| matches!(value, ColumnarValue::Scalar(_)))
+        {
             self.check(cost(self.name(), &args, 1)?, &budget)?;
             return self.inner.invoke_with_args(args);
         }
@@ -130,7 +150,11 @@ impl ScalarUDFImpl for Bounded {
         Ok(ColumnarValue::Array(budget.track(whole, self.name())?))
     }
 
-    fn simplify(&self, args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult, DataFusionError> {
+    fn simplify(
+        &self,
+        args: Vec<Expr>,
+        info: &SimplifyContext,
+    ) -> Result<ExprSimplifyResult, DataFusionError> {
         Ok(match self.inner.simplify(args, info)? {
             // The simplified expression can contain other functions.
             ExprSimplifyResult::Simplified(expr) => {
@@ -142,7 +166,10 @@ impl ScalarUDFImpl for Bounded {
 
     fn with_updated_config(&self, config: &ConfigOptions) -> Option<ScalarUDF> {
         let inner = Arc::new(self.inner.inner().with_updated_config(config)?);
-        Some(ScalarUDF::new_from_impl(Self { inner, bytes_max: self.bytes_max }))
+        Some(ScalarUDF::new_from_impl(Self {
+            inner,
+            bytes_max: self.bytes_max,
+        }))
     }
 
     fn name(&self) -> &str {
@@ -165,7 +192,10 @@ impl ScalarUDFImpl for Bounded {
         self.inner.return_type(types)
     }
 
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef, DataFusionError> {
+    fn return_field_from_args(
+        &self,
+        args: ReturnFieldArgs<'_>,
+    ) -> Result<FieldRef, DataFusionError> {
         self.inner.return_field_from_args(args)
     }
 
@@ -186,7 +216,10 @@ impl ScalarUDFImpl for Bounded {
         self.inner.short_circuits()
     }
 
-    fn conditional_arguments<'a>(&self, args: &'a [Expr]) -> Option<(Vec<&'a Expr>, Vec<&'a Expr>)> {
+    fn conditional_arguments<'a>(
+        &self,
+        args: &'a [Expr],
+    ) -> Option<(Vec<&'a Expr>, Vec<&'a Expr>)> {
         self.inner.conditional_arguments(args)
     }
 
@@ -202,7 +235,10 @@ impl ScalarUDFImpl for Bounded {
         self.inner.propagate_constraints(interval, inputs)
     }
 
-    fn output_ordering(&self, inputs: &[ExprProperties]) -> Result<SortProperties, DataFusionError> {
+    fn output_ordering(
+        &self,
+        inputs: &[ExprProperties],
+    ) -> Result<SortProperties, DataFusionError> {
         self.inner.output_ordering(inputs)
     }
 
@@ -210,7 +246,10 @@ impl ScalarUDFImpl for Bounded {
         self.inner.preserves_lex_ordering(inputs)
     }
 
-    fn strictly_order_preserving(&self, inputs: &[ExprProperties]) -> Result<bool, DataFusionError> {
+    fn strictly_order_preserving(
+        &self,
+        inputs: &[ExprProperties],
+    ) -> Result<bool, DataFusionError> {
         self.inner.strictly_order_preserving(inputs)
     }
 

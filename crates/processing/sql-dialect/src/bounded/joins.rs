@@ -1,10 +1,11 @@
 //! Cancellation of joins that produce no rows.
 //!
-//! A join whose condition is never true runs without yielding. Only its condition is evaluated regularly, so the condition checks for
-//! cancellation.
+//! A join whose condition is never true runs without yielding. Only its condition is evaluated
+//! regularly, so the condition checks for cancellation.
 //!
-//! The same wrapper hides computed conditions of filters from DataFusion's interval analysis. From `at::date = '2026-01-01'`
-//! or `n / 100 = 0` that analysis concludes that the column has only one value, and removes every sort by it.
+//! The same wrapper hides computed conditions of filters from DataFusion's interval analysis. From
+//! `at::date = '2026-01-01'` or `n / 100 = 0` that analysis concludes that the column has only one
+//! value, and removes every sort by it.
 
 use crate::budget::QueryBudget;
 use arrow::datatypes::{DataType, FieldRef};
@@ -13,8 +14,8 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility,
+    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
 };
 use std::sync::{Arc, LazyLock};
 
@@ -25,10 +26,13 @@ struct CancellationCheck {
 }
 
 static CANCELLATION_CHECK: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-    Arc::new(ScalarUDF::new_from_impl(CancellationCheck { signature: Signature::any(1, Volatility::Immutable) }))
+    Arc::new(ScalarUDF::new_from_impl(CancellationCheck {
+        signature: Signature::any(1, Volatility::Immutable),
+    }))
 });
 
-/// Adds the cancellation check to the join conditions and the computed filter conditions of an optimized plan. The plan in an EXPLAIN statement does not change.
+/// Adds the cancellation check to the join conditions and the computed filter conditions of an
+/// optimized plan. The plan in an EXPLAIN statement does not change.
 pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if matches!(plan, LogicalPlan::Explain(_)) {
         return Ok(plan);
@@ -36,14 +40,23 @@ pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFu
     let bounded_accumulator = plan.transform_up_with_subqueries(|node| {
         Ok(match node {
             LogicalPlan::Join(mut join) if join.filter.is_some() => {
-                join.filter = join.filter.take().map(|filter| CANCELLATION_CHECK.call(vec![filter]));
+                join.filter = join
+                    .filter
+                    .take()
+                    .map(|filter| CANCELLATION_CHECK.call(vec![filter]));
                 Transformed::yes(LogicalPlan::Join(join))
             }
             LogicalPlan::Filter(mut filter) if is_computed(&filter.predicate) => {
                 let hide = |part: &Expr| {
-                    if is_computed(part) { CANCELLATION_CHECK.call(vec![part.clone()]) } else { part.clone() }
+                    if is_computed(part) {
+                        CANCELLATION_CHECK.call(vec![part.clone()])
+                    } else {
+                        part.clone()
+                    }
                 };
-                if let Some(hidden) = conjunction(split_conjunction(&filter.predicate).into_iter().map(hide)) {
+                if let Some(hidden) =
+                    conjunction(split_conjunction(&filter.predicate).into_iter().map(hide))
+                {
                     filter.predicate = hidden;
                 }
                 Transformed::yes(LogicalPlan::Filter(filter))
@@ -54,7 +67,8 @@ pub(crate) fn cancellable_joins(plan: LogicalPlan) -> Result<LogicalPlan, DataFu
     Ok(bounded_accumulator.data)
 }
 
-/// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has extracted from one.
+/// Returns whether a condition has a cast or arithmetic, or a column that the optimizer has
+/// extracted from one.
 fn is_computed(condition: &Expr) -> bool {
     let found = condition.exists(|expr| {
         Ok(match expr {
@@ -80,7 +94,10 @@ impl ScalarUDFImpl for CancellationCheck {
         Ok(DataType::Boolean)
     }
 
-    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef, DataFusionError> {
+    fn return_field_from_args(
+        &self,
+        args: ReturnFieldArgs<'_>,
+    ) -> Result<FieldRef, DataFusionError> {
         match args.arg_fields {
             [condition] => Ok(condition.clone()),
             other => internal_err!("one condition is watched, not {}", other.len()),

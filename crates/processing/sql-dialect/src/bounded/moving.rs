@@ -1,5 +1,6 @@
-//! Aggregates of floats over a moving frame, such as `avg(x) OVER (ROWS 9 PRECEDING)`. DataFusion subtracts the values
-//! that leave the frame, which loses all precision after a large one. PostgreSQL adds the remaining values again.
+//! Aggregates of floats over a moving frame, such as `avg(x) OVER (ROWS 9 PRECEDING)`. DataFusion
+//! subtracts the values that leave the frame, which loses all precision after a large one.
+//! PostgreSQL adds the remaining values again.
 //!
 //! The frame is a queue of two stacks, so that each row is aggregated only twice:
 //!
@@ -39,14 +40,20 @@ const INEXACT: [&str; 18] = [
 
 /// Returns whether an aggregate would lose precision over a moving frame.
 pub(super) fn is_inexact(name: &str, args: &AccumulatorArgs<'_>) -> bool {
-    INEXACT.contains(&name) && !args.is_distinct && args.expr_fields.iter().any(|field| field.data_type().is_floating())
+    INEXACT.contains(&name)
+        && !args.is_distinct
+        && args
+            .expr_fields
+            .iter()
+            .any(|field| field.data_type().is_floating())
 }
 
 /// Accumulator over a moving frame.
 #[derive(Debug)]
 pub(super) struct MovingFrame {
     factory: AccumulatorFactory,
-    /// Aggregate states of the front rows, with the oldest row last. Each state covers its row and all later rows of the front.
+    /// Aggregate states of the front rows, with the oldest row last. Each state covers its row and
+    /// all later rows of the front.
     front: Vec<Vec<ScalarValue>>,
     /// Arguments of the rows after the front, oldest first.
     rows: Vec<Vec<ArrayRef>>,
@@ -98,7 +105,12 @@ impl MovingFrame {
             expr_fields: args.expr_fields.to_vec(),
         };
         let back = factory.accumulator()?;
-        Ok(Self { factory, front: Vec::new(), rows: Vec::new(), back })
+        Ok(Self {
+            factory,
+            front: Vec::new(),
+            rows: Vec::new(),
+            back,
+        })
     }
 
     /// Moves all rows to the front.
@@ -118,9 +130,16 @@ impl MovingFrame {
     /// Returns an accumulator of the whole frame.
     fn frame_accumulator(&mut self) -> Result<Box<dyn Accumulator>> {
         let mut whole = self.factory.accumulator()?;
-        let back = if self.rows.is_empty() { None } else { Some(self.back.state()?) };
+        let back = if self.rows.is_empty() {
+            None
+        } else {
+            Some(self.back.state()?)
+        };
         for state in self.front.last().into_iter().chain(&back) {
-            let state: Vec<ArrayRef> = state.iter().map(ScalarValue::to_array).collect::<Result<_>>()?;
+            let state: Vec<ArrayRef> = state
+                .iter()
+                .map(ScalarValue::to_array)
+                .collect::<Result<_>>()?;
             whole.merge_batch(&state)?;
         }
         Ok(whole)
@@ -151,13 +170,22 @@ impl Accumulator for MovingFrame {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        if self.front.is_empty() { self.back.evaluate() } else { self.frame_accumulator()?.evaluate() }
+        if self.front.is_empty() {
+            self.back.evaluate()
+        } else {
+            self.frame_accumulator()?.evaluate()
+        }
     }
 
     fn size(&self) -> usize {
-        let states = self.front.first().map_or(0, |state| state.len() * size_of::<ScalarValue>());
+        let states = self
+            .front
+            .first()
+            .map_or(0, |state| state.len() * size_of::<ScalarValue>());
         // The arrays of `rows` are slices of the partition, which the window operator counts.
-        size_of_val(self) + self.front.len() * (size_of::<Vec<ScalarValue>>() + states) + self.back.size()
+        size_of_val(self)
+            + self.front.len() * (size_of::<Vec<ScalarValue>>() + states)
+            + self.back.size()
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
@@ -165,6 +193,9 @@ impl Accumulator for MovingFrame {
     }
 
     fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
-        Err(crate::Error::Internal { reason: "a moving frame has no partial states".to_owned() }.into())
+        Err(crate::Error::Internal {
+            reason: "a moving frame has no partial states".to_owned(),
+        }
+        .into())
     }
 }

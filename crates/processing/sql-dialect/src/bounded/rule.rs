@@ -9,7 +9,8 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, WindowFunctionDefinition, utils::merge_schema,
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, WindowFunctionDefinition,
+    utils::merge_schema,
 };
 use datafusion::optimizer::AnalyzerRule;
 
@@ -25,8 +26,14 @@ impl AnalyzerRule for BoundFunctions {
         "bounds"
     }
 
-    fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan, DataFusionError> {
-        Ok(plan.transform_up_with_subqueries(|plan| self.rewrite_node(plan))?.data)
+    fn analyze(
+        &self,
+        plan: LogicalPlan,
+        _config: &ConfigOptions,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        Ok(plan
+            .transform_up_with_subqueries(|plan| self.rewrite_node(plan))?
+            .data)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Wrapper for aggregates over windows.
 //!
-//! DataFusion computes a window aggregate for all rows in one poll and buffers one result per row. A running `array_agg` over `n` rows
-//! therefore needs time and memory for `n * n / 2` values.
+//! DataFusion computes a window aggregate for all rows in one poll and buffers one result per row.
+//! A running `array_agg` over `n` rows therefore needs time and memory for `n * n / 2` values.
 
 use super::moving::{MovingFrame, is_inexact};
 use crate::budget::QueryBudget;
@@ -13,7 +13,8 @@ use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionPara
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, ReversedUDAF, SetMonotonicity, Signature,
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, ReversedUDAF, SetMonotonicity,
+    Signature,
 };
 use std::sync::Arc;
 
@@ -29,34 +30,55 @@ struct BoundedAggregate {
 }
 
 /// Wraps `function` for use over a window.
-pub(super) fn bounded_aggregate(function: Arc<AggregateUDF>, bytes_max: usize) -> Arc<AggregateUDF> {
+pub(super) fn bounded_aggregate(
+    function: Arc<AggregateUDF>,
+    bytes_max: usize,
+) -> Arc<AggregateUDF> {
     match function.inner().is::<BoundedAggregate>() {
         true => function,
-        false => Arc::new(AggregateUDF::new_from_impl(BoundedAggregate { inner: function, bytes_max })),
+        false => Arc::new(AggregateUDF::new_from_impl(BoundedAggregate {
+            inner: function,
+            bytes_max,
+        })),
     }
 }
 
 impl BoundedAggregate {
     fn bounded_accumulator(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
-        Box::new(BoundedAccumulator { inner, name: self.name().to_owned(), result_bytes: 0, bytes_max: self.bytes_max })
+        Box::new(BoundedAccumulator {
+            inner,
+            name: self.name().to_owned(),
+            result_bytes: 0,
+            bytes_max: self.bytes_max,
+        })
     }
 }
 
 impl AggregateUDFImpl for BoundedAggregate {
-    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>, DataFusionError> {
+    fn accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>, DataFusionError> {
         Ok(self.bounded_accumulator(self.inner.accumulator(args)?))
     }
 
-    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>, DataFusionError> {
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>, DataFusionError> {
         if is_inexact(self.name(), &args) {
-            return Ok(self.bounded_accumulator(Box::new(MovingFrame::new(self.inner.clone(), &args)?)));
+            return Ok(
+                self.bounded_accumulator(Box::new(MovingFrame::new(self.inner.clone(), &args)?))
+            );
         }
         Ok(self.bounded_accumulator(self.inner.create_sliding_accumulator(args)?))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.inner.reverse_udf() {
-            ReversedUDAF::Reversed(other) => ReversedUDAF::Reversed(bounded_aggregate(other, self.bytes_max)),
+            ReversedUDAF::Reversed(other) => {
+                ReversedUDAF::Reversed(bounded_aggregate(other, self.bytes_max))
+            }
             other => other,
         }
     }
@@ -65,9 +87,16 @@ impl AggregateUDFImpl for BoundedAggregate {
         self: Arc<Self>,
         beneficial: bool,
     ) -> Result<Option<Arc<dyn AggregateUDFImpl>>, DataFusionError> {
-        let inner = self.inner.as_ref().clone().with_beneficial_ordering(beneficial)?;
+        let inner = self
+            .inner
+            .as_ref()
+            .clone()
+            .with_beneficial_ordering(beneficial)?;
         Ok(inner.map(|inner| {
-            Arc::new(Self { inner: Arc::new(inner), bytes_max: self.bytes_max }) as Arc<dyn AggregateUDFImpl>
+            Arc::new(Self {
+                inner: Arc::new(inner),
+                bytes_max: self.bytes_max,
+            }) as Arc<dyn AggregateUDFImpl>
         }))
     }
 
@@ -87,7 +116,10 @@ impl AggregateUDFImpl for BoundedAggregate {
         self.inner.human_display(params)
     }
 
-    fn window_function_schema_name(&self, params: &WindowFunctionParams) -> Result<String, DataFusionError> {
+    fn window_function_schema_name(
+        &self,
+        params: &WindowFunctionParams,
+    ) -> Result<String, DataFusionError> {
         self.inner.window_function_schema_name(params)
     }
 
@@ -95,7 +127,10 @@ impl AggregateUDFImpl for BoundedAggregate {
         self.inner.display_name(params)
     }
 
-    fn window_function_display_name(&self, params: &WindowFunctionParams) -> Result<String, DataFusionError> {
+    fn window_function_display_name(
+        &self,
+        params: &WindowFunctionParams,
+    ) -> Result<String, DataFusionError> {
         self.inner.window_function_display_name(params)
     }
 

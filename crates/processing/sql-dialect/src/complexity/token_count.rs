@@ -1,8 +1,9 @@
 //! Bounds the recursion over a statement without knowledge of its grammar.
 //!
-//! Every level of the parser and of the syntax tree consumes a keyword, a symbol or a bracket, and every list that a
-//! rewrite can turn into a chain has commas. The number of these tokens therefore bounds the depth. The only exception
-//! is data: the rows of `VALUES` and the simple items of `IN (...)` and `[...]` stay siblings, so the largest one counts.
+//! Every level of the parser and of the syntax tree consumes a keyword, a symbol or a bracket, and
+//! every list that a rewrite can turn into a chain has commas. The number of these tokens therefore
+//! bounds the depth. The only exception is data: the rows of `VALUES` and the simple items of
+//! `IN (...)` and `[...]` stay siblings, so the largest one counts.
 
 use super::PositionedToken;
 use crate::Error;
@@ -12,23 +13,38 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 
 pub(super) fn check(tokens: &[PositionedToken]) -> Result<(), Error> {
     match count(tokens) {
-        value if value > TOKENS_MAX => {
-            Err(Error::TooComplex { what: "a count of keywords and symbols of", value, limit: TOKENS_MAX })
-        }
+        value if value > TOKENS_MAX => Err(Error::TooComplex {
+            what: "a count of keywords and symbols of",
+            value,
+            limit: TOKENS_MAX,
+        }),
         _ => Ok(()),
     }
 }
 
 fn count(tokens: &[PositionedToken]) -> usize {
-    let (mut outer, mut group) = (Vec::new(), Group::default());
+    let mut outer = Vec::new();
+    let mut group = Group::default();
     let mut is_after_in = false;
-    for token in
-        tokens.iter().map(|positioned| &positioned.token).filter(|token| !matches!(token, Token::Whitespace(_)))
+    for token in tokens
+        .iter()
+        .map(|positioned| &positioned.token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)))
     {
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => {
-                let list = if is_after_in || *token == Token::LBracket { List::Values } else { List::Other };
-                outer.push(std::mem::replace(&mut group, Group { list, ..Group::default() }));
+                let list = if is_after_in || *token == Token::LBracket {
+                    List::Values
+                } else {
+                    List::Other
+                };
+                outer.push(std::mem::replace(
+                    &mut group,
+                    Group {
+                        list,
+                        ..Group::default()
+                    },
+                ));
             }
             Token::RParen | Token::RBracket | Token::RBrace => {
                 if let Some(parent) = outer.pop() {
@@ -39,7 +55,10 @@ fn count(tokens: &[PositionedToken]) -> usize {
         }
         is_after_in = matches!(token, Token::Word(word) if word.keyword == Keyword::IN);
     }
-    outer.into_iter().rfold(group, |inner, parent| parent.enclosing(inner)).total()
+    outer
+        .into_iter()
+        .rfold(group, |inner, parent| parent.enclosing(inner))
+        .total()
 }
 
 /// Meaning of the commas in a group.
@@ -99,10 +118,16 @@ impl Group {
     }
 
     fn end_item(&mut self) {
-        let Item { own, brackets, inner } = std::mem::take(&mut self.item);
+        let Item {
+            own,
+            brackets,
+            inner,
+        } = std::mem::take(&mut self.item);
         let count = own + inner + brackets.max(1);
         match (self.list, own, brackets) {
-            (List::Values, 0..=1, 0..=1) | (List::Rows, 0, 1) => self.largest = self.largest.max(count),
+            (List::Values, 0..=1, 0..=1) | (List::Rows, 0, 1) => {
+                self.largest = self.largest.max(count)
+            }
             _ => self.sum += count,
         }
     }
@@ -120,7 +145,9 @@ mod tests {
 
     /// Returns whether the count grows when `link` is repeated once more between `start` and `end`.
     fn grows(start: &str, link: &str, end: &str) -> bool {
-        let of = |links: usize| count(&tokens(&format!("{start}{}{end}", link.repeat(links))).expect("tokens"));
+        let of = |links: usize| {
+            count(&tokens(&format!("{start}{}{end}", link.repeat(links))).expect("tokens"))
+        };
         of(6) > of(5)
     }
 
@@ -134,8 +161,16 @@ mod tests {
             ("SELECT * FROM a JOIN b USING (values", ", a", ")"),
             ("SELECT a IN (SELECT 1", ", 1 UNION SELECT 1", ")"),
             ("SELECT a IN (VALUES (1)", ", (1) UNION VALUES (1)", ")"),
-            ("SELECT a IN (WITH a AS (VALUES (1))", ", b AS (VALUES (1))", " VALUES (1))"),
-            ("WITH values (a) AS (VALUES (1))", ", b AS (VALUES (1))", " VALUES (1)"),
+            (
+                "SELECT a IN (WITH a AS (VALUES (1))",
+                ", b AS (VALUES (1))",
+                " VALUES (1))",
+            ),
+            (
+                "WITH values (a) AS (VALUES (1))",
+                ", b AS (VALUES (1))",
+                " VALUES (1)",
+            ),
             ("SELECT [1::STRUCT<a", ", b STRUCT<a", "]"),
             ("VALUES (1), (1", " + 1", "), (1)"),
             ("VALUES (1), (1", ", 1", "), (1)"),
@@ -147,8 +182,16 @@ mod tests {
     #[test]
     fn data_does_not_count() {
         for (start, link, end) in [
-            ("VALUES (1, 2)", ", (-1, CAST('2026-01-01' AS timestamptz(6)))", ""),
-            ("SELECT a NOT IN (1", ", -1, 'a', NULL, $1, E'a', DATE '2026-01-01', CAST(1 AS text), (1, 2)", ")"),
+            (
+                "VALUES (1, 2)",
+                ", (-1, CAST('2026-01-01' AS timestamptz(6)))",
+                "",
+            ),
+            (
+                "SELECT a NOT IN (1",
+                ", -1, 'a', NULL, $1, E'a', DATE '2026-01-01', CAST(1 AS text), (1, 2)",
+                ")",
+            ),
             ("SELECT ARRAY[[1]", ", [1, 2]", "]"),
         ] {
             assert!(!grows(start, link, end), "{start}{link}{end}");

@@ -1,5 +1,5 @@
-//! Arithmetic that fails on overflow and on a division by zero, as in PostgreSQL. DataFusion's wraps around, or returns
-//! an infinity.
+//! Arithmetic that fails on overflow and on a division by zero, as in PostgreSQL. DataFusion's
+//! wraps around, or returns an infinity.
 
 use super::finite::first_undefined;
 use crate::Error;
@@ -16,14 +16,15 @@ use datafusion::logical_expr::expr::{Cast, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_expr_common::datum::apply;
 use std::sync::Arc;
 
-/// Replaces `+`, `-` and `*` on numbers, and `/` and `%` on floats, by [`Checked`]. Runs after type coercion.
+/// Replaces `+`, `-` and `*` on numbers, and `/` and `%` on floats, by [`Checked`]. Runs after type
+/// coercion.
 #[derive(Debug)]
 pub(super) struct Arithmetic;
 
@@ -37,35 +38,56 @@ impl AnalyzerRule for Arithmetic {
             let mut schema = merge_schema(&plan.inputs());
             if let LogicalPlan::TableScan(scan) = &plan {
                 let source = scan.source.schema();
-                schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &source)?);
+                schema.merge(&DFSchema::try_from_qualified_schema(
+                    scan.table_name.clone(),
+                    &source,
+                )?);
             }
             let names = NamePreserver::new(&plan);
             let rewritten = plan.map_expressions(|expr| {
                 let name = names.save(&expr);
                 let rewritten = expr.transform_up(|expr| rewrite(expr, &schema))?;
-                Ok(if rewritten.transformed { rewritten.update_data(|expr| name.restore(expr)) } else { rewritten })
+                Ok(if rewritten.transformed {
+                    rewritten.update_data(|expr| name.restore(expr))
+                } else {
+                    rewritten
+                })
             })?;
-            if rewritten.transformed { rewritten.map_data(LogicalPlan::recompute_schema) } else { Ok(rewritten) }
+            if rewritten.transformed {
+                rewritten.map_data(LogicalPlan::recompute_schema)
+            } else {
+                Ok(rewritten)
+            }
         })
         .map(|rewritten| rewritten.data)
     }
 }
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return Ok(Transformed::no(expr)) };
-    let (divides, is_known) = (matches!(op, Operator::Divide | Operator::Modulo), is_safe_divisor(&right));
-    if matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply) || (divides && !is_known) {
-        let (of_left, of_right) = (type_of(&left, schema)?, type_of(&right, schema)?);
+    let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else {
+        return Ok(Transformed::no(expr));
+    };
+    let divides = matches!(op, Operator::Divide | Operator::Modulo);
+    let is_known = is_safe_divisor(&right);
+    if matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply) || (divides && !is_known)
+    {
+        let of_left = type_of(&left, schema)?;
+        let of_right = type_of(&right, schema)?;
         let is_checked = |side: &DataType| side.is_floating() || (!divides && is_exact(side));
         if is_checked(&of_left) && is_checked(&of_right) {
             let result = BinaryTypeCoercer::new(&of_left, &op, &of_right).get_result_type()?;
             return Ok(Transformed::yes(Checked::join(*left, op, *right, result)));
         }
     }
-    Ok(Transformed::no(Expr::BinaryExpr(BinaryExpr { left, op, right })))
+    Ok(Transformed::no(Expr::BinaryExpr(BinaryExpr {
+        left,
+        op,
+        right,
+    })))
 }
 
-/// Returns whether an expression is a constant of at least 1 in magnitude, so that a division by it needs no check.
+/// Returns whether an expression is a constant of at least 1 in magnitude, so that a division by it
+/// needs no check.
 fn is_safe_divisor(expr: &Expr) -> bool {
     match expr {
         Expr::Cast(Cast { expr, .. }) => is_safe_divisor(expr),
@@ -76,8 +98,8 @@ fn is_safe_divisor(expr: &Expr) -> bool {
     }
 }
 
-/// Returns the type of an expression. The type of a [`Checked`] call is known without traversing it, which matters for
-/// long chains.
+/// Returns the type of an expression. The type of a [`Checked`] call is known without traversing
+/// it, which matters for long chains.
 fn type_of(expr: &Expr, schema: &DFSchema) -> Result<DataType> {
     match as_checked(expr) {
         Some((known, _)) => Ok(known.result.clone()),
@@ -86,12 +108,18 @@ fn type_of(expr: &Expr, schema: &DFSchema) -> Result<DataType> {
 }
 
 fn is_exact(data_type: &DataType) -> bool {
-    data_type.is_integer() || matches!(data_type, DataType::Decimal128(..) | DataType::Decimal256(..))
+    data_type.is_integer()
+        || matches!(
+            data_type,
+            DataType::Decimal128(..) | DataType::Decimal256(..)
+        )
 }
 
 fn as_checked(expr: &Expr) -> Option<(&Checked, &Vec<Expr>)> {
     match expr {
-        Expr::ScalarFunction(call) => Some((call.func.inner().downcast_ref::<Checked>()?, &call.args)),
+        Expr::ScalarFunction(call) => {
+            Some((call.func.inner().downcast_ref::<Checked>()?, &call.args))
+        }
         _ => None,
     }
 }
@@ -114,22 +142,33 @@ enum Step {
 }
 
 impl Checked {
-    /// Creates the call for `left op right`. If one side is such a call itself, it is merged into the new one.
+    /// Creates the call for `left op right`. If one side is such a call itself, it is merged into
+    /// the new one.
     fn join(left: Expr, op: Operator, right: Expr, result: DataType) -> Expr {
-        let (mut steps, mut args) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut args = Vec::new();
         for side in [left, right] {
             match as_checked(&side) {
                 Some((inner, _)) => steps.extend_from_slice(&inner.steps),
                 None => steps.push(Step::Argument),
             }
             match side {
-                Expr::ScalarFunction(call) if call.func.inner().is::<Self>() => args.extend(call.args),
+                Expr::ScalarFunction(call) if call.func.inner().is::<Self>() => {
+                    args.extend(call.args)
+                }
                 argument => args.push(argument),
             }
         }
         steps.push(Step::Operator(op));
-        let function = Self { steps, result, signature: Signature::variadic_any(Volatility::Immutable) };
-        Expr::ScalarFunction(ScalarFunction::new_udf(Arc::new(ScalarUDF::new_from_impl(function)), args))
+        let function = Self {
+            steps,
+            result,
+            signature: Signature::variadic_any(Volatility::Immutable),
+        };
+        Expr::ScalarFunction(ScalarFunction::new_udf(
+            Arc::new(ScalarUDF::new_from_impl(function)),
+            args,
+        ))
     }
 
     /// Evaluates the formula with the given values and operation.
@@ -138,8 +177,11 @@ impl Checked {
         args: impl IntoIterator<Item = T>,
         mut apply: impl FnMut(T, Operator, T) -> Result<T>,
     ) -> Result<T> {
-        let (mut args, mut stack) = (args.into_iter(), Vec::new());
-        let underflow = || Error::Internal { reason: "a formula has lost an argument".to_owned() };
+        let mut args = args.into_iter();
+        let mut stack = Vec::new();
+        let underflow = || Error::Internal {
+            reason: "a formula has lost an argument".to_owned(),
+        };
         for step in &self.steps {
             let value = match step {
                 Step::Argument => args.next().ok_or_else(underflow)?,
@@ -174,7 +216,11 @@ impl ScalarUDFImpl for Checked {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
-        Ok(Arc::new(Field::new(self.name(), self.result.clone(), nullable)))
+        Ok(Arc::new(Field::new(
+            self.name(),
+            self.result.clone(),
+            nullable,
+        )))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -186,14 +232,18 @@ impl ScalarUDFImpl for Checked {
                 Operator::Modulo => |left, right| check_divisor(left, right, rem(left, right)?),
                 _ => mul,
             };
-            let result = apply(&left, &right, |left, right| kernel(left, right).map_err(out_of_range))?;
+            let result = apply(&left, &right, |left, right| {
+                kernel(left, right).map_err(out_of_range)
+            })?;
             let results = match &result {
                 ColumnarValue::Array(results) => results.clone(),
                 ColumnarValue::Scalar(one) => one.to_array()?,
             };
             match first_undefined(&[left, right], &results)?.as_deref() {
                 Some([left, right]) => {
-                    let reason = format!("{left:?} {op} {right:?} is out of range for a float; scale the values down");
+                    let reason = format!(
+                        "{left:?} {op} {right:?} is out of range for a float; scale the values down"
+                    );
                     Err(Error::Invalid { reason }.into())
                 }
                 _ => Ok(result),
@@ -203,27 +253,41 @@ impl ScalarUDFImpl for Checked {
 }
 
 /// Fails if a quotient is not a finite number because its divisor is zero.
-fn check_divisor(left: &dyn Datum, right: &dyn Datum, quotients: ArrayRef) -> Result<ArrayRef, ArrowError> {
+fn check_divisor(
+    left: &dyn Datum,
+    right: &dyn Datum,
+    quotients: ArrayRef,
+) -> Result<ArrayRef, ArrowError> {
     let floats = cast(&quotients, &DataType::Float64)?;
     let floats = floats.as_primitive::<Float64Type>();
     if floats.iter().flatten().all(f64::is_finite) {
         return Ok(quotients);
     }
-    let ((left, left_is_one), (right, right_is_one)) = (left.get(), right.get());
-    let (left, right) = (cast(left, &DataType::Float64)?, cast(right, &DataType::Float64)?);
-    let (left, right) = (left.as_primitive::<Float64Type>(), right.as_primitive::<Float64Type>());
-    let at = |side: &Float64Array, is_one: bool, row: usize| side.value(if is_one { 0 } else { row });
+    let (left, left_is_one) = left.get();
+    let (right, right_is_one) = right.get();
+    let left = cast(left, &DataType::Float64)?;
+    let right = cast(right, &DataType::Float64)?;
+    let left = left.as_primitive::<Float64Type>();
+    let right = right.as_primitive::<Float64Type>();
+    let at =
+        |side: &Float64Array, is_one: bool, row: usize| side.value(if is_one { 0 } else { row });
     let is_wrong = (0..floats.len())
         .filter(|row| floats.is_valid(*row))
         .any(|row| at(right, right_is_one, row) == 0.0 && !at(left, left_is_one, row).is_nan());
-    if is_wrong { Err(ArrowError::DivideByZero) } else { Ok(quotients) }
+    if is_wrong {
+        Err(ArrowError::DivideByZero)
+    } else {
+        Ok(quotients)
+    }
 }
 
 fn out_of_range(error: ArrowError) -> ArrowError {
     match error {
         ArrowError::ArithmeticOverflow(reason) => {
             let formula = reason.trim_start_matches("Overflow happened on: ");
-            ArrowError::ComputeError(format!("{formula} is out of range; cast a side to DOUBLE PRECISION"))
+            ArrowError::ComputeError(format!(
+                "{formula} is out of range; cast a side to DOUBLE PRECISION"
+            ))
         }
         other => other,
     }

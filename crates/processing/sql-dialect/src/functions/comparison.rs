@@ -1,4 +1,5 @@
-//! Comparisons for which DataFusion's type coercion fails or gives a different result than PostgreSQL.
+//! Comparisons for which DataFusion's type coercion fails or gives a different result than
+//! PostgreSQL.
 
 use super::difference::length;
 use super::json_order::{exact_number, float, is_json, needs_exact_number};
@@ -12,44 +13,89 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, ExprSchemable, cast, l
 pub(super) fn comparison(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.supports_propagation() => {
-            let [left, right] = coerce_sides([left.as_ref(), right.as_ref()], schema)?.try_into().ok()?;
-            Some(Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op: *op, right: Box::new(right) }))
+            let [left, right] = coerce_sides([left.as_ref(), right.as_ref()], schema)?
+                .try_into()
+                .ok()?;
+            Some(Expr::BinaryExpr(BinaryExpr {
+                left: Box::new(left),
+                op: *op,
+                right: Box::new(right),
+            }))
         }
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_logic_operator() => match (&**left, &**right) {
-            // The optimizer merges two lists of one operand, and replaces an empty result by a constant that is not null.
-            (Expr::InList(a), Expr::InList(b)) if a.expr == b.expr && a.expr.nullable(schema).ok()? => {
-                when(a.expr.clone().is_not_null(), expr.clone()).end().ok()
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_logic_operator() => {
+            match (&**left, &**right) {
+                // The optimizer merges two lists of one operand, and replaces an empty result by a
+                // constant that is not null.
+                (Expr::InList(a), Expr::InList(b))
+                    if a.expr == b.expr && a.expr.nullable(schema).ok()? =>
+                {
+                    when(a.expr.clone().is_not_null(), expr.clone()).end().ok()
+                }
+                _ => None,
             }
-            _ => None,
-        },
-        Expr::Between(Between { expr, negated, low, high }) => {
-            let [expr, low, high] =
-                coerce_sides([expr.as_ref(), low.as_ref(), high.as_ref()], schema)?.try_into().ok()?;
-            Some(Expr::Between(Between::new(Box::new(expr), *negated, Box::new(low), Box::new(high))))
         }
-        Expr::InList(InList { expr, list, negated }) => {
+        Expr::Between(Between {
+            expr,
+            negated,
+            low,
+            high,
+        }) => {
+            let [expr, low, high] =
+                coerce_sides([expr.as_ref(), low.as_ref(), high.as_ref()], schema)?
+                    .try_into()
+                    .ok()?;
+            Some(Expr::Between(Between::new(
+                Box::new(expr),
+                *negated,
+                Box::new(low),
+                Box::new(high),
+            )))
+        }
+        Expr::InList(InList {
+            expr,
+            list,
+            negated,
+        }) => {
             let mut sides = coerce_sides(std::iter::once(expr.as_ref()).chain(list), schema)?;
             let expr = Box::new(sides.remove(0));
-            Some(Expr::InList(InList { expr, list: sides, negated: *negated }))
+            Some(Expr::InList(InList {
+                expr,
+                list: sides,
+                negated: *negated,
+            }))
         }
         _ => None,
     }
 }
 
-/// Rewrites sides that DataFusion does not convert as PostgreSQL does. Returns `None` if nothing changes.
-fn coerce_sides<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema) -> Option<Vec<Expr>> {
+/// Rewrites sides that DataFusion does not convert as PostgreSQL does. Returns `None` if nothing
+/// changes.
+fn coerce_sides<'a>(
+    sides: impl IntoIterator<Item = &'a Expr>,
+    schema: &DFSchema,
+) -> Option<Vec<Expr>> {
     let sides: Vec<&Expr> = sides.into_iter().collect();
-    let types = sides.iter().map(|side| side.get_type(schema).ok()).collect::<Option<Vec<_>>>()?;
+    let types = sides
+        .iter()
+        .map(|side| side.get_type(schema).ok())
+        .collect::<Option<Vec<_>>>()?;
     let has = |is: fn(&DataType) -> bool| types.iter().any(is);
-    let is_exact = sides.iter().zip(&types).any(|(side, side_type)| needs_exact_number(side, side_type));
-    let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric) {
+    let is_exact = sides
+        .iter()
+        .zip(&types)
+        .any(|(side, side_type)| needs_exact_number(side, side_type));
+    let convert: fn(&Expr, &DataType) -> Option<Expr> = if has(is_json) && has(DataType::is_numeric)
+    {
         match is_exact {
             true => |side, side_type| is_json(side_type).then(|| exact_number(side)),
-            false => {
-                |side, side_type| is_json(side_type).then(|| float(side)).or_else(|| decimal_to_float(side, side_type))
-            }
+            false => |side, side_type| {
+                is_json(side_type)
+                    .then(|| float(side))
+                    .or_else(|| decimal_to_float(side, side_type))
+            },
         }
-    } else if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side)) {
+    } else if has(DataType::is_integer) && !is_exact && sides.iter().any(|side| is_json_text(side))
+    {
         // DataFusion casts the text to the integer's type, which fails for 2.5.
         |side, _| is_json_text(side).then(|| cast(side.clone(), DataType::Float64))
     } else if has(DataType::is_floating) && has(DataType::is_decimal) {
@@ -65,36 +111,56 @@ fn coerce_sides<'a>(sides: impl IntoIterator<Item = &'a Expr>, schema: &DFSchema
     } else {
         return None;
     };
-    let converted: Vec<Option<Expr>> =
-        sides.iter().zip(&types).map(|(side, side_type)| convert(side, side_type)).collect();
-    converted
+    let converted: Vec<Option<Expr>> = sides
         .iter()
-        .any(Option::is_some)
-        .then(|| converted.into_iter().zip(sides).map(|(new, old)| new.unwrap_or_else(|| old.clone())).collect())
+        .zip(&types)
+        .map(|(side, side_type)| convert(side, side_type))
+        .collect();
+    converted.iter().any(Option::is_some).then(|| {
+        converted
+            .into_iter()
+            .zip(sides)
+            .map(|(new, old)| new.unwrap_or_else(|| old.clone()))
+            .collect()
+    })
 }
 
 fn is_json_text(side: &Expr) -> bool {
     match side {
         Expr::Alias(alias) => is_json_text(&alias.expr),
-        Expr::ScalarFunction(call) if call.name() == super::LABEL => call.args.first().is_some_and(is_json_text),
+        Expr::ScalarFunction(call) if call.name() == super::LABEL => {
+            call.args.first().is_some_and(is_json_text)
+        }
         Expr::ScalarFunction(call) => call.name() == "json_as_text",
         _ => false,
     }
 }
 
-/// DataFusion casts the other side to a decimal with 15 places, in which 385379.58 is 385379.580000000016298.
+/// DataFusion casts the other side to a decimal with 15 places, in which 385379.58 is
+/// 385379.580000000016298.
 fn decimal_to_float(side: &Expr, side_type: &DataType) -> Option<Expr> {
-    side_type.is_decimal().then(|| cast(side.clone(), DataType::Float64))
+    side_type
+        .is_decimal()
+        .then(|| cast(side.clone(), DataType::Float64))
 }
 
-/// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than '10.049'.
+/// DataFusion rounds a text to the scale of the other side, so that 10.05 is not greater than
+/// '10.049'.
 fn exact_decimal(text: &str) -> Option<Expr> {
-    let (whole, fraction) = text.split_once('.').filter(|_| !text.contains(['e', 'E']))?;
-    let precision = u8::try_from(whole.len() + fraction.len()).ok().filter(|all| *all <= DECIMAL128_MAX_PRECISION)?;
-    Some(cast(lit(text), DataType::Decimal128(precision, i8::try_from(fraction.len()).ok()?)))
+    let (whole, fraction) = text
+        .split_once('.')
+        .filter(|_| !text.contains(['e', 'E']))?;
+    let precision = u8::try_from(whole.len() + fraction.len())
+        .ok()
+        .filter(|all| *all <= DECIMAL128_MAX_PRECISION)?;
+    Some(cast(
+        lit(text),
+        DataType::Decimal128(precision, i8::try_from(fraction.len()).ok()?),
+    ))
 }
 
-/// DataFusion compares the months, then the days, then the time, so that 240 hours are less than one day.
+/// DataFusion compares the months, then the days, then the time, so that 240 hours are less than
+/// one day.
 fn interval_to_length(side: &Expr, side_type: &DataType) -> Option<Expr> {
     const LENGTH: DataType = DataType::Duration(TimeUnit::Microsecond);
     match side_type {
@@ -105,8 +171,8 @@ fn interval_to_length(side: &Expr, side_type: &DataType) -> Option<Expr> {
     }
 }
 
-/// Converts `2024-02-10 10:00` to `2024-02-10 10:00:00`, with or without a time zone after it. Returns `None` for any
-/// other text.
+/// Converts `2024-02-10 10:00` to `2024-02-10 10:00:00`, with or without a time zone after it.
+/// Returns `None` for any other text.
 pub(super) fn with_seconds(text: &str) -> Option<String> {
     const SHAPE: &[u8; 16] = b"0000-00-00 00:00";
     let (minutes, zone) = text.split_at_checked(SHAPE.len())?;

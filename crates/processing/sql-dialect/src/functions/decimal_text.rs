@@ -1,5 +1,5 @@
-//! Casts of floats to decimals. Arrow multiplies in floating point, which turns 19999999.99 into 19999999.9899999968, so
-//! they go through the shortest text of the float.
+//! Casts of floats to decimals. Arrow multiplies in floating point, which turns 19999999.99 into
+//! 19999999.9899999968, so they go through the shortest text of the float.
 
 use arrow::array::{AsArray, StringArray};
 use arrow::datatypes::{DataType, Float64Type};
@@ -36,9 +36,20 @@ impl ScalarUDFImpl for DecimalText {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [floats] = take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
-        let text = |float: f64| if float.abs() < MAGNITUDE_MIN { "0".to_owned() } else { float.to_string() };
-        let texts: StringArray = floats.as_primitive::<Float64Type>().iter().map(|float| float.map(text)).collect();
+        let [floats] =
+            take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
+        let text = |float: f64| {
+            if float.abs() < MAGNITUDE_MIN {
+                "0".to_owned()
+            } else {
+                float.to_string()
+            }
+        };
+        let texts: StringArray = floats
+            .as_primitive::<Float64Type>()
+            .iter()
+            .map(|float| float.map(text))
+            .collect();
         Ok(ColumnarValue::Array(Arc::new(texts)))
     }
 }

@@ -1,4 +1,5 @@
-//! Differences of two timestamps. In PostgreSQL they are intervals of days and a time, in DataFusion durations.
+//! Differences of two timestamps. In PostgreSQL they are intervals of days and a time, in
+//! DataFusion durations.
 
 use super::postgres_semantics::text;
 use crate::Error;
@@ -8,7 +9,8 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::functions::datetime::date_part;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, cast, lit,
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, cast, lit,
 };
 use std::sync::Arc;
 
@@ -19,14 +21,24 @@ const DAY_MICROS: i64 = 24 * HOUR_MICROS;
 /// PostgreSQL compares intervals as if every month had 30 days.
 const MONTH_DAYS: i64 = 30;
 
-/// Rewrites `extract` and `date_part` of a duration. In DataFusion its epoch has no fraction, its minutes include the
-/// hours, and its seconds overflow.
+/// Rewrites `extract` and `date_part` of a duration. In DataFusion its epoch has no fraction, its
+/// minutes include the hours, and its seconds overflow.
 pub(super) fn part_of_difference(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
-    let [part, difference] = call.args.as_slice() else { return None };
-    if call.func.name() != "date_part" || !matches!(difference.get_type(schema).ok()?, DataType::Duration(_)) {
+    let [part, difference] = call.args.as_slice() else {
+        return None;
+    };
+    if call.func.name() != "date_part"
+        || !matches!(difference.get_type(schema).ok()?, DataType::Duration(_))
+    {
         return None;
     }
-    let micros = cast(cast(difference.clone(), DataType::Duration(TimeUnit::Microsecond)), DataType::Int64);
+    let micros = cast(
+        cast(
+            difference.clone(),
+            DataType::Duration(TimeUnit::Microsecond),
+        ),
+        DataType::Int64,
+    );
     let float = |micros: Expr, unit: f64| cast(micros, DataType::Float64) / lit(unit);
     Some(match text(part)?.to_ascii_lowercase().as_str() {
         "epoch" => float(micros, 1e6),
@@ -40,17 +52,26 @@ pub(super) fn part_of_difference(call: &ScalarFunction, schema: &DFSchema) -> Op
     })
 }
 
-/// Rewrites `extract(epoch FROM interval)`, in which a year has 365.25 days. In DataFusion it has twelve months of 30 days.
+/// Rewrites `extract(epoch FROM interval)`, in which a year has 365.25 days. In DataFusion it has
+/// twelve months of 30 days.
 pub(super) fn epoch_of_interval(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
-    let [part, interval] = call.args.as_slice() else { return None };
+    let [part, interval] = call.args.as_slice() else {
+        return None;
+    };
     if call.func.name() != "date_part"
         || !text(part)?.eq_ignore_ascii_case("epoch")
         || !matches!(interval.get_type(schema).ok()?, DataType::Interval(_))
     {
         return None;
     }
-    let seconds = cast(cast(length(interval.clone()), DataType::Int64), DataType::Float64) / lit(1e6);
-    let years = cast(date_part().call(vec![lit("year"), interval.clone()]), DataType::Float64);
+    let seconds = cast(
+        cast(length(interval.clone()), DataType::Int64),
+        DataType::Float64,
+    ) / lit(1e6);
+    let years = cast(
+        date_part().call(vec![lit("year"), interval.clone()]),
+        DataType::Float64,
+    );
     Some(seconds + years * lit(5.25 * 86_400.0))
 }
 
@@ -68,7 +89,9 @@ struct Length {
 impl Length {
     fn new() -> Self {
         let interval = DataType::Interval(IntervalUnit::MonthDayNano);
-        Self { signature: Signature::uniform(1, vec![interval], Volatility::Immutable) }
+        Self {
+            signature: Signature::uniform(1, vec![interval], Volatility::Immutable),
+        }
     }
 }
 
@@ -88,12 +111,17 @@ impl ScalarUDFImpl for Length {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let [intervals] = arrays.as_slice() else {
-            return Err(Error::Internal { reason: "interval_length has one argument".to_owned() }.into());
+            return Err(Error::Internal {
+                reason: "interval_length has one argument".to_owned(),
+            }
+            .into());
         };
-        let lengths: DurationMicrosecondArray =
-            intervals.as_primitive::<IntervalMonthDayNanoType>().unary(|interval| {
+        let lengths: DurationMicrosecondArray = intervals
+            .as_primitive::<IntervalMonthDayNanoType>()
+            .unary(|interval| {
                 let days = i64::from(interval.months) * MONTH_DAYS + i64::from(interval.days);
-                days.saturating_mul(DAY_MICROS).saturating_add(interval.nanoseconds / 1000)
+                days.saturating_mul(DAY_MICROS)
+                    .saturating_add(interval.nanoseconds / 1000)
             });
         Ok(ColumnarValue::Array(Arc::new(lengths)))
     }

@@ -1,5 +1,5 @@
-//! Mathematical functions fail outside of their domain and on overflow, as in PostgreSQL. DataFusion's return NaN or an
-//! infinity.
+//! Mathematical functions fail outside of their domain and on overflow, as in PostgreSQL.
+//! DataFusion's return NaN or an infinity.
 
 use crate::Error;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -8,13 +8,15 @@ use arrow::datatypes::{DataType, FieldRef, Float64Type};
 use arrow::error::ArrowError;
 use datafusion::common::Result;
 use datafusion::logical_expr::{
-    ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    ColumnarValue, Documentation, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature,
 };
 use std::sync::Arc;
 
 /// Functions that have no finite result for some finite arguments.
-pub(super) const PARTIAL_FUNCTIONS: [&str; 10] =
-    ["ln", "log", "log2", "log10", "exp", "power", "acos", "asin", "acosh", "degrees"];
+pub(super) const PARTIAL_FUNCTIONS: [&str; 10] = [
+    "ln", "log", "log2", "log10", "exp", "power", "acos", "asin", "acosh", "degrees",
+];
 
 /// A function whose result must be finite if its arguments are.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -50,9 +52,12 @@ impl ScalarUDFImpl for Finite {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let (given, rows) = (args.args.clone(), args.number_rows);
+        let given = args.args.clone();
+        let rows = args.number_rows;
         let results = self.0.invoke_with_args(args)?.into_array(rows)?;
-        let Some(values) = first_undefined(&given, &results)? else { return Ok(ColumnarValue::Array(results)) };
+        let Some(values) = first_undefined(&given, &results)? else {
+            return Ok(ColumnarValue::Array(results));
+        };
         let values: Vec<String> = values.iter().map(|value| format!("{value:?}")).collect();
         let reason = format!(
             "{}({}) is undefined or out of range; exclude such values with CASE or nullif",
@@ -64,7 +69,10 @@ impl ScalarUDFImpl for Finite {
 }
 
 /// Returns the arguments of the first row in which they are finite and the result is not.
-pub(super) fn first_undefined(args: &[ColumnarValue], results: &ArrayRef) -> Result<Option<Vec<f64>>> {
+pub(super) fn first_undefined(
+    args: &[ColumnarValue],
+    results: &ArrayRef,
+) -> Result<Option<Vec<f64>>> {
     if !results.data_type().is_floating() {
         return Ok(None);
     }
@@ -75,9 +83,19 @@ pub(super) fn first_undefined(args: &[ColumnarValue], results: &ArrayRef) -> Res
     if non_finite_rows.peek().is_none() {
         return Ok(None);
     }
-    let args = args.iter().map(|arg| Ok(floats(&arg.to_array(results.len())?)?)).collect::<Result<Vec<_>>>()?;
-    let values = |row: usize| Vec::from_iter(args.iter().map(|arg| arg.as_primitive::<Float64Type>().value(row)));
-    Ok(non_finite_rows.map(values).find(|values| values.iter().all(|value| value.is_finite())))
+    let args = args
+        .iter()
+        .map(|arg| Ok(floats(&arg.to_array(results.len())?)?))
+        .collect::<Result<Vec<_>>>()?;
+    let values = |row: usize| {
+        Vec::from_iter(
+            args.iter()
+                .map(|arg| arg.as_primitive::<Float64Type>().value(row)),
+        )
+    };
+    Ok(non_finite_rows
+        .map(values)
+        .find(|values| values.iter().all(|value| value.is_finite())))
 }
 
 fn floats(numbers: &ArrayRef) -> Result<ArrayRef, ArrowError> {

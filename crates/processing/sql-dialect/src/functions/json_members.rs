@@ -1,5 +1,5 @@
-//! Parses a JSON value once for all `->>` of a projection. The optimizer has moved these operators into one projection
-//! above the scan, where each of them would parse the value again.
+//! Parses a JSON value once for all `->>` of a projection. The optimizer has moved these operators
+//! into one projection above the scan, where each of them would parse the value again.
 
 use arrow::array::{ArrayRef, AsArray, StringBuilder, StructArray};
 use arrow::datatypes::{DataType, Field, Fields};
@@ -8,8 +8,8 @@ use datafusion::common::{Column, Result, internal_err};
 use datafusion::functions::core::expr_fn::get_field;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Projection, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
-    Signature, Volatility, ident,
+    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Projection, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility, ident,
 };
 use jiter::{Jiter, Peek};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,15 @@ use std::sync::Arc;
 /// Rewrites the projections of an optimized plan that read several members of one JSON column.
 pub(crate) fn parse_json_once(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| {
-        let LogicalPlan::Projection(projection) = &node else { return Ok(Transformed::no(node)) };
+        let LogicalPlan::Projection(projection) = &node else {
+            return Ok(Transformed::no(node));
+        };
         let keys = keys_by_column(projection)?;
-        Ok(if keys.is_empty() { Transformed::no(node) } else { Transformed::yes(rewrite(projection, &keys)?) })
+        Ok(if keys.is_empty() {
+            Transformed::no(node)
+        } else {
+            Transformed::yes(rewrite(projection, &keys)?)
+        })
     })?;
     Ok(rewritten.data)
 }
@@ -32,42 +38,72 @@ fn keys_by_column(projection: &Projection) -> Result<Keys> {
     for expr in &projection.expr {
         expr.apply(|inner| {
             if let Some((column, key)) = member(inner) {
-                keys.entry(column.clone()).or_default().insert(key.to_owned());
+                keys.entry(column.clone())
+                    .or_default()
+                    .insert(key.to_owned());
             }
             Ok(TreeNodeRecursion::Continue)
         })?;
     }
-    let type_of = |column: &Column| Expr::Column(column.clone()).get_type(projection.input.schema()).ok();
+    let type_of = |column: &Column| {
+        Expr::Column(column.clone())
+            .get_type(projection.input.schema())
+            .ok()
+    };
     keys.retain(|column, keys| keys.len() > 1 && type_of(column) == Some(DataType::Utf8));
     Ok(keys)
 }
 
 /// Matches `column ->> 'key'`. A numeric key is excluded, because it is also an index of an array.
 fn member(expr: &Expr) -> Option<(&Column, &str)> {
-    let Expr::ScalarFunction(call) = expr else { return None };
-    let [Expr::Column(column), key] = call.args.as_slice() else { return None };
+    let Expr::ScalarFunction(call) = expr else {
+        return None;
+    };
+    let [Expr::Column(column), key] = call.args.as_slice() else {
+        return None;
+    };
     let key = super::postgres_semantics::text(key)?;
-    (call.name() == "json_as_text" && !key.is_empty() && key.parse::<isize>().is_err()).then_some((column, key))
+    (call.name() == "json_as_text" && !key.is_empty() && key.parse::<isize>().is_err())
+        .then_some((column, key))
 }
 
 fn rewrite(projection: &Projection, keys: &Keys) -> Result<LogicalPlan> {
     let name_of = |column: &Column| format!("members of {column}");
     let parsed = keys.iter().map(|(column, keys)| {
-        let fields = keys.iter().map(|key| Field::new(key, DataType::Utf8, true)).collect();
-        let function = JsonMembers { fields, signature: Signature::exact(vec![DataType::Utf8], Volatility::Immutable) };
-        ScalarUDF::new_from_impl(function).call(vec![Expr::Column(column.clone())]).alias(name_of(column))
+        let fields = keys
+            .iter()
+            .map(|key| Field::new(key, DataType::Utf8, true))
+            .collect();
+        let function = JsonMembers {
+            fields,
+            signature: Signature::exact(vec![DataType::Utf8], Volatility::Immutable),
+        };
+        ScalarUDF::new_from_impl(function)
+            .call(vec![Expr::Column(column.clone())])
+            .alias(name_of(column))
     });
-    let columns = projection.input.schema().columns().into_iter().map(Expr::Column);
+    let columns = projection
+        .input
+        .schema()
+        .columns()
+        .into_iter()
+        .map(Expr::Column);
     let input = Projection::try_new(columns.chain(parsed).collect(), projection.input.clone())?;
     let replace = |expr: Expr| match member(&expr).filter(|(column, _)| keys.contains_key(column)) {
         Some((column, key)) => Ok(Transformed::yes(get_field(ident(name_of(column)), key))),
         None => Ok(Transformed::no(expr)),
     };
     let names = NamePreserver::new_for_projection();
-    let exprs =
-        projection.expr.iter().map(|expr| Ok(names.save(expr).restore(expr.clone().transform_up(replace)?.data)));
-    Projection::try_new(exprs.collect::<Result<_>>()?, Arc::new(LogicalPlan::Projection(input)))
-        .map(LogicalPlan::Projection)
+    let exprs = projection.expr.iter().map(|expr| {
+        Ok(names
+            .save(expr)
+            .restore(expr.clone().transform_up(replace)?.data))
+    });
+    Projection::try_new(
+        exprs.collect::<Result<_>>()?,
+        Arc::new(LogicalPlan::Projection(input)),
+    )
+    .map(LogicalPlan::Projection)
 }
 
 /// Returns a struct with the result of `->>` for each of `fields`.
@@ -78,12 +114,18 @@ struct JsonMembers {
 }
 
 impl JsonMembers {
-    /// Appends the members of one object and marks them in `found`. Stops at the first syntax error, as `->>` does.
+    /// Appends the members of one object and marks them in `found`. Stops at the first syntax
+    /// error, as `->>` does.
     fn read(&self, json: &str, columns: &mut [StringBuilder], found: &mut [bool]) -> Option<()> {
         let mut parser = Jiter::new(json.as_bytes());
         let mut key = parser.next_object().ok()??;
         loop {
-            match self.fields.iter().position(|field| field.name() == key).filter(|index| !found[*index]) {
+            match self
+                .fields
+                .iter()
+                .position(|field| field.name() == key)
+                .filter(|index| !found[*index])
+            {
                 None => parser.next_skip().ok()?,
                 Some(index) => {
                     append_text(json, &mut parser, &mut columns[index])?;
@@ -106,7 +148,10 @@ fn append_text(json: &str, parser: &mut Jiter<'_>, column: &mut StringBuilder) -
     } else {
         let start = parser.current_index();
         parser.known_skip(kind).ok()?;
-        column.append_option(json.get(start..parser.current_index()).filter(|_| kind != Peek::Null));
+        column.append_option(
+            json.get(start..parser.current_index())
+                .filter(|_| kind != Peek::Null),
+        );
     }
     Some(())
 }
@@ -125,14 +170,21 @@ impl ScalarUDFImpl for JsonMembers {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [values] = args.args.as_slice() else { return internal_err!("json_members has one argument") };
+        let [values] = args.args.as_slice() else {
+            return internal_err!("json_members has one argument");
+        };
         let values = values.to_array(args.number_rows)?;
-        let Some(values) = values.as_string_opt::<i32>() else { return internal_err!("json_members reads text") };
+        let Some(values) = values.as_string_opt::<i32>() else {
+            return internal_err!("json_members reads text");
+        };
         let mut columns: Vec<_> = self.fields.iter().map(|_| StringBuilder::new()).collect();
         let mut found = vec![false; columns.len()];
         for json in values {
             found.fill(false);
-            if json.and_then(|json| self.read(json, &mut columns, &mut found)).is_none() {
+            if json
+                .and_then(|json| self.read(json, &mut columns, &mut found))
+                .is_none()
+            {
                 columns
                     .iter_mut()
                     .zip(&found)
@@ -140,7 +192,14 @@ impl ScalarUDFImpl for JsonMembers {
                     .for_each(|(column, _)| column.append_null());
             }
         }
-        let columns = columns.iter_mut().map(|column| Arc::new(column.finish()) as ArrayRef).collect();
-        Ok(ColumnarValue::Array(Arc::new(StructArray::try_new(self.fields.clone(), columns, None)?)))
+        let columns = columns
+            .iter_mut()
+            .map(|column| Arc::new(column.finish()) as ArrayRef)
+            .collect();
+        Ok(ColumnarValue::Array(Arc::new(StructArray::try_new(
+            self.fields.clone(),
+            columns,
+            None,
+        )?)))
     }
 }

@@ -1,5 +1,5 @@
-//! `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`. The JSON functions treat such a
-//! text as a single key.
+//! `#>` and `#>>` with a path as text, as in PostgreSQL: `_value #>> '{items,0,name}'`. The JSON
+//! functions treat such a text as a single key.
 
 use crate::{Error, plan_size};
 use datafusion::common::{DFSchema, Result};
@@ -9,8 +9,8 @@ use datafusion::logical_expr::{Expr, lit};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
-/// Maximum number of path steps that can be an object key or an array index. Each one doubles the number of possible
-/// paths.
+/// Maximum number of path steps that can be an object key or an array index. Each one doubles the
+/// number of possible paths.
 const INDEXES_MAX: usize = 6;
 /// Maximum number of steps in a path. The JSON parser reads no deeper values.
 const STEPS_MAX: usize = 200;
@@ -20,7 +20,11 @@ const STEPS_MAX: usize = 200;
 pub(super) struct PathOperators;
 
 impl ExprPlanner for PathOperators {
-    fn plan_binary_op(&self, expr: RawBinaryExpr, _schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        _schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
         let function = match expr.op {
             BinaryOperator::HashArrow => datafusion_functions_json::udfs::json_get_udf(),
             BinaryOperator::HashLongArrow => datafusion_functions_json::udfs::json_as_text_udf(),
@@ -34,7 +38,9 @@ impl ExprPlanner for PathOperators {
         let steps = steps(text)?;
         let candidate_paths = candidate_paths(&steps)?;
         // Each path has a copy of the left side, so a chain of these operators grows exponentially.
-        plan_size::check_nodes(candidate_paths.len() * (plan_size::nodes_of(&expr.left)? + steps.len()))?;
+        plan_size::check_nodes(
+            candidate_paths.len() * (plan_size::nodes_of(&expr.left)? + steps.len()),
+        )?;
         let mut candidate_paths = candidate_paths.into_iter().map(call);
         let found = match (candidate_paths.next(), candidate_paths.len()) {
             (Some(only), 0) => only,
@@ -44,12 +50,16 @@ impl ExprPlanner for PathOperators {
     }
 }
 
-/// Returns the arguments for each possible path: a numeric step can be an array index or an object key.
+/// Returns the arguments for each possible path: a numeric step can be an array index or an object
+/// key.
 fn candidate_paths(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
     if steps.len() > STEPS_MAX {
-        return Err(
-            Error::TooComplex { what: "a JSON path with a length of", value: steps.len(), limit: STEPS_MAX }.into()
-        );
+        return Err(Error::TooComplex {
+            what: "a JSON path with a length of",
+            value: steps.len(),
+            limit: STEPS_MAX,
+        }
+        .into());
     }
     let mut candidate_paths = vec![Vec::new()];
     let mut indexes = 0;
@@ -57,21 +67,40 @@ fn candidate_paths(steps: &[String]) -> Result<Vec<Vec<Expr>>> {
         let index = step.parse::<i64>().ok();
         indexes += usize::from(index.is_some());
         if indexes > INDEXES_MAX {
-            let reason = format!("a path has {INDEXES_MAX} indexes at most; use -> for each step of a longer one");
+            let reason = format!(
+                "a path has {INDEXES_MAX} indexes at most; use -> for each step of a longer one"
+            );
             return Err(Error::Invalid { reason }.into());
         }
-        let with =
-            |step: Expr| candidate_paths.iter().map(move |way: &Vec<Expr>| [way.clone(), vec![step.clone()]].concat());
-        candidate_paths = index.map(lit).into_iter().chain([lit(step.as_str())]).flat_map(with).collect();
+        let with = |step: Expr| {
+            candidate_paths
+                .iter()
+                .map(move |way: &Vec<Expr>| [way.clone(), vec![step.clone()]].concat())
+        };
+        candidate_paths = index
+            .map(lit)
+            .into_iter()
+            .chain([lit(step.as_str())])
+            .flat_map(with)
+            .collect();
     }
     Ok(candidate_paths)
 }
 
 /// Parses the steps of `{a,0,"b c"}`.
 fn steps(text: &str) -> Result<Vec<String>> {
-    let malformed = || Error::Invalid { reason: format!("{text:?} is not a path; write it as '{{items,0,name}}'") };
-    let inner = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(malformed)?;
-    let (mut steps, mut step, mut quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
+    let malformed = || Error::Invalid {
+        reason: format!("{text:?} is not a path; write it as '{{items,0,name}}'"),
+    };
+    let inner = text
+        .trim()
+        .strip_prefix('{')
+        .and_then(|rest| rest.strip_suffix('}'))
+        .ok_or_else(malformed)?;
+    let mut steps = Vec::new();
+    let mut step = String::new();
+    let mut quoted = false;
+    let mut was_quoted = false;
     let mut characters = inner.chars();
     while let Some(character) = characters.next() {
         match character {
@@ -94,7 +123,11 @@ fn steps(text: &str) -> Result<Vec<String>> {
 
 fn take_step(step: &mut String, was_quoted: &mut bool) -> String {
     let step = std::mem::take(step);
-    if std::mem::take(was_quoted) { step } else { step.trim().to_owned() }
+    if std::mem::take(was_quoted) {
+        step
+    } else {
+        step.trim().to_owned()
+    }
 }
 
 #[cfg(test)]

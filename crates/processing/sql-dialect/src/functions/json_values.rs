@@ -1,7 +1,7 @@
 //! PostgreSQL's functions on JSON values as text: `json_typeof`, and the elements of an array.
 //!
-//! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list that the function of
-//! the same name returns here.
+//! `json_array_elements` returns rows. [`crate::set_returning`] replaces it by `unnest` of the list
+//! that the function of the same name returns here.
 
 use crate::Error;
 use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
@@ -72,7 +72,10 @@ impl ScalarUDFImpl for JsonValues {
             // The operator `->` returns a union. A rewrite converts it to text.
             [given @ DataType::Union(..)] => Ok(vec![given.clone()]),
             _ => {
-                let reason = format!("{0} takes one JSON value, for example {0}(_value->'items')", self.name());
+                let reason = format!(
+                    "{0} takes one JSON value, for example {0}(_value->'items')",
+                    self.name()
+                );
                 Err(Error::Invalid { reason }.into())
             }
         }
@@ -88,17 +91,25 @@ impl ScalarUDFImpl for JsonValues {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let is_scalar = args
+            .args
+            .iter()
+            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let Some(values) = arrays.first() else {
-            return Err(Error::Internal { reason: format!("{} has one argument", self.name()) }.into());
+            return Err(Error::Internal {
+                reason: format!("{} has one argument", self.name()),
+            }
+            .into());
         };
         let values = cast(values, &DataType::Utf8)?;
         let values = values.as_string::<i32>();
         let results: ArrayRef = match self.function {
             Function::TypeOf => {
                 let mut types = StringBuilder::new();
-                values.iter().for_each(|value| types.append_option(value.and_then(type_of)));
+                values
+                    .iter()
+                    .for_each(|value| types.append_option(value.and_then(type_of)));
                 Arc::new(types.finish())
             }
             Function::Elements | Function::ElementsText => {
@@ -159,18 +170,30 @@ fn elements<'a>(value: &'a str, name: &str) -> Result<Vec<&'a RawValue>> {
     })
 }
 
-/// Converts the argument of such a call to JSON text. The operator in `_value->'a'` returns a union of types, which does not
-/// distinguish a JSON null from a missing value, so the text is read directly where possible.
+/// Converts the argument of such a call to JSON text. The operator in `_value->'a'` returns a union
+/// of types, which does not distinguish a JSON null from a missing value, so the text is read
+/// directly where possible.
 pub(super) fn with_json(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
     let is_ours = call.func.inner().downcast_ref::<JsonValues>().is_some();
-    let [argument] = call.args.as_slice() else { return None };
+    let [argument] = call.args.as_slice() else {
+        return None;
+    };
     if !is_ours || !matches!(argument.get_type(schema), Ok(DataType::Union(..))) {
         return None;
     }
-    let inner = if let Expr::Alias(alias) = argument { alias.expr.as_ref() } else { argument };
+    let inner = if let Expr::Alias(alias) = argument {
+        alias.expr.as_ref()
+    } else {
+        argument
+    };
     let text = match inner {
-        Expr::ScalarFunction(get) if get.func.name() == "json_get" => json_get_json_udf().call(get.args.clone()),
+        Expr::ScalarFunction(get) if get.func.name() == "json_get" => {
+            json_get_json_udf().call(get.args.clone())
+        }
         _ => json_union_to_text_udf().call(vec![argument.clone()]),
     };
-    Some(Expr::ScalarFunction(ScalarFunction { func: call.func.clone(), args: vec![text] }))
+    Some(Expr::ScalarFunction(ScalarFunction {
+        func: call.func.clone(),
+        args: vec![text],
+    }))
 }

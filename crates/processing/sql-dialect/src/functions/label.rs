@@ -1,10 +1,13 @@
-//! `__label(value, label)` returns `value` and changes only the name of the expression. The optimizer removes it. See `column_names`.
+//! `__label(value, label)` returns `value` and changes only the name of the expression. The
+//! optimizer removes it. See `column_names`.
 
 use arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+};
 
 pub(crate) const LABEL: &str = "__label";
 

@@ -6,7 +6,8 @@ use datafusion::common::Result;
 use datafusion::logical_expr::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+    BinaryExpr, ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDFImpl, Signature,
+    Volatility,
 };
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -16,7 +17,9 @@ pub(super) struct Mod {
 
 impl Mod {
     pub(super) fn new() -> Self {
-        Self { signature: Signature::any(2, Volatility::Immutable) }
+        Self {
+            signature: Signature::any(2, Volatility::Immutable),
+        }
     }
 }
 
@@ -31,13 +34,21 @@ impl ScalarUDFImpl for Mod {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match types {
-            [left, right] => BinaryTypeCoercer::new(left, &Operator::Modulo, right).get_result_type(),
-            _ => Err(Error::Invalid { reason: format!("mod takes two numbers, and has {}", types.len()) }.into()),
+            [left, right] => {
+                BinaryTypeCoercer::new(left, &Operator::Modulo, right).get_result_type()
+            }
+            _ => Err(Error::Invalid {
+                reason: format!("mod takes two numbers, and has {}", types.len()),
+            }
+            .into()),
         }
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        Err(Error::Internal { reason: "mod was not rewritten".to_owned() }.into())
+        Err(Error::Internal {
+            reason: "mod was not rewritten".to_owned(),
+        }
+        .into())
     }
 }
 

@@ -1,6 +1,6 @@
-//! `percentile_disc(fraction) WITHIN GROUP (ORDER BY x)`: the first value whose position in the order reaches the fraction,
-//! as in PostgreSQL. It works for every type that can be sorted. `percentile_cont` interpolates between two numbers;
-//! DataFusion's does that with only six digits.
+//! `percentile_disc(fraction) WITHIN GROUP (ORDER BY x)`: the first value whose position in the
+//! order reaches the fraction, as in PostgreSQL. It works for every type that can be sorted.
+//! `percentile_cont` interpolates between two numbers; DataFusion's does that with only six digits.
 
 use crate::Error;
 use crate::bounded::array_bytes;
@@ -33,12 +33,19 @@ impl Percentile {
 
 fn invalid(reason: &str) -> datafusion::error::DataFusionError {
     let example = "for example percentile_disc(0.5) WITHIN GROUP (ORDER BY amount)";
-    Error::Invalid { reason: format!("{reason}, {example}") }.into()
+    Error::Invalid {
+        reason: format!("{reason}, {example}"),
+    }
+    .into()
 }
 
 impl AggregateUDFImpl for Percentile {
     fn name(&self) -> &'static str {
-        if self.interpolates { "percentile_cont" } else { "percentile_disc" }
+        if self.interpolates {
+            "percentile_cont"
+        } else {
+            "percentile_disc"
+        }
     }
 
     fn aliases(&self) -> &[String] {
@@ -52,30 +59,56 @@ impl AggregateUDFImpl for Percentile {
     /// The planner passes the sorted expression first.
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
-            [value, _] if self.interpolates && !value.is_numeric() => Err(invalid("percentile_cont sorts numbers")),
-            [_, fraction] if self.interpolates && fraction.is_numeric() => Ok(vec![DataType::Float64; 2]),
-            [value, fraction] if fraction.is_numeric() => Ok(vec![value.clone(), DataType::Float64]),
+            [value, _] if self.interpolates && !value.is_numeric() => {
+                Err(invalid("percentile_cont sorts numbers"))
+            }
+            [_, fraction] if self.interpolates && fraction.is_numeric() => {
+                Ok(vec![DataType::Float64; 2])
+            }
+            [value, fraction] if fraction.is_numeric() => {
+                Ok(vec![value.clone(), DataType::Float64])
+            }
             _ => Err(invalid("a percentile takes a fraction and an order")),
         }
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        types.first().cloned().ok_or_else(|| invalid("a percentile takes a fraction and an order"))
+        types
+            .first()
+            .cloned()
+            .ok_or_else(|| invalid("a percentile takes a fraction and an order"))
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
-        let value = args.input_fields.first().map_or(DataType::Null, |field| field.data_type().clone());
+        let value = args
+            .input_fields
+            .first()
+            .map_or(DataType::Null, |field| field.data_type().clone());
         let list = DataType::List(Arc::new(Field::new_list_field(value, true)));
-        Ok(vec![Arc::new(Field::new(format_state_name(args.name, "values"), list, true))])
+        Ok(vec![Arc::new(Field::new(
+            format_state_name(args.name, "values"),
+            list,
+            true,
+        ))])
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         if args.is_distinct {
             return Err(invalid("a percentile does not take DISTINCT"));
         }
-        let options = args.order_bys.first().map(|order| order.options).unwrap_or_default();
-        let data_type = args.expr_fields.first().map_or(DataType::Null, |field| field.data_type().clone());
-        let order = SortOptions { nulls_first: false, ..options };
+        let options = args
+            .order_bys
+            .first()
+            .map(|order| order.options)
+            .unwrap_or_default();
+        let data_type = args
+            .expr_fields
+            .first()
+            .map_or(DataType::Null, |field| field.data_type().clone());
+        let order = SortOptions {
+            nulls_first: false,
+            ..options
+        };
         Ok(Box::new(Values {
             fraction: fraction(&args)?,
             interpolates: self.interpolates,
@@ -96,9 +129,19 @@ fn fraction(args: &AccumulatorArgs<'_>) -> Result<f64> {
     let expr = args.exprs.get(1).ok_or_else(out_of_range)?;
     let one_row = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
-    let value = expr.evaluate(&row).and_then(|value| value.into_array(1)).map_err(|_| out_of_range())?;
-    let value = value.as_primitive_opt::<Float64Type>().and_then(sum).ok_or_else(out_of_range)?;
-    if (0.0..=1.0).contains(&value) { Ok(value) } else { Err(out_of_range()) }
+    let value = expr
+        .evaluate(&row)
+        .and_then(|value| value.into_array(1))
+        .map_err(|_| out_of_range())?;
+    let value = value
+        .as_primitive_opt::<Float64Type>()
+        .and_then(sum)
+        .ok_or_else(out_of_range)?;
+    if (0.0..=1.0).contains(&value) {
+        Ok(value)
+    } else {
+        Err(out_of_range())
+    }
 }
 
 /// Collects all values without nulls.
@@ -125,7 +168,11 @@ impl Values {
 
     fn concat_values(&self) -> Result<ArrayRef> {
         let arrays: Vec<&dyn Array> = self.arrays.iter().map(AsRef::as_ref).collect();
-        if arrays.is_empty() { Ok(arrow::array::new_empty_array(&self.data_type)) } else { Ok(concat(&arrays)?) }
+        if arrays.is_empty() {
+            Ok(arrow::array::new_empty_array(&self.data_type))
+        } else {
+            Ok(concat(&arrays)?)
+        }
     }
 }
 
@@ -135,12 +182,22 @@ impl Accumulator for Values {
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        let Some(lists) = states.first().and_then(|states| states.as_list_opt::<i32>()) else { return Ok(()) };
-        lists.iter().flatten().try_for_each(|values| self.push(&values))
+        let Some(lists) = states
+            .first()
+            .and_then(|states| states.as_list_opt::<i32>())
+        else {
+            return Ok(());
+        };
+        lists
+            .iter()
+            .flatten()
+            .try_for_each(|values| self.push(&values))
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Ok(vec![SingleRowListArrayBuilder::new(self.concat_values()?).build_list_scalar()])
+        Ok(vec![
+            SingleRowListArrayBuilder::new(self.concat_values()?).build_list_scalar(),
+        ])
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
@@ -148,10 +205,18 @@ impl Accumulator for Values {
         if values.is_empty() {
             return ScalarValue::try_from(&self.data_type);
         }
-        if let Some(numbers) = values.as_primitive_opt::<Float64Type>().filter(|_| self.interpolates) {
+        if let Some(numbers) = values
+            .as_primitive_opt::<Float64Type>()
+            .filter(|_| self.interpolates)
+        {
             let position = self.fraction * (numbers.len() - 1) as f64;
-            let (low, high) = (numbers.value(position.floor() as usize), numbers.value(position.ceil() as usize));
-            let value = if low.total_cmp(&high).is_eq() { low } else { position.fract().mul_add(high - low, low) };
+            let low = numbers.value(position.floor() as usize);
+            let high = numbers.value(position.ceil() as usize);
+            let value = if low.total_cmp(&high).is_eq() {
+                low
+            } else {
+                position.fract().mul_add(high - low, low)
+            };
             return Ok(ScalarValue::Float64(Some(value)));
         }
         let position = (self.fraction * values.len() as f64).ceil() as usize;
@@ -159,6 +224,11 @@ impl Accumulator for Values {
     }
 
     fn size(&self) -> usize {
-        size_of_val(self) + self.arrays.iter().map(|values| array_bytes(values)).sum::<usize>()
+        size_of_val(self)
+            + self
+                .arrays
+                .iter()
+                .map(|values| array_bytes(values))
+                .sum::<usize>()
     }
 }

@@ -1,4 +1,5 @@
-//! Rewrites expressions whose semantics differ between DataFusion and PostgreSQL. Runs before type coercion.
+//! Rewrites expressions whose semantics differ between DataFusion and PostgreSQL. Runs before type
+//! coercion.
 
 use super::comparison::{comparison, with_seconds};
 use super::decimal_text::decimal_text;
@@ -20,8 +21,8 @@ use datafusion::functions::math::round;
 use datafusion::logical_expr::expr::{Cast, Like, ScalarFunction, TryCast, WindowFunction};
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
 use datafusion::logical_expr::{
-    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, cast, lit,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility, cast, lit,
 };
 use datafusion_functions_json::udfs::{json_get_float_udf, json_get_int_udf};
 use std::sync::Arc;
@@ -34,7 +35,12 @@ impl FunctionRewrite for PostgresSemantics {
         "postgresql_meanings"
     }
 
-    fn rewrite(&self, expr: Expr, schema: &DFSchema, _config: &ConfigOptions) -> Result<Transformed<Expr>> {
+    fn rewrite(
+        &self,
+        expr: Expr,
+        schema: &DFSchema,
+        _config: &ConfigOptions,
+    ) -> Result<Transformed<Expr>> {
         let rewritten = match &expr {
             Expr::ScalarFunction(call) => read_template(call)?
                 .or_else(|| part_of_difference(call, schema))
@@ -47,12 +53,14 @@ impl FunctionRewrite for PostgresSemantics {
                 .or_else(|| json_values::with_json(call, schema))
                 .or_else(|| age_today(call)),
             Expr::SimilarTo(like) => similar_to(like)?,
-            Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => date_and_interval(binary, schema)
-                .or_else(|| quotient(binary, schema))
-                .or_else(|| real_and_exact(binary, schema)),
-            Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => {
-                with_pattern(&expr).or_else(|| with_finer_constant(&expr, schema)).or_else(|| comparison(&expr, schema))
+            Expr::BinaryExpr(binary) if binary.op.is_numerical_operators() => {
+                date_and_interval(binary, schema)
+                    .or_else(|| quotient(binary, schema))
+                    .or_else(|| real_and_exact(binary, schema))
             }
+            Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => with_pattern(&expr)
+                .or_else(|| with_finer_constant(&expr, schema))
+                .or_else(|| comparison(&expr, schema)),
             Expr::WindowFunction(call) if has_inexact_default(call, schema) => {
                 let reason = format!(
                     "the default of {} has a fraction, and its column has none; cast the column",
@@ -60,16 +68,34 @@ impl FunctionRewrite for PostgresSemantics {
                 );
                 return Err(Error::Invalid { reason }.into());
             }
-            Expr::Cast(Cast { expr, field }) if matches!(field.data_type(), DataType::Timestamp(..)) => text(expr)
-                .and_then(with_seconds)
-                .map(|text| Expr::Cast(Cast { expr: Box::new(lit(text)), field: field.clone() })),
+            Expr::Cast(Cast { expr, field })
+                if matches!(field.data_type(), DataType::Timestamp(..)) =>
+            {
+                text(expr).and_then(with_seconds).map(|text| {
+                    Expr::Cast(Cast {
+                        expr: Box::new(lit(text)),
+                        field: field.clone(),
+                    })
+                })
+            }
             Expr::Cast(Cast { expr, field }) if json_integer(expr, field.data_type()).is_some() => {
                 json_integer(expr, field.data_type())
             }
             Expr::Cast(Cast { expr, field }) => round_before_cast(expr, field.data_type(), schema)
-                .map(|expr| Expr::Cast(Cast { expr: Box::new(expr), field: field.clone() })),
-            Expr::TryCast(TryCast { expr, field }) => round_before_cast(expr, field.data_type(), schema)
-                .map(|expr| Expr::TryCast(TryCast { expr: Box::new(expr), field: field.clone() })),
+                .map(|expr| {
+                    Expr::Cast(Cast {
+                        expr: Box::new(expr),
+                        field: field.clone(),
+                    })
+                }),
+            Expr::TryCast(TryCast { expr, field }) => {
+                round_before_cast(expr, field.data_type(), schema).map(|expr| {
+                    Expr::TryCast(TryCast {
+                        expr: Box::new(expr),
+                        field: field.clone(),
+                    })
+                })
+            }
             _ => None,
         };
         Ok(rewritten.map_or_else(|| Transformed::no(expr), Transformed::yes))
@@ -83,11 +109,12 @@ pub(super) fn text(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// Converts the template in `to_timestamp(text, 'YYYY-MM-DD')` to chrono's format. A template with a percent sign is
-/// already in that format.
+/// Converts the template in `to_timestamp(text, 'YYYY-MM-DD')` to chrono's format. A template with
+/// a percent sign is already in that format.
 fn read_template(call: &ScalarFunction) -> Result<Option<Expr>> {
     let name = call.func.name();
-    let reads = matches!(name, "to_date" | "to_time" | "to_unixtime") || name.starts_with("to_timestamp");
+    let reads =
+        matches!(name, "to_date" | "to_time" | "to_unixtime") || name.starts_with("to_timestamp");
     let is_template = |arg: &Expr| text(arg).is_some_and(|text| !text.contains('%'));
     if !reads || !call.args.iter().skip(1).any(is_template) {
         return Ok(None);
@@ -100,19 +127,28 @@ fn read_template(call: &ScalarFunction) -> Result<Option<Expr>> {
         })?;
         // DataFusion reads an incomplete time as midnight.
         let has = |field: &str| format.contains(field);
-        if name != "to_date" && (((has("%H") || has("%I")) && !has("%M")) || (has("%I") && !has("%p"))) {
-            let reason =
-                format!("the template {template:?} has an incomplete time; {name} needs HH24:MI, or HH12:MI AM");
+        if name != "to_date"
+            && (((has("%H") || has("%I")) && !has("%M")) || (has("%I") && !has("%p")))
+        {
+            let reason = format!(
+                "the template {template:?} has an incomplete time; {name} needs HH24:MI, or HH12:MI AM"
+            );
             return Err(Error::Invalid { reason }.into());
         }
         *arg = lit(format);
     }
-    Ok(Some(Expr::ScalarFunction(ScalarFunction { func: call.func.clone(), args })))
+    Ok(Some(Expr::ScalarFunction(ScalarFunction {
+        func: call.func.clone(),
+        args,
+    })))
 }
 
-/// `extract(second FROM x)` includes fractions. DataFusion's microseconds include the seconds, so they provide both.
+/// `extract(second FROM x)` includes fractions. DataFusion's microseconds include the seconds, so
+/// they provide both.
 fn fractional_seconds(call: &ScalarFunction) -> Option<Expr> {
-    let [part, time] = call.args.as_slice() else { return None };
+    let [part, time] = call.args.as_slice() else {
+        return None;
+    };
     if call.func.name() != "date_part" {
         return None;
     }
@@ -125,46 +161,97 @@ fn fractional_seconds(call: &ScalarFunction) -> Option<Expr> {
     Some(cast(micros, DataType::Float64) / lit(divisor))
 }
 
-/// `to_timestamp(seconds)` rounds to microseconds, and fails beyond its range. DataFusion's truncates, and returns the year
-/// 2262 for every later time.
+/// `to_timestamp(seconds)` rounds to microseconds, and fails beyond its range. DataFusion's
+/// truncates, and returns the year 2262 for every later time.
 fn time_of_float(expr: &Expr, call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
-    let [seconds] = call.args.as_slice() else { return None };
+    let [seconds] = call.args.as_slice() else {
+        return None;
+    };
     if call.func.name() != "to_timestamp" || seconds.get_type(schema).ok()? != DataType::Float64 {
         return None;
     }
-    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else { return None };
-    let micros = cast(round().call(vec![seconds.clone() * lit(1e6)]), DataType::Int64);
-    Some(cast(cast(micros, DataType::Timestamp(TimeUnit::Microsecond, zone.clone())), DataType::Timestamp(unit, zone)))
+    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else {
+        return None;
+    };
+    let micros = cast(
+        round().call(vec![seconds.clone() * lit(1e6)]),
+        DataType::Int64,
+    );
+    Some(cast(
+        cast(
+            micros,
+            DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
+        ),
+        DataType::Timestamp(unit, zone),
+    ))
 }
 
 /// Returns whether DataFusion would cut the fraction off the default of `lag` or `lead`.
 fn has_inexact_default(call: &WindowFunction, schema: &DFSchema) -> bool {
-    let [value, _, Expr::Literal(ScalarValue::Float64(Some(default)), _)] = call.params.args.as_slice() else {
+    let [
+        value,
+        _,
+        Expr::Literal(ScalarValue::Float64(Some(default)), _),
+    ] = call.params.args.as_slice()
+    else {
         return false;
     };
-    default.fract() != 0.0 && value.get_type(schema).is_ok_and(|of_value| of_value.is_integer())
+    default.fract() != 0.0
+        && value
+            .get_type(schema)
+            .is_ok_and(|of_value| of_value.is_integer())
 }
 
-/// Passes the places of `round` in the type that it expects. Behind a cast they are unknown until the optimizer has run, so
-/// the scale of a decimal result would change after its comparisons and sums were planned.
+/// Passes the places of `round` in the type that it expects. Behind a cast they are unknown until
+/// the optimizer has run, so the scale of a decimal result would change after its comparisons and
+/// sums were planned.
 fn round_places(call: &ScalarFunction) -> Option<Expr> {
-    let [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)] = call.args.as_slice() else { return None };
-    let places = i32::try_from(*places).ok().filter(|_| call.func.name() == "round")?;
+    let [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)] = call.args.as_slice() else {
+        return None;
+    };
+    let places = i32::try_from(*places)
+        .ok()
+        .filter(|_| call.func.name() == "round")?;
     Some(call.func.call(vec![number.clone(), lit(places)]))
 }
 
 /// `age(x)` is the age at the start of the current day.
 fn age_today(call: &ScalarFunction) -> Option<Expr> {
-    let [time] = call.args.as_slice() else { return None };
+    let [time] = call.args.as_slice() else {
+        return None;
+    };
     let args = vec![current_date().call(Vec::new()), time.clone()];
-    (call.func.name() == "age").then(|| Expr::ScalarFunction(ScalarFunction { func: call.func.clone(), args }))
+    (call.func.name() == "age").then(|| {
+        Expr::ScalarFunction(ScalarFunction {
+            func: call.func.clone(),
+            args,
+        })
+    })
 }
 
 /// The sum of a date and an interval is a timestamp. DataFusion returns a date without the hours.
 fn date_and_interval(sum: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
-    let BinaryExpr { left, op: op @ (Operator::Plus | Operator::Minus), right } = sum else { return None };
-    let time = |date: &Expr| Box::new(cast(date.clone(), DataType::Timestamp(TimeUnit::Microsecond, None)));
-    let sum = |left, right| Some(Expr::BinaryExpr(BinaryExpr { left, op: *op, right }));
+    let BinaryExpr {
+        left,
+        op: op @ (Operator::Plus | Operator::Minus),
+        right,
+    } = sum
+    else {
+        return None;
+    };
+    let time = |date: &Expr| {
+        Box::new(cast(
+            date.clone(),
+            DataType::Timestamp(TimeUnit::Microsecond, None),
+        ))
+    };
+    let sum = |left, right| {
+        Some(Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: *op,
+            right,
+        }))
+    };
     match (left.get_type(schema).ok()?, right.get_type(schema).ok()?) {
         (DataType::Date32, DataType::Interval(_)) => sum(time(left), right.clone()),
         (DataType::Interval(_), DataType::Date32) => sum(left.clone(), time(right)),
@@ -175,9 +262,17 @@ fn date_and_interval(sum: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
 /// Scale of a decimal before a division. The quotient has four more decimal places.
 const DIVIDEND_SCALE: i8 = 12;
 
-/// A quotient of decimals has sixteen decimal places. DataFusion returns four for `sum(x) / count(*)`.
+/// A quotient of decimals has sixteen decimal places. DataFusion returns four for
+/// `sum(x) / count(*)`.
 fn quotient(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
-    let BinaryExpr { left, op: Operator::Divide, right } = binary else { return None };
+    let BinaryExpr {
+        left,
+        op: Operator::Divide,
+        right,
+    } = binary
+    else {
+        return None;
+    };
     let of_right = right.get_type(schema).ok()?;
     let scale = match left.get_type(schema).ok()? {
         DataType::Decimal128(_, scale) => scale,
@@ -189,12 +284,21 @@ fn quotient(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
         divisor if divisor.is_integer() => DIVIDEND_SCALE,
         _ => return None,
     };
-    let left = (scale < wanted).then(|| cast(*left.clone(), DataType::Decimal128(DECIMAL128_MAX_PRECISION, wanted)))?;
-    Some(Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op: Operator::Divide, right: right.clone() }))
+    let left = (scale < wanted).then(|| {
+        cast(
+            *left.clone(),
+            DataType::Decimal128(DECIMAL128_MAX_PRECISION, wanted),
+        )
+    })?;
+    Some(Expr::BinaryExpr(BinaryExpr {
+        left: Box::new(left),
+        op: Operator::Divide,
+        right: right.clone(),
+    }))
 }
 
-/// Arithmetic on REAL and an integer or a decimal has the type DOUBLE PRECISION. DataFusion's result is REAL, which has
-/// seven digits.
+/// Arithmetic on REAL and an integer or a decimal has the type DOUBLE PRECISION. DataFusion's
+/// result is REAL, which has seven digits.
 fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
     let is_exact = |side: &DataType| side.is_integer() || matches!(side, DataType::Decimal128(..));
     let double = |side: &Expr| Box::new(cast(side.clone(), DataType::Float64));
@@ -204,27 +308,38 @@ fn real_and_exact(binary: &BinaryExpr, schema: &DFSchema) -> Option<Expr> {
         (other, DataType::Float32) if is_exact(&other) => (left.clone(), double(right)),
         _ => return None,
     };
-    Some(Expr::BinaryExpr(BinaryExpr { left, op: *op, right }))
+    Some(Expr::BinaryExpr(BinaryExpr {
+        left,
+        op: *op,
+        right,
+    }))
 }
 
-/// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those of constants away
-/// from zero.
+/// A cast to an integer rounds. Halves of DOUBLE PRECISION round to the nearest even number, those
+/// of constants away from zero.
 fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Expr> {
     if to.is_numeric() && matches!(expr, Expr::Column(_)) && is_json(&expr.get_type(schema).ok()?) {
-        // The cast of a column with results of `->` would read only its integers, or only its other numbers.
-        let number = if to.is_floating() { float(expr) } else { exact_number(expr) };
+        // The cast of a column with results of `->` would read only its integers, or only its other
+        // numbers.
+        let number = if to.is_floating() {
+            float(expr)
+        } else {
+            exact_number(expr)
+        };
         return round_before_cast(&number, to, schema).or(Some(number));
     }
     if let DataType::Decimal128(_, scale @ 0..) = to {
         return match expr.get_type(schema).ok()? {
-            // The optimizer removes a bare cast from a comparison with a constant, also one that rounds.
+            // The optimizer removes a bare cast from a comparison with a constant, also one that
+            // rounds.
             DataType::Decimal128(_, finer) if finer > *scale && !expr.column_refs().is_empty() => {
                 Some(round().call(vec![expr.clone(), lit(i32::from(*scale))]))
             }
             DataType::Float64 => Some(decimal_text(expr.clone())),
-            json if is_json(&json) => {
-                Some(coalesce(vec![cast(integer(expr), DataType::Utf8), decimal_text(float(expr))]))
-            }
+            json if is_json(&json) => Some(coalesce(vec![
+                cast(integer(expr), DataType::Utf8),
+                decimal_text(float(expr)),
+            ])),
             _ => None,
         };
     }
@@ -235,23 +350,35 @@ fn round_before_cast(expr: &Expr, to: &DataType, schema: &DFSchema) -> Option<Ex
         DataType::Float32 | DataType::Float64 if !expr.column_refs().is_empty() => {
             Some(ScalarUDF::new_from_impl(RoundEven::new()).call(vec![expr.clone()]))
         }
-        DataType::Float32 | DataType::Float64 | DataType::Decimal128(..) | DataType::Decimal256(..) => {
-            Some(round().call(vec![expr.clone()]))
-        }
+        DataType::Float32
+        | DataType::Float64
+        | DataType::Decimal128(..)
+        | DataType::Decimal256(..) => Some(round().call(vec![expr.clone()])),
         _ => None,
     }
 }
 
-/// Supports JSON numbers with a fraction in `(_value->'a')::int`, for which the JSON functions return null.
+/// Supports JSON numbers with a fraction in `(_value->'a')::int`, for which the JSON functions
+/// return null.
 fn json_integer(expr: &Expr, to: &DataType) -> Option<Expr> {
-    let inner = if let Expr::Alias(alias) = expr { alias.expr.as_ref() } else { expr };
-    let Expr::ScalarFunction(call) = inner else { return None };
+    let inner = if let Expr::Alias(alias) = expr {
+        alias.expr.as_ref()
+    } else {
+        expr
+    };
+    let Expr::ScalarFunction(call) = inner else {
+        return None;
+    };
     if call.func.name() != "json_get" || !to.is_integer() {
         return None;
     }
     let whole = json_get_int_udf().call(call.args.clone());
-    let float = ScalarUDF::new_from_impl(RoundEven::new()).call(vec![json_get_float_udf().call(call.args.clone())]);
-    Some(cast(coalesce(vec![whole, cast(float, DataType::Int64)]), to.clone()))
+    let float = ScalarUDF::new_from_impl(RoundEven::new())
+        .call(vec![json_get_float_udf().call(call.args.clone())]);
+    Some(cast(
+        coalesce(vec![whole, cast(float, DataType::Int64)]),
+        to.clone(),
+    ))
 }
 
 /// Rounds to the nearest integer, with halves to even.
@@ -262,7 +389,9 @@ struct RoundEven {
 
 impl RoundEven {
     fn new() -> Self {
-        Self { signature: Signature::uniform(1, vec![DataType::Float64], Volatility::Immutable) }
+        Self {
+            signature: Signature::uniform(1, vec![DataType::Float64], Volatility::Immutable),
+        }
     }
 }
 
@@ -282,33 +411,47 @@ impl ScalarUDFImpl for RoundEven {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let [numbers] = arrays.as_slice() else {
-            return Err(Error::Internal { reason: "round_even has one argument".to_owned() }.into());
+            return Err(Error::Internal {
+                reason: "round_even has one argument".to_owned(),
+            }
+            .into());
         };
-        let rounded: Float64Array = numbers.as_primitive::<Float64Type>().unary(f64::round_ties_even);
+        let rounded: Float64Array = numbers
+            .as_primitive::<Float64Type>()
+            .unary(f64::round_ties_even);
         Ok(ColumnarValue::Array(Arc::new(rounded)))
     }
 }
 
-/// `SIMILAR TO` matches the whole text and supports `%` and `_`. DataFusion searches for a regular expression anywhere
-/// in the text.
+/// `SIMILAR TO` matches the whole text and supports `%` and `_`. DataFusion searches for a regular
+/// expression anywhere in the text.
 fn similar_to(like: &Like) -> Result<Option<Expr>> {
     let Some(pattern) = text(&like.pattern) else {
         let instead = "write the pattern as a text, or use ~ with a regular expression".to_owned();
-        return Err(Error::Unsupported { what: "SIMILAR TO with a computed pattern".to_owned(), instead }.into());
+        return Err(Error::Unsupported {
+            what: "SIMILAR TO with a computed pattern".to_owned(),
+            instead,
+        }
+        .into());
     };
     // A plan can be analyzed several times, so the pattern may already be converted.
     if pattern.starts_with(ANCHOR) {
         return Ok(None);
     }
     let regex = regex_of(pattern, like.escape_char.unwrap_or('\\'));
-    Ok(Some(Expr::SimilarTo(Like { pattern: Box::new(lit(regex)), escape_char: None, ..like.clone() })))
+    Ok(Some(Expr::SimilarTo(Like {
+        pattern: Box::new(lit(regex)),
+        escape_char: None,
+        ..like.clone()
+    })))
 }
 
 const ANCHOR: &str = "^(?s:";
 
 /// Converts a `SIMILAR TO` pattern to a regular expression.
 fn regex_of(pattern: &str, escape: char) -> String {
-    let (mut regex, mut in_class) = (ANCHOR.to_owned(), false);
+    let mut regex = ANCHOR.to_owned();
+    let mut in_class = false;
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {

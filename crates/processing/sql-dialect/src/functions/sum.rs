@@ -1,5 +1,5 @@
-//! `sum` of BIGINT returns NUMERIC, as in PostgreSQL, which has room for every sum. DataFusion returns BIGINT and wraps
-//! around.
+//! `sum` of BIGINT returns NUMERIC, as in PostgreSQL, which has room for every sum. DataFusion
+//! returns BIGINT and wraps around.
 
 use super::widened::{Widened, WidenedGroups, is_narrow};
 use crate::Error;
@@ -9,8 +9,8 @@ use datafusion::functions_aggregate::sum::Sum as Inner;
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, SetMonotonicity, Signature, StatisticsArgs,
-    Volatility,
+    Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, SetMonotonicity, Signature,
+    StatisticsArgs, Volatility,
 };
 
 /// DataFusion's `sum` with wider argument types.
@@ -22,7 +22,10 @@ pub(super) struct Sum {
 
 impl Sum {
     pub(super) fn new() -> Self {
-        Self { inner: Inner::new(), signature: Signature::user_defined(Volatility::Immutable) }
+        Self {
+            inner: Inner::new(),
+            signature: Signature::user_defined(Volatility::Immutable),
+        }
     }
 }
 
@@ -35,19 +38,24 @@ fn widened_type(argument: &DataType) -> Result<DataType> {
             DataType::Decimal128(*precision, *scale)
         }
         DataType::Float16 | DataType::Float32 | DataType::Float64 => DataType::Float64,
-        DataType::Decimal128(..) | DataType::Decimal256(..) | DataType::Duration(_) | DataType::Interval(_) => {
-            argument.clone()
-        }
+        DataType::Decimal128(..)
+        | DataType::Decimal256(..)
+        | DataType::Duration(_)
+        | DataType::Interval(_) => argument.clone(),
         DataType::Dictionary(_, value) => widened_type(value)?,
         _ => {
-            let reason = "sum takes numbers and intervals; cast its argument, for example sum(x::numeric)".to_owned();
+            let reason =
+                "sum takes numbers and intervals; cast its argument, for example sum(x::numeric)"
+                    .to_owned();
             return Err(Error::Invalid { reason }.into());
         }
     })
 }
 
 fn has_narrow(args: &AccumulatorArgs<'_>) -> bool {
-    args.expr_fields.iter().any(|field| is_narrow(field.data_type()))
+    args.expr_fields
+        .iter()
+        .any(|field| is_narrow(field.data_type()))
 }
 
 impl AggregateUDFImpl for Sum {
@@ -62,7 +70,10 @@ impl AggregateUDFImpl for Sum {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match types {
             [argument] => Ok(vec![widened_type(argument)?]),
-            _ => Err(Error::Invalid { reason: format!("sum takes one argument, and has {}", types.len()) }.into()),
+            _ => Err(Error::Invalid {
+                reason: format!("sum takes one argument, and has {}", types.len()),
+            }
+            .into()),
         }
     }
 
@@ -76,7 +87,11 @@ impl AggregateUDFImpl for Sum {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         let is_narrow = has_narrow(&args);
         let inner = self.inner.accumulator(args)?;
-        Ok(if is_narrow { Box::new(Widened(inner)) } else { inner })
+        Ok(if is_narrow {
+            Box::new(Widened(inner))
+        } else {
+            inner
+        })
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
@@ -87,16 +102,30 @@ impl AggregateUDFImpl for Sum {
         self.inner.groups_accumulator_supported(args)
     }
 
-    fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
+    fn create_groups_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn GroupsAccumulator>> {
         let is_narrow = has_narrow(&args);
         let inner = self.inner.create_groups_accumulator(args)?;
-        Ok(if is_narrow { Box::new(WidenedGroups(inner)) } else { inner })
+        Ok(if is_narrow {
+            Box::new(WidenedGroups(inner))
+        } else {
+            inner
+        })
     }
 
-    fn create_sliding_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
         let is_narrow = has_narrow(&args);
         let inner = self.inner.create_sliding_accumulator(args)?;
-        Ok(if is_narrow { Box::new(Widened(inner)) } else { inner })
+        Ok(if is_narrow {
+            Box::new(Widened(inner))
+        } else {
+            inner
+        })
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {

@@ -1,5 +1,6 @@
-//! PostgreSQL's templates for dates and times, such as `YYYY-MM-DD HH24:MI:SS`. [`Template::write`] formats them.
-//! Functions that parse text use DataFusion, so their templates are translated to chrono's format.
+//! PostgreSQL's templates for dates and times, such as `YYYY-MM-DD HH24:MI:SS`. [`Template::write`]
+//! formats them. Functions that parse text use DataFusion, so their templates are translated to
+//! chrono's format.
 
 use chrono::{DateTime, Datelike, FixedOffset, Timelike};
 use std::fmt::Write as _;
@@ -74,8 +75,18 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
-const ROMAN: [&str; 12] = ["I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"];
+const DAYS: [&str; 7] = [
+    "Sunday",
+    "Monday",
+    "Tuesday",
+    "Wednesday",
+    "Thursday",
+    "Friday",
+    "Saturday",
+];
+const ROMAN: [&str; 12] = [
+    "I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII",
+];
 /// Difference in days between the Julian day number and chrono's day number.
 const JULIAN: i32 = 1_721_425;
 
@@ -112,7 +123,14 @@ enum Case {
 impl Case {
     /// Returns the case in which `text` spells `upper`.
     fn of(text: &str, upper: &str) -> Option<Self> {
-        let title = || upper.chars().take(1).chain(upper.chars().skip(1).map(|letter| letter.to_ascii_lowercase()));
+        let title = || {
+            upper.chars().take(1).chain(
+                upper
+                    .chars()
+                    .skip(1)
+                    .map(|letter| letter.to_ascii_lowercase()),
+            )
+        };
         if text == upper {
             Some(Self::Upper)
         } else if text == upper.to_ascii_lowercase() {
@@ -134,13 +152,18 @@ impl Case {
 
 impl Template {
     pub(super) fn parse(text: &str) -> Self {
-        let (mut pieces, mut rest, mut is_unpadded) = (Vec::new(), text, false);
+        let mut pieces = Vec::new();
+        let mut rest = text;
+        let mut is_unpadded = false;
         while let Some(first) = rest.chars().next() {
             if let Some(after) = rest.strip_prefix("FM").or_else(|| rest.strip_prefix("fm")) {
                 (is_unpadded, rest) = (true, after);
                 continue;
             }
-            if let Some(after) = ["FX", "fx", "TM"].into_iter().find_map(|prefix| rest.strip_prefix(prefix)) {
+            if let Some(after) = ["FX", "fx", "TM"]
+                .into_iter()
+                .find_map(|prefix| rest.strip_prefix(prefix))
+            {
                 rest = after;
                 continue;
             }
@@ -148,12 +171,19 @@ impl Template {
                 field.is_unpadded = std::mem::take(&mut is_unpadded);
                 let ordinal = after.get(..2).and_then(|two| Case::of(two, "TH"));
                 field.ordinal = ordinal;
-                rest = if ordinal.is_some() { &after[2..] } else { after };
+                rest = if ordinal.is_some() {
+                    &after[2..]
+                } else {
+                    after
+                };
                 pieces.push(Part::Field(field));
                 continue;
             }
-            let (literal, after) =
-                if first == '"' { quoted(&rest[1..]) } else { (first.into(), &rest[first.len_utf8()..]) };
+            let (literal, after) = if first == '"' {
+                quoted(&rest[1..])
+            } else {
+                (first.into(), &rest[first.len_utf8()..])
+            };
             match pieces.last_mut() {
                 Some(Part::Text(last)) => last.push_str(&literal),
                 _ => pieces.push(Part::Text(literal)),
@@ -163,7 +193,8 @@ impl Template {
         Self(pieces)
     }
 
-    /// Converts the template to chrono's format. The error is the name of a field that chrono cannot parse.
+    /// Converts the template to chrono's format. The error is the name of a field that chrono
+    /// cannot parse.
     pub(super) fn chrono(&self) -> Result<String, &'static str> {
         let piece = |piece: &Part| match piece {
             Part::Text(text) => Ok(text.replace('%', "%%")),
@@ -186,13 +217,23 @@ impl Template {
 fn field(rest: &str) -> Option<(Field, &str)> {
     FIELDS.into_iter().find_map(|(name, chrono)| {
         let case = Case::of(rest.get(..name.len())?, name)?;
-        Some((Field { name, chrono, case, is_unpadded: false, ordinal: None }, &rest[name.len()..]))
+        Some((
+            Field {
+                name,
+                chrono,
+                case,
+                is_unpadded: false,
+                ordinal: None,
+            },
+            &rest[name.len()..],
+        ))
     })
 }
 
 /// Returns the text up to the closing quote, and the rest.
 fn quoted(text: &str) -> (String, &str) {
-    let (mut literal, mut characters) = (String::new(), text.char_indices());
+    let mut literal = String::new();
+    let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
             '"' => return (literal, &text[at + 1..]),
@@ -207,21 +248,33 @@ impl Field {
     fn write(&self, moment: &DateTime<FixedOffset>, zone: &str, out: &mut String) {
         let (text, width) = match self.value(moment) {
             Value::Number(number, digits) => {
-                let text = if self.is_unpadded { number.to_string() } else { format!("{number:0digits$}") };
-                (text + self.ordinal.map_or("", |case| ordinal(number, case)), 0)
+                let text = if self.is_unpadded {
+                    number.to_string()
+                } else {
+                    format!("{number:0digits$}")
+                };
+                (
+                    text + self.ordinal.map_or("", |case| ordinal(number, case)),
+                    0,
+                )
             }
             Value::Word(word, width) => (self.case.apply(word), width),
             Value::Text(text) => (text, 0),
             Value::Zone => (self.case.apply(zone), 0),
         };
         // Writing to a String cannot fail.
-        let _ = if self.is_unpadded { write!(out, "{text}") } else { write!(out, "{text:width$}") };
+        let _ = if self.is_unpadded {
+            write!(out, "{text}")
+        } else {
+            write!(out, "{text:width$}")
+        };
     }
 
     fn value(&self, moment: &DateTime<FixedOffset>) -> Value {
         use Value::{Number, Text, Word, Zone};
         let number = |value: u32, digits: usize| Number(value.into(), digits);
-        let (year, week) = (i64::from(moment.year()), moment.iso_week());
+        let year = i64::from(moment.year());
+        let week = moment.iso_week();
         let hour = moment.hour();
         let micros = moment.nanosecond().min(999_999_999) / 1000;
         let offset = moment.offset().local_minus_utc();
@@ -272,7 +325,11 @@ impl Field {
             "TZH" => Text(format!("{:+03}", offset / 3600)),
             "TZM" => number(offset.unsigned_abs() / 60 % 60, 2),
             "OF" if offset % 3600 == 0 => Text(format!("{:+03}", offset / 3600)),
-            "OF" => Text(format!("{:+03}:{:02}", offset / 3600, offset.abs() / 60 % 60)),
+            "OF" => Text(format!(
+                "{:+03}:{:02}",
+                offset / 3600,
+                offset.abs() / 60 % 60
+            )),
             _ => Zone,
         }
     }
@@ -297,7 +354,11 @@ const fn ordinal(number: i64, case: Case) -> &'static str {
         (_, 3) => ("RD", "rd"),
         _ => ("TH", "th"),
     };
-    if matches!(case, Case::Upper) { upper } else { lower }
+    if matches!(case, Case::Upper) {
+        upper
+    } else {
+        lower
+    }
 }
 
 #[cfg(test)]
@@ -315,7 +376,11 @@ mod tests {
     #[test]
     fn templates_format_as_in_postgresql() {
         for (template, expected) in TABLE {
-            assert_eq!(formatted(template, "2024-03-05T14:07:09.045678Z"), expected, "{template}");
+            assert_eq!(
+                formatted(template, "2024-03-05T14:07:09.045678Z"),
+                expected,
+                "{template}"
+            );
         }
     }
 
@@ -337,7 +402,10 @@ mod tests {
         ("IYY IY I IDDD", "024 24 4 065"),
         ("DDD", "065"),
         ("D W WW CC J Q", "3 1 10 21 2460375 1"),
-        ("MS US FF1 FF2 FF3 FF4 FF5 FF6", "045 045678 0 04 045 0456 04567 045678"),
+        (
+            "MS US FF1 FF2 FF3 FF4 FF5 FF6",
+            "045 045678 0 04 045 0456 04567 045678",
+        ),
         ("SSSS SSSSS", "50829 50829"),
         ("A.M. p.m. AD b.c.", "P.M. p.m. AD a.d."),
         ("RM|rm|FMRM|", "III |iii |III|"),
@@ -355,8 +423,14 @@ mod tests {
 
     #[test]
     fn templates_convert_to_chrono_formats() {
-        assert_eq!(Template::parse("DD.MM.YYYY HH24:MI").chrono(), Ok("%d.%m.%Y %H:%M".to_owned()));
-        assert_eq!(Template::parse("YYYY-MM-DD\"T\"HH24").chrono(), Ok("%Y-%m-%dT%H".to_owned()));
+        assert_eq!(
+            Template::parse("DD.MM.YYYY HH24:MI").chrono(),
+            Ok("%d.%m.%Y %H:%M".to_owned())
+        );
+        assert_eq!(
+            Template::parse("YYYY-MM-DD\"T\"HH24").chrono(),
+            Ok("%Y-%m-%dT%H".to_owned())
+        );
         assert_eq!(Template::parse("Q YYYY").chrono(), Err("Q"));
     }
 }

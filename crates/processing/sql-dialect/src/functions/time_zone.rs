@@ -1,4 +1,5 @@
-//! `timezone(zone, time)`, the function behind `AT TIME ZONE`: the local time of an instant, or the instant of a local time.
+//! `timezone(zone, time)`, the function behind `AT TIME ZONE`: the local time of an instant, or the
+//! instant of a local time.
 
 use crate::Error;
 use arrow::array::timezone::Tz;
@@ -7,7 +8,9 @@ use arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
 use chrono::{DateTime, Offset, TimeDelta, TimeZone};
 use datafusion::common::Result;
 use datafusion::common::utils::take_function_args;
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
+};
 use millstream_schema::UTC;
 use std::sync::Arc;
 
@@ -39,13 +42,22 @@ impl ScalarUDFImpl for AtTimeZone {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [zones, times] = take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
+        let [zones, times] =
+            take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
         let is_local = is_local(times.data_type());
-        let rows = zones.as_string::<i32>().iter().zip(times.as_primitive::<TimestampMicrosecondType>());
-        let converted =
-            rows.map(|(zone, time)| zone.zip(time).map(|(zone, time)| convert(zone, time, is_local)).transpose());
+        let rows = zones
+            .as_string::<i32>()
+            .iter()
+            .zip(times.as_primitive::<TimestampMicrosecondType>());
+        let converted = rows.map(|(zone, time)| {
+            zone.zip(time)
+                .map(|(zone, time)| convert(zone, time, is_local))
+                .transpose()
+        });
         let converted: TimestampMicrosecondArray = converted.collect::<Result<_, Error>>()?;
-        Ok(ColumnarValue::Array(Arc::new(converted.with_data_type(timestamp(!is_local)))))
+        Ok(ColumnarValue::Array(Arc::new(
+            converted.with_data_type(timestamp(!is_local)),
+        )))
     }
 }
 
@@ -58,17 +70,33 @@ fn timestamp(is_local: bool) -> DataType {
 }
 
 fn convert(name: &str, micros: i64, is_local: bool) -> Result<i64, Error> {
-    let name = if name.eq_ignore_ascii_case("utc") { UTC } else { name };
+    let name = if name.eq_ignore_ascii_case("utc") {
+        UTC
+    } else {
+        name
+    };
     let zone: Tz = name.parse().map_err(|_| Error::Invalid {
-        reason: format!("the time zone {name:?} does not exist; write a name such as 'Europe/Oslo'"),
+        reason: format!(
+            "the time zone {name:?} does not exist; write a name such as 'Europe/Oslo'"
+        ),
     })?;
-    let out_of_range = || Error::Invalid { reason: format!("the timestamp of {micros} microseconds is out of range") };
-    let time = DateTime::from_timestamp_micros(micros).ok_or_else(out_of_range)?.naive_utc();
+    let out_of_range = || Error::Invalid {
+        reason: format!("the timestamp of {micros} microseconds is out of range"),
+    };
+    let time = DateTime::from_timestamp_micros(micros)
+        .ok_or_else(out_of_range)?
+        .naive_utc();
     let seconds = if is_local {
-        // At a daylight saving change, an ambiguous time resolves to the later instant, and a skipped time uses the offset before the change.
-        let before = time.checked_sub_signed(TimeDelta::days(1)).ok_or_else(out_of_range)?;
+        // At a daylight saving change, an ambiguous time resolves to the later instant, and a
+        // skipped time uses the offset before the change.
+        let before = time
+            .checked_sub_signed(TimeDelta::days(1))
+            .ok_or_else(out_of_range)?;
         let offset = zone.offset_from_local_datetime(&time).latest();
-        -offset.unwrap_or_else(|| zone.offset_from_utc_datetime(&before)).fix().local_minus_utc()
+        -offset
+            .unwrap_or_else(|| zone.offset_from_utc_datetime(&before))
+            .fix()
+            .local_minus_utc()
     } else {
         zone.offset_from_utc_datetime(&time).fix().local_minus_utc()
     };

@@ -1,7 +1,8 @@
-//! Accumulators of `sum` for integers below BIGINT. Their result is BIGINT, so they read their argument as BIGINT.
+//! Accumulators of `sum` for integers below BIGINT. Their result is BIGINT, so they read their
+//! argument as BIGINT.
 //!
-//! A type coercion can't do this, because DataFusion coerces the arguments in a subquery twice, and the second time would
-//! take them for BIGINT, whose sum is NUMERIC.
+//! A type coercion can't do this, because DataFusion coerces the arguments in a subquery twice, and
+//! the second time would take them for BIGINT, whose sum is NUMERIC.
 
 use arrow::array::{ArrayRef, BooleanArray};
 use arrow::compute::cast;
@@ -11,11 +12,15 @@ use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 
 /// Returns whether this type is narrower than BIGINT, so that its sum is BIGINT.
 pub(super) fn is_narrow(data_type: &DataType) -> bool {
-    data_type.is_null() || (data_type.is_integer() && !matches!(data_type, DataType::Int64 | DataType::UInt64))
+    data_type.is_null()
+        || (data_type.is_integer() && !matches!(data_type, DataType::Int64 | DataType::UInt64))
 }
 
 fn widened(values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
-    values.iter().map(|values| Ok(cast(values, &DataType::Int64)?)).collect()
+    values
+        .iter()
+        .map(|values| Ok(cast(values, &DataType::Int64)?))
+        .collect()
 }
 
 #[derive(Debug)]
@@ -61,7 +66,12 @@ impl GroupsAccumulator for WidenedGroups {
         opt_filter: Option<&BooleanArray>,
         total_num_groups: usize,
     ) -> Result<()> {
-        self.0.update_batch(&widened(values)?, group_indices, opt_filter, total_num_groups)
+        self.0.update_batch(
+            &widened(values)?,
+            group_indices,
+            opt_filter,
+            total_num_groups,
+        )
     }
 
     fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
@@ -72,11 +82,20 @@ impl GroupsAccumulator for WidenedGroups {
         self.0.state(emit_to)
     }
 
-    fn merge_batch(&mut self, values: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
+    fn merge_batch(
+        &mut self,
+        values: &[ArrayRef],
+        group_indices: &[usize],
+        total_num_groups: usize,
+    ) -> Result<()> {
         self.0.merge_batch(values, group_indices, total_num_groups)
     }
 
-    fn convert_to_state(&self, values: &[ArrayRef], opt_filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+    fn convert_to_state(
+        &self,
+        values: &[ArrayRef],
+        opt_filter: Option<&BooleanArray>,
+    ) -> Result<Vec<ArrayRef>> {
         self.0.convert_to_state(&widened(values)?, opt_filter)
     }
 

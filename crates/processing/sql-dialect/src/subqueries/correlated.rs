@@ -1,5 +1,6 @@
-//! Subqueries that use columns of the outer query. DataFusion moves the conditions with such columns up into a join, also
-//! past operators whose result depends on them. This module refuses those subqueries, or rewrites them.
+//! Subqueries that use columns of the outer query. DataFusion moves the conditions with such
+//! columns up into a join, also past operators whose result depends on them. This module refuses
+//! those subqueries, or rewrites them.
 
 use crate::statement::unsupported;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
@@ -12,27 +13,31 @@ use datafusion::logical_expr::{
 };
 
 pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|node| {
-        match &node {
-            LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => check(&subquery.subquery)?,
-            LogicalPlan::Join(join) => check_lateral(join)?,
-            _ => {}
-        }
-        let names = NamePreserver::new(&node);
-        let node = node.map_expressions(|expr| {
-            if !expr.exists(|inner| Ok(correlated_subquery(inner).is_some()))? {
-                return Ok(Transformed::no(expr));
+    let rewritten =
+        plan.transform_up_with_subqueries(|node| {
+            match &node {
+                LogicalPlan::Subquery(subquery) if !subquery.outer_ref_columns.is_empty() => {
+                    check(&subquery.subquery)?
+                }
+                LogicalPlan::Join(join) => check_lateral(join)?,
+                _ => {}
             }
-            let name = names.save(&expr);
-            Ok(expr.transform_up(rewrite_aggregate_test)?.update_data(|expr| name.restore(expr)))
-        })?;
-        node.transform_data(|node| match &node {
-            LogicalPlan::Filter(filter) => {
-                Ok(with_casts_below(filter)?.map_or_else(|| Transformed::no(node), Transformed::yes))
-            }
-            _ => Ok(Transformed::no(node)),
-        })
-    });
+            let names = NamePreserver::new(&node);
+            let node = node.map_expressions(|expr| {
+                if !expr.exists(|inner| Ok(correlated_subquery(inner).is_some()))? {
+                    return Ok(Transformed::no(expr));
+                }
+                let name = names.save(&expr);
+                Ok(expr
+                    .transform_up(rewrite_aggregate_test)?
+                    .update_data(|expr| name.restore(expr)))
+            })?;
+            node.transform_data(|node| match &node {
+                LogicalPlan::Filter(filter) => Ok(with_casts_below(filter)?
+                    .map_or_else(|| Transformed::no(node), Transformed::yes)),
+                _ => Ok(Transformed::no(node)),
+            })
+        });
     Ok(rewritten?.data)
 }
 
@@ -41,62 +46,93 @@ fn is_correlated(plan: &LogicalPlan) -> Result<bool> {
 }
 
 fn reject<T>(what: &str, instead: &str) -> Result<T> {
-    Err(unsupported(&format!("{what} in a subquery that uses columns of the outer query"), instead).into())
+    Err(unsupported(
+        &format!("{what} in a subquery that uses columns of the outer query"),
+        instead,
+    )
+    .into())
 }
 
 fn check(plan: &LogicalPlan) -> Result<()> {
     const JOIN: &str = "write the subquery as a join";
     let checked = plan.apply(|node| match node {
-        LogicalPlan::Window(_) if is_correlated(node)? => {
-            reject("a window function", "use PARTITION BY instead of the condition, and join with the result")
-        }
+        LogicalPlan::Window(_) if is_correlated(node)? => reject(
+            "a window function",
+            "use PARTITION BY instead of the condition, and join with the result",
+        ),
         LogicalPlan::Limit(limit)
             if !matches!(limit.get_skip_type()?, SkipType::Literal(0)) && is_correlated(node)? =>
         {
             reject("OFFSET", JOIN)
         }
-        LogicalPlan::Filter(filter) if is_scalar_aggregate(&filter.input)? => {
-            reject("HAVING without GROUP BY", "compare its result instead, as in (SELECT count(*) ...) > 1")
+        LogicalPlan::Filter(filter) if is_scalar_aggregate(&filter.input)? => reject(
+            "HAVING without GROUP BY",
+            "compare its result instead, as in (SELECT count(*) ...) > 1",
+        ),
+        LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => {
+            reject("this outer join", JOIN)
         }
-        LogicalPlan::Join(join) if pads_correlated_rows(node, join)? => reject("this outer join", JOIN),
         _ => Ok(TreeNodeRecursion::Continue),
     });
     checked.map(drop)
 }
 
-/// Returns whether a plan is a correlated aggregate without groups, which has a row even if no input row matches.
+/// Returns whether a plan is a correlated aggregate without groups, which has a row even if no
+/// input row matches.
 fn is_scalar_aggregate(plan: &LogicalPlan) -> Result<bool> {
-    Ok(matches!(plan, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty()) && is_correlated(plan)?)
+    Ok(
+        matches!(plan, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty())
+            && is_correlated(plan)?,
+    )
 }
 
 /// Returns whether the outer query decides which rows of an outer join are padded with nulls.
 fn pads_correlated_rows(node: &LogicalPlan, join: &Join) -> Result<bool> {
     Ok(match join.join_type {
-        JoinType::Left | JoinType::LeftAnti => node.contains_outer_reference() || is_correlated(&join.right)?,
+        JoinType::Left | JoinType::LeftAnti => {
+            node.contains_outer_reference() || is_correlated(&join.right)?
+        }
         JoinType::Right => node.contains_outer_reference() || is_correlated(&join.left)?,
         JoinType::Full => is_correlated(node)?,
         _ => false,
     })
 }
 
-/// DISTINCT would also compare the columns of the conditions, which differ unless the conditions are equalities.
+/// DISTINCT would also compare the columns of the conditions, which differ unless the conditions
+/// are equalities.
 fn check_lateral(join: &Join) -> Result<()> {
     let is_lateral = match join.right.as_ref() {
-        LogicalPlan::SubqueryAlias(alias) => alias.input.exists(|node| Ok(matches!(node, LogicalPlan::Subquery(_))))?,
+        LogicalPlan::SubqueryAlias(alias) => alias
+            .input
+            .exists(|node| Ok(matches!(node, LogicalPlan::Subquery(_))))?,
         other => matches!(other, LogicalPlan::Subquery(_)),
     };
     let is_inequality = |condition: &Expr| {
-        condition.contains_outer() && !matches!(condition, Expr::BinaryExpr(BinaryExpr { op: Operator::Eq, .. }))
+        condition.contains_outer()
+            && !matches!(
+                condition,
+                Expr::BinaryExpr(BinaryExpr {
+                    op: Operator::Eq,
+                    ..
+                })
+            )
     };
     let has_inequality = |node: &LogicalPlan| -> Result<bool> {
-        let LogicalPlan::Filter(filter) = node else { return Ok(false) };
-        Ok(split_conjunction(&filter.predicate).into_iter().any(is_inequality))
+        let LogicalPlan::Filter(filter) = node else {
+            return Ok(false);
+        };
+        Ok(split_conjunction(&filter.predicate)
+            .into_iter()
+            .any(is_inequality))
     };
     let is_wrong = |node: &LogicalPlan| -> Result<bool> {
         Ok(matches!(node, LogicalPlan::Distinct(_)) && node.exists(has_inequality)?)
     };
     if is_lateral && join.right.exists(is_wrong)? {
-        return reject("DISTINCT with an inequality", "move DISTINCT to the outer query");
+        return reject(
+            "DISTINCT with an inequality",
+            "move DISTINCT to the outer query",
+        );
     }
     Ok(())
 }
@@ -113,27 +149,40 @@ fn correlated_subquery(expr: &Expr) -> Option<&Subquery> {
     }
 }
 
-/// DataFusion's joins for such tests lose the row of an aggregate without input. Its scalar subqueries keep it.
+/// DataFusion's joins for such tests lose the row of an aggregate without input. Its scalar
+/// subqueries keep it.
 fn rewrite_aggregate_test(expr: Expr) -> Result<Transformed<Expr>> {
-    let Some(subquery) = correlated_subquery(&expr).cloned() else { return Ok(Transformed::no(expr)) };
+    let Some(subquery) = correlated_subquery(&expr).cloned() else {
+        return Ok(Transformed::no(expr));
+    };
     if !subquery.subquery.exists(is_scalar_aggregate)? {
         return Ok(Transformed::no(expr));
     }
-    let is_one_row =
-        matches!(subquery.subquery.as_ref(), LogicalPlan::Projection(top) if is_scalar_aggregate(&top.input)?);
+    let is_one_row = matches!(subquery.subquery.as_ref(), LogicalPlan::Projection(top) if is_scalar_aggregate(&top.input)?);
     let (left, op) = match expr {
-        Expr::InSubquery(test) if is_one_row => (test.expr, if test.negated { Operator::NotEq } else { Operator::Eq }),
+        Expr::InSubquery(test) if is_one_row => (
+            test.expr,
+            if test.negated {
+                Operator::NotEq
+            } else {
+                Operator::Eq
+            },
+        ),
         Expr::SetComparison(test) if is_one_row => (test.expr, test.op),
         _ => {
             let instead = "an aggregate always returns a row; compare its result, as in (SELECT count(*) ...) > 0";
             return reject("testing the rows of an aggregate", instead);
         }
     };
-    Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr::new(left, op, Box::new(Expr::ScalarSubquery(subquery))))))
+    Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr::new(
+        left,
+        op,
+        Box::new(Expr::ScalarSubquery(subquery)),
+    ))))
 }
 
-/// For `inner::date = outer`, DataFusion groups by the column instead of its cast, which repeats rows of the outer query.
-/// This computes such casts below the filter.
+/// For `inner::date = outer`, DataFusion groups by the column instead of its cast, which repeats
+/// rows of the outer query. This computes such casts below the filter.
 fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
     if !filter.predicate.contains_outer() {
         return Ok(None);
@@ -141,12 +190,24 @@ fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
     let mut casts = Vec::new();
     let predicate = filter.predicate.clone().transform_down(|mut expr| {
         let known = casts.len();
-        if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &mut expr {
-            let (inner, outer) = if left.contains_outer() { (right, left) } else { (left, right) };
+        if let Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Eq,
+            right,
+        }) = &mut expr
+        {
+            let (inner, outer) = if left.contains_outer() {
+                (right, left)
+            } else {
+                (left, right)
+            };
             let is_cast = matches!(inner.as_ref(), Expr::Cast(_) | Expr::TryCast(_));
             if is_cast && outer.contains_outer() && !inner.contains_outer() {
                 let name = format!("__correlation_{known}");
-                casts.push(std::mem::replace(inner.as_mut(), Expr::Column(Column::from_name(&name))).alias(name));
+                casts.push(
+                    std::mem::replace(inner.as_mut(), Expr::Column(Column::from_name(&name)))
+                        .alias(name),
+                );
             }
         }
         Ok(Transformed::new_transformed(expr, casts.len() > known))
@@ -154,7 +215,18 @@ fn with_casts_below(filter: &Filter) -> Result<Option<LogicalPlan>> {
     if casts.is_empty() {
         return Ok(None);
     }
-    let columns = || filter.input.schema().columns().into_iter().map(Expr::Column);
+    let columns = || {
+        filter
+            .input
+            .schema()
+            .columns()
+            .into_iter()
+            .map(Expr::Column)
+    };
     let below = LogicalPlanBuilder::from(filter.input.clone()).project(columns().chain(casts))?;
-    below.filter(predicate.data)?.project(columns())?.build().map(Some)
+    below
+        .filter(predicate.data)?
+        .project(columns())?
+        .build()
+        .map(Some)
 }

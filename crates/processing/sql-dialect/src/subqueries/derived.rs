@@ -1,5 +1,5 @@
-//! Refuses queries that rely on the order of a subquery's rows where DataFusion loses it, or on a WITH query with random
-//! results being computed only once.
+//! Refuses queries that rely on the order of a subquery's rows where DataFusion loses it, or on a
+//! WITH query with random results being computed only once.
 
 use crate::statement::unsupported;
 use datafusion::common::Result;
@@ -7,19 +7,32 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
 /// Functions whose result depends on the order of their input.
-const ORDERED: [&str; 9] =
-    ["array_agg", "string_agg", "first_value", "last_value", "nth_value", "row_number", "lag", "lead", "ntile"];
+const ORDERED: [&str; 9] = [
+    "array_agg",
+    "string_agg",
+    "first_value",
+    "last_value",
+    "nth_value",
+    "row_number",
+    "lag",
+    "lead",
+    "ntile",
+];
 
 pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
     let mut volatile: Vec<LogicalPlan> = Vec::new();
     let checked = plan.apply_with_subqueries(|node| {
         match node {
-            LogicalPlan::Aggregate(aggregate) => check_order(&aggregate.aggr_expr, &aggregate.input)?,
+            LogicalPlan::Aggregate(aggregate) => {
+                check_order(&aggregate.aggr_expr, &aggregate.input)?
+            }
             LogicalPlan::Window(window) => check_order(&window.window_expr, &window.input)?,
             LogicalPlan::SubqueryAlias(alias) if alias.input.exists(is_volatile)? => {
                 if volatile.contains(node) {
                     let what = format!("reading {} twice, which has random results,", alias.alias);
-                    return Err(unsupported(&what, "store its rows with CREATE TABLE ... AS").into());
+                    return Err(
+                        unsupported(&what, "store its rows with CREATE TABLE ... AS").into(),
+                    );
                 }
                 volatile.push(node.clone());
             }
@@ -31,7 +44,13 @@ pub(super) fn check(plan: &LogicalPlan) -> Result<()> {
 }
 
 fn is_volatile(node: &LogicalPlan) -> Result<bool> {
-    let stop_at = |expr: &Expr| if expr.is_volatile() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue };
+    let stop_at = |expr: &Expr| {
+        if expr.is_volatile() {
+            TreeNodeRecursion::Stop
+        } else {
+            TreeNodeRecursion::Continue
+        }
+    };
     Ok(node.apply_expressions(|expr| Ok(stop_at(expr)))? == TreeNodeRecursion::Stop)
 }
 
@@ -39,7 +58,10 @@ fn check_order(calls: &[Expr], input: &LogicalPlan) -> Result<()> {
     if !is_sorted(input) {
         return Ok(());
     }
-    let unordered = calls.iter().filter_map(without_order).find(|name| ORDERED.contains(name));
+    let unordered = calls
+        .iter()
+        .filter_map(without_order)
+        .find(|name| ORDERED.contains(name));
     unordered.map_or(Ok(()), |name| {
         let instead = "move ORDER BY into the call, as in array_agg(x ORDER BY y) or row_number() OVER (ORDER BY y)";
         Err(unsupported(&format!("{name} in the order of a subquery"), instead).into())

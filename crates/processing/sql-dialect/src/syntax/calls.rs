@@ -2,7 +2,9 @@
 
 use super::{plain_arguments, string, string_of};
 use crate::set_returning::call_with;
-use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Function, Ident, SelectItem, Value};
+use datafusion::sql::sqlparser::ast::{
+    CastKind, DataType, Expr, Function, Ident, SelectItem, Value,
+};
 use millstream_schema::UTC;
 
 /// Functions that return rows in PostgreSQL, and a list in DataFusion.
@@ -19,20 +21,35 @@ pub(super) fn unnest_rows(item: &mut SelectItem) {
     let name = call.name.to_string().to_ascii_lowercase();
     if RETURN_ROWS.contains(&name.as_str()) {
         let alias = alias.unwrap_or_else(|| Ident::new(name));
-        *item = SelectItem::ExprWithAlias { expr: call_with("unnest", [expr.clone()]), alias };
+        *item = SelectItem::ExprWithAlias {
+            expr: call_with("unnest", [expr.clone()]),
+            alias,
+        };
     }
 }
 
 pub(super) fn replacement(call: &Function) -> Option<Expr> {
-    let (name, args) = (call.name.to_string().to_ascii_lowercase(), plain_arguments(call)?);
+    let name = call.name.to_string().to_ascii_lowercase();
+    let args = plain_arguments(call)?;
     let renamed = |name: &str| call_with(name, args.iter().copied().cloned());
-    let at = |time: Expr, zone: Expr| Expr::AtTimeZone { timestamp: Box::new(time), time_zone: Box::new(zone) };
+    let at = |time: Expr, zone: Expr| Expr::AtTimeZone {
+        timestamp: Box::new(time),
+        time_zone: Box::new(zone),
+    };
     Some(match (name.as_str(), args.as_slice()) {
         ("date", &[time]) => cast(time.clone(), DataType::Date),
-        // DataFusion's AT TIME ZONE keeps the instant and attaches the zone, in which `date_trunc` then counts.
-        ("date_trunc", &[unit, time, zone]) => {
-            at(call_with("date_trunc", [unit.clone(), at(at(time.clone(), string(UTC)), zone.clone())]), string(UTC))
-        }
+        // DataFusion's AT TIME ZONE keeps the instant and attaches the zone, in which `date_trunc`
+        // then counts.
+        ("date_trunc", &[unit, time, zone]) => at(
+            call_with(
+                "date_trunc",
+                [
+                    unit.clone(),
+                    at(at(time.clone(), string(UTC)), zone.clone()),
+                ],
+            ),
+            string(UTC),
+        ),
         // DataFusion divides two logarithms, so that log(1000) is less than 3.
         ("log", [_]) => renamed("log10"),
         ("array_remove", &[list, Expr::Value(null)]) if null.value == Value::Null => {
@@ -42,7 +59,10 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
         ("array_replace", _) => renamed("array_replace_all"),
         ("array_length", [_, _]) => {
             let zero = Expr::value(Value::Number("0".to_owned(), false));
-            call_with("nullif", [cast(renamed("array_length"), DataType::BigInt(None)), zero])
+            call_with(
+                "nullif",
+                [cast(renamed("array_length"), DataType::BigInt(None)), zero],
+            )
         }
         ("encode", &[bytes, format]) if string_of(format) == Some("base64") => {
             call_with("encode", [bytes.clone(), string("base64pad")])
@@ -53,26 +73,38 @@ pub(super) fn replacement(call: &Function) -> Option<Expr> {
                 None => call_with("replace", [replacement.clone(), string("$"), string("$$")]),
             };
             let first = [text.clone(), pattern.clone(), replacement];
-            call_with("regexp_replace", first.into_iter().chain(flags.iter().copied().cloned()))
+            call_with(
+                "regexp_replace",
+                first.into_iter().chain(flags.iter().copied().cloned()),
+            )
         }
         _ => return None,
     })
 }
 
 fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
+    Expr::Cast {
+        kind: CastKind::Cast,
+        expr: Box::new(expr),
+        data_type,
+        array: false,
+        format: None,
+    }
 }
 
-/// Converts the replacement text of `regexp_replace` to the syntax of the crate `regex`, in which `$` names a group.
+/// Converts the replacement text of `regexp_replace` to the syntax of the crate `regex`, in which
+/// `$` names a group.
 fn regex_replacement(text: &str) -> String {
-    let (mut converted, mut characters) = (String::new(), text.chars().peekable());
+    let mut converted = String::new();
+    let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         let is_escaped = |next: &char| character == '\\' && matches!(next, '1'..='9' | '&' | '\\');
         match (character, characters.next_if(is_escaped)) {
             ('$', _) => converted.push_str("$$"),
             (_, Some('&')) => converted.push_str("${0}"),
             (_, Some(group @ '1'..='9')) => converted.extend(['$', '{', group, '}']),
-            // The group is empty. It keeps DataFusion from reading the backslash and a following digit as a group.
+            // The group is empty. It keeps DataFusion from reading the backslash and a following
+            // digit as a group.
             ('\\', _) => converted.push_str("\\${999}"),
             _ => converted.push(character),
         }

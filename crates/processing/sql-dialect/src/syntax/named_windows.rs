@@ -3,7 +3,8 @@
 use super::normalized;
 use crate::Error;
 use datafusion::sql::sqlparser::ast::{
-    Expr, NamedWindowDefinition, NamedWindowExpr, Select, VisitMut, WindowSpec, WindowType, visit_expressions_mut,
+    Expr, NamedWindowDefinition, NamedWindowExpr, Select, VisitMut, WindowSpec, WindowType,
+    visit_expressions_mut,
 };
 use std::ops::ControlFlow;
 
@@ -19,7 +20,10 @@ pub(super) fn rewrite(select: &mut Select) -> ControlFlow<Error> {
 }
 
 /// Copies the named windows into the calls that extend them.
-pub(super) fn resolve(clause: &mut impl VisitMut, named: &[NamedWindowDefinition]) -> ControlFlow<Error> {
+pub(super) fn resolve(
+    clause: &mut impl VisitMut,
+    named: &[NamedWindowDefinition],
+) -> ControlFlow<Error> {
     visit_expressions_mut(clause, |expr| {
         if let Expr::Function(call) = expr
             && let Some(WindowType::WindowSpec(spec)) = &mut call.over
@@ -31,15 +35,21 @@ pub(super) fn resolve(clause: &mut impl VisitMut, named: &[NamedWindowDefinition
 }
 
 fn extend(spec: &mut WindowSpec, named: &[NamedWindowDefinition]) -> ControlFlow<Error> {
-    let Some(name) = spec.window_name.take().map(|name| normalized(&name)) else { return ControlFlow::Continue(()) };
+    let Some(name) = spec.window_name.take().map(|name| normalized(&name)) else {
+        return ControlFlow::Continue(());
+    };
     let base = named.iter().find(|one| normalized(&one.0) == name);
     let Some(NamedWindowExpr::WindowSpec(base)) = base.map(|one| &one.1) else {
-        let reason = format!("the window {name:?} does not exist; define it first with WINDOW name AS (...)");
+        let reason = format!(
+            "the window {name:?} does not exist; define it first with WINDOW name AS (...)"
+        );
         return ControlFlow::Break(Error::Invalid { reason });
     };
     let has_two_orders = !spec.order_by.is_empty() && !base.order_by.is_empty();
     if !spec.partition_by.is_empty() || has_two_orders || base.window_frame.is_some() {
-        let reason = format!("the partitions, order and frame of the window {name:?} can't be replaced; write it out");
+        let reason = format!(
+            "the partitions, order and frame of the window {name:?} can't be replaced; write it out"
+        );
         return ControlFlow::Break(Error::Invalid { reason });
     }
     spec.partition_by.clone_from(&base.partition_by);

@@ -1,5 +1,5 @@
-//! Comparisons of rows, such as `(a, b) < (1, 2)`, become comparisons of their fields. DataFusion compares structs, in which
-//! null is an ordinary value.
+//! Comparisons of rows, such as `(a, b) < (1, 2)`, become comparisons of their fields. DataFusion
+//! compares structs, in which null is an ordinary value.
 
 use super::plain_arguments;
 use crate::Error;
@@ -14,15 +14,33 @@ pub(super) fn rewrite(expr: &Expr) -> Result<Option<Expr>, Error> {
     Ok(match expr {
         Expr::IsNull(row) => test_fields(row, Expr::IsNull),
         Expr::IsNotNull(row) => test_fields(row, Expr::IsNotNull),
-        Expr::BinaryOp { left, op: Op::Eq, right } => equal(left, right),
-        Expr::BinaryOp { left, op: Op::NotEq, right } => equal(left, right).map(not),
-        Expr::BinaryOp { left, op: op @ (Op::Lt | Op::LtEq | Op::Gt | Op::GtEq), right } => {
-            let Some(pairs) = pairs(left, right) else { return Ok(None) };
+        Expr::BinaryOp {
+            left,
+            op: Op::Eq,
+            right,
+        } => equal(left, right),
+        Expr::BinaryOp {
+            left,
+            op: Op::NotEq,
+            right,
+        } => equal(left, right).map(not),
+        Expr::BinaryOp {
+            left,
+            op: op @ (Op::Lt | Op::LtEq | Op::Gt | Op::GtEq),
+            right,
+        } => {
+            let Some(pairs) = pairs(left, right) else {
+                return Ok(None);
+            };
             check_repeatable(left)?;
             check_repeatable(right)?;
             compare_ordered(pairs, op)
         }
-        Expr::InList { expr: row, list, negated } if fields(row).is_some() => {
+        Expr::InList {
+            expr: row,
+            list,
+            negated,
+        } if fields(row).is_some() => {
             check_repeatable(row)?;
             let tests: Option<Vec<Expr>> = list.iter().map(|other| equal(row, other)).collect();
             let found = tests.and_then(|tests| combine(tests, &Op::Or));
@@ -36,42 +54,64 @@ fn fields(row: &Expr) -> Option<Vec<&Expr>> {
     match row {
         Expr::Tuple(fields) => Some(fields.iter().collect()),
         Expr::Nested(inner) => fields(inner),
-        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => plain_arguments(call),
+        Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => {
+            plain_arguments(call)
+        }
         _ => None,
     }
 }
 
 fn pairs<'a>(left: &'a Expr, right: &'a Expr) -> Option<Vec<(&'a Expr, &'a Expr)>> {
-    let (left, right) = (fields(left)?, fields(right)?);
+    let left = fields(left)?;
+    let right = fields(right)?;
     (left.len() == right.len()).then(|| left.into_iter().zip(right).collect())
 }
 
 fn check_repeatable(row: &Expr) -> Result<(), Error> {
-    if fields(row).is_some_and(|all| all.len() > REPEATED_FIELDS_MAX) || row.to_string().len() > REPEATED_BYTES_MAX {
-        return Err(unsupported("comparing such a long row", "compare its fields one by one"));
+    if fields(row).is_some_and(|all| all.len() > REPEATED_FIELDS_MAX)
+        || row.to_string().len() > REPEATED_BYTES_MAX
+    {
+        return Err(unsupported(
+            "comparing such a long row",
+            "compare its fields one by one",
+        ));
     }
     Ok(())
 }
 
 fn test_fields(row: &Expr, test: fn(Box<Expr>) -> Expr) -> Option<Expr> {
-    combine(fields(row)?.into_iter().map(|field| test(Box::new(nested(field.clone())))).collect(), &Op::And)
+    combine(
+        fields(row)?
+            .into_iter()
+            .map(|field| test(Box::new(nested(field.clone()))))
+            .collect(),
+        &Op::And,
+    )
 }
 
 fn equal(left: &Expr, right: &Expr) -> Option<Expr> {
-    let tests = pairs(left, right)?.into_iter().map(|(left, right)| binary(left.clone(), &Op::Eq, right.clone()));
+    let tests = pairs(left, right)?
+        .into_iter()
+        .map(|(left, right)| binary(left.clone(), &Op::Eq, right.clone()));
     combine(tests.collect(), &Op::And)
 }
 
 /// The first pair that is not equal decides.
 fn compare_ordered(mut pairs: Vec<(&Expr, &Expr)>, op: &Op) -> Option<Expr> {
-    let strict = if matches!(op, Op::Lt | Op::LtEq) { Op::Lt } else { Op::Gt };
+    let strict = if matches!(op, Op::Lt | Op::LtEq) {
+        Op::Lt
+    } else {
+        Op::Gt
+    };
     let test = |(left, right): (&Expr, &Expr), op: &Op| binary(left.clone(), op, right.clone());
     let last = test(pairs.pop()?, op);
-    Some(
-        pairs.into_iter().rfold(last, |rest, pair| {
-            binary(test(pair, &strict), &Op::Or, binary(test(pair, &Op::Eq), &Op::And, rest))
-        }),
-    )
+    Some(pairs.into_iter().rfold(last, |rest, pair| {
+        binary(
+            test(pair, &strict),
+            &Op::Or,
+            binary(test(pair, &Op::Eq), &Op::And, rest),
+        )
+    }))
 }
 
 /// Joins conditions as a balanced tree, so that a long list does not nest deeply.
@@ -84,11 +124,18 @@ fn combine(mut tests: Vec<Expr>, op: &Op) -> Option<Expr> {
 }
 
 fn binary(left: Expr, op: &Op, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(nested(left)), op: op.clone(), right: Box::new(nested(right)) }
+    Expr::BinaryOp {
+        left: Box::new(nested(left)),
+        op: op.clone(),
+        right: Box::new(nested(right)),
+    }
 }
 
 fn not(test: Expr) -> Expr {
-    Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(nested(test)) }
+    Expr::UnaryOp {
+        op: UnaryOperator::Not,
+        expr: Box::new(nested(test)),
+    }
 }
 
 fn nested(expr: Expr) -> Expr {

@@ -1,5 +1,5 @@
-//! Names inside an expression of ORDER BY are columns of the input. DataFusion prefers a result column of that name, so such
-//! an expression is refused unless the result has it.
+//! Names inside an expression of ORDER BY are columns of the input. DataFusion prefers a result
+//! column of that name, so such an expression is refused unless the result has it.
 
 use super::{column_names, normalized};
 use crate::Error;
@@ -15,18 +15,25 @@ pub(super) fn hidden_columns(select: &Select) -> HashSet<String> {
     let mut used = column_names(&select.projection);
     used.extend(column_names(&select.selection));
     let hides = |item: &SelectItem| {
-        let SelectItem::ExprWithAlias { expr, alias } = item else { return None };
+        let SelectItem::ExprWithAlias { expr, alias } = item else {
+            return None;
+        };
         let column = match expr {
             Expr::Identifier(column) => Some(column),
             Expr::CompoundIdentifier(path) => path.last(),
             _ => None,
         };
-        Some(normalized(alias)).filter(|alias| used.contains(alias) && column.map(normalized).as_ref() != Some(alias))
+        Some(normalized(alias))
+            .filter(|alias| used.contains(alias) && column.map(normalized).as_ref() != Some(alias))
     };
     select.projection.iter().filter_map(hides).collect()
 }
 
-pub(super) fn rewrite(key: &mut Expr, select: &Select, hidden: &HashSet<String>) -> ControlFlow<Error> {
+pub(super) fn rewrite(
+    key: &mut Expr,
+    select: &Select,
+    hidden: &HashSet<String>,
+) -> ControlFlow<Error> {
     while let Expr::Nested(inner) = key {
         *key = std::mem::replace(inner.as_mut(), Expr::value(Value::Null));
     }
@@ -42,7 +49,9 @@ pub(super) fn rewrite(key: &mut Expr, select: &Select, hidden: &HashSet<String>)
         return ControlFlow::Continue(());
     }
     let found = visit_expressions(&*key, |expr| match expr {
-        Expr::Identifier(column) if hidden.contains(&normalized(column)) => ControlFlow::Break(normalized(column)),
+        Expr::Identifier(column) if hidden.contains(&normalized(column)) => {
+            ControlFlow::Break(normalized(column))
+        }
         _ => ControlFlow::Continue(()),
     });
     match found.break_value().filter(|_| !has_own_scope(key)) {
@@ -58,7 +67,9 @@ pub(super) fn rewrite(key: &mut Expr, select: &Select, hidden: &HashSet<String>)
 fn has_own_scope(key: &Expr) -> bool {
     let found = visit_expressions(key, |expr| match expr {
         Expr::Subquery(_) | Expr::Exists { .. } | Expr::InSubquery { .. } => ControlFlow::Break(()),
-        Expr::Function(call) if AGGREGATES.contains(&call.name.to_string().to_ascii_lowercase().as_str()) => {
+        Expr::Function(call)
+            if AGGREGATES.contains(&call.name.to_string().to_ascii_lowercase().as_str()) =>
+        {
             ControlFlow::Break(())
         }
         _ => ControlFlow::Continue(()),

@@ -1,9 +1,11 @@
-//! Rewrites `hop(orders, ...)` to `hop((SELECT * FROM orders), ...)`, and `session` likewise. DataFusion looks up tables
-//! before it plans, and finds only those after a FROM.
+//! Rewrites `hop(orders, ...)` to `hop((SELECT * FROM orders), ...)`, and `session` likewise.
+//! DataFusion looks up tables before it plans, and finds only those after a FROM.
 
 use crate::grammar::Postgres;
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, TableFactor, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, TableFactor, VisitMut, VisitorMut,
+};
 use datafusion::sql::sqlparser::parser::Parser;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -25,11 +27,22 @@ impl VisitorMut for Rewriter {
     type Break = Infallible;
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Infallible> {
-        if let TableFactor::Table { name, args: Some(call), .. } = table
-            && matches!(name.to_string().to_ascii_lowercase().as_str(), "hop" | "session")
+        if let TableFactor::Table {
+            name,
+            args: Some(call),
+            ..
+        } = table
+            && matches!(
+                name.to_string().to_ascii_lowercase().as_str(),
+                "hop" | "session"
+            )
             && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(first))) = call.args.first_mut()
-            && matches!(first, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Function(_))
-            && let Ok(mut parser) = Parser::new(&Postgres).try_with_sql(&format!("SELECT * FROM {first}"))
+            && matches!(
+                first,
+                Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Function(_)
+            )
+            && let Ok(mut parser) =
+                Parser::new(&Postgres).try_with_sql(&format!("SELECT * FROM {first}"))
             && let Ok(query) = parser.parse_query()
         {
             *first = Expr::Subquery(query);

@@ -16,11 +16,21 @@ pub(crate) struct Codec {
 
 impl Codec {
     pub(super) fn new(types: impl IntoIterator<Item = DataType>) -> Result<Self> {
-        Self::ordered(types.into_iter().map(|data_type| (data_type, SortOptions::default())).collect())
+        Self::ordered(
+            types
+                .into_iter()
+                .map(|data_type| (data_type, SortOptions::default()))
+                .collect(),
+        )
     }
 
     pub(super) fn of(schema: &Schema) -> Result<Self> {
-        Self::new(schema.fields().iter().map(|field| field.data_type().clone()))
+        Self::new(
+            schema
+                .fields()
+                .iter()
+                .map(|field| field.data_type().clone()),
+        )
     }
 
     /// Creates a codec whose bytes sort in the given order.
@@ -34,15 +44,24 @@ impl Codec {
             }
             fields.push(field);
         }
-        Ok(Self { converter: RowConverter::new(fields)?, types: columns.into_iter().map(|column| column.0).collect() })
+        Ok(Self {
+            converter: RowConverter::new(fields)?,
+            types: columns.into_iter().map(|column| column.0).collect(),
+        })
     }
 
     pub(super) fn encode(&self, columns: &[ArrayRef]) -> Result<EncodedRows> {
         if columns.is_empty() {
             return Ok(EncodedRows(None));
         }
-        let columns = columns.iter().zip(&self.types).map(|(array, data_type)| conform(array.clone(), data_type));
-        Ok(EncodedRows(Some(self.converter.convert_columns(&columns.collect::<Result<Vec<_>>>()?)?)))
+        let columns = columns
+            .iter()
+            .zip(&self.types)
+            .map(|(array, data_type)| conform(array.clone(), data_type));
+        Ok(EncodedRows(Some(
+            self.converter
+                .convert_columns(&columns.collect::<Result<Vec<_>>>()?)?,
+        )))
     }
 
     /// Encodes values that are compared for equality, where -0.0 equals 0.0.
@@ -50,9 +69,14 @@ impl Codec {
         self.encode(&columns.iter().map(normalize_float_zero).collect::<Vec<_>>())
     }
 
-    pub(super) fn decode<'a>(&self, rows: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<ArrayRef>> {
+    pub(super) fn decode<'a>(
+        &self,
+        rows: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Vec<ArrayRef>> {
         let parser = self.converter.parser();
-        Ok(self.converter.convert_rows(rows.into_iter().map(|row| parser.parse(row)))?)
+        Ok(self
+            .converter
+            .convert_rows(rows.into_iter().map(|row| parser.parse(row)))?)
     }
 }
 
@@ -74,14 +98,18 @@ pub(super) struct Groups {
 
 impl Groups {
     pub(super) fn of(keys: &EncodedRows, rows: usize) -> Self {
-        let (mut numbers, mut firsts) = (HashMap::<&[u8], usize>::with_capacity(rows / 4), Vec::new());
+        let mut numbers = HashMap::<&[u8], usize>::with_capacity(rows / 4);
+        let mut firsts = Vec::new();
         let number = |row| {
             *numbers.entry(keys.get(row)).or_insert_with(|| {
                 firsts.push(row);
                 firsts.len() - 1
             })
         };
-        Self { group_of_row: (0..rows).map(number).collect(), firsts }
+        Self {
+            group_of_row: (0..rows).map(number).collect(),
+            firsts,
+        }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -91,14 +119,20 @@ impl Groups {
     /// Adds up one number per row by group.
     pub(super) fn sums(&self, weights: &[i64]) -> Vec<i64> {
         let mut sums = vec![0; self.len()];
-        self.group_of_row.iter().zip(weights).for_each(|(group, weight)| sums[*group] += weight);
+        self.group_of_row
+            .iter()
+            .zip(weights)
+            .for_each(|(group, weight)| sums[*group] += weight);
         sums
     }
 
     /// Returns the rows of each group.
     pub(super) fn members(&self) -> Vec<Vec<usize>> {
         let mut members = vec![Vec::new(); self.len()];
-        self.group_of_row.iter().enumerate().for_each(|(row, group)| members[*group].push(row));
+        self.group_of_row
+            .iter()
+            .enumerate()
+            .for_each(|(row, group)| members[*group].push(row));
         members
     }
 }
@@ -109,7 +143,8 @@ mod tests {
     use arrow::array::{Float64Array, Int32Array, StringArray};
     use std::sync::Arc;
 
-    /// Arrow does not promise a stable row format. If an upgrade changes it, `Program::fingerprint` must change too.
+    /// Arrow does not promise a stable row format. If an upgrade changes it, `Program::fingerprint`
+    /// must change too.
     #[test]
     fn stored_rows_keep_their_format() {
         let columns: [ArrayRef; 4] = [

@@ -1,4 +1,5 @@
-//! Compiles a logical plan to a program, one operator per node, and refuses what cannot be kept up to date.
+//! Compiles a logical plan to a program, one operator per node, and refuses what cannot be kept up
+//! to date.
 
 mod aggregate;
 mod bounds;
@@ -32,10 +33,23 @@ const USE_A_QUERY: &str = "leave it out, and use it in a query over the result";
 const KEYS_MAX: usize = 16;
 
 /// Compiles a plan that has not been optimized.
-pub(crate) fn compile(state: &SessionState, plan: &LogicalPlan, options: Options) -> Result<Program> {
-    let (drafts, sources, event_times) = (Vec::new(), Vec::new(), BTreeMap::new());
+pub(crate) fn compile(
+    state: &SessionState,
+    plan: &LogicalPlan,
+    options: Options,
+) -> Result<Program> {
+    let drafts = Vec::new();
+    let sources = Vec::new();
+    let event_times = BTreeMap::new();
     let optimized = optimize::optimize(state, plan)?;
-    let mut compiler = Compiler { state, options, drafts, sources, event_times, tables: RESERVED_TABLES };
+    let mut compiler = Compiler {
+        state,
+        options,
+        drafts,
+        sources,
+        event_times,
+        tables: RESERVED_TABLES,
+    };
     let root = compiler.node(&optimized)?;
     compiler.finish(root)
 }
@@ -44,7 +58,8 @@ pub(crate) fn compile(state: &SessionState, plan: &LogicalPlan, options: Options
 #[derive(Clone, Default)]
 struct Properties {
     is_append_only: bool,
-    /// Set if the number of rows grows with the number of records, not with the number of keys or groups.
+    /// Set if the number of rows grows with the number of records, not with the number of keys or
+    /// groups.
     grows_with_records: bool,
     /// Set if a topic is read below this node other than through `latest`.
     reads_records: bool,
@@ -77,20 +92,37 @@ struct Compiler<'a> {
 impl<'a> Compiler<'a> {
     /// Compiles a node and its inputs, and returns its index.
     fn node(&mut self, plan: &'a LogicalPlan) -> Result<usize> {
-        let inputs = plan.inputs().into_iter().map(|input| self.node(input)).collect::<Result<Vec<_>>>()?;
-        // A subquery that occurs twice runs once, except for joins and windows, which their parent nodes can still modify.
+        let inputs = plan
+            .inputs()
+            .into_iter()
+            .map(|input| self.node(input))
+            .collect::<Result<Vec<_>>>()?;
+        // A subquery that occurs twice runs once, except for joins and windows, which their parent
+        // nodes can still modify.
         let is_shared = !matches!(plan, LogicalPlan::Join(_) | LogicalPlan::Window(_));
-        let is_same = |draft: &DraftNode<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
+        let is_same =
+            |draft: &DraftNode<'_>| is_shared && draft.inputs == inputs && draft.plan == plan;
         if let Some(index) = self.drafts.iter().position(is_same) {
             return Ok(index);
         }
         let (operator, mut properties) = self.operator(plan, &inputs)?;
-        let keeps_records = matches!(operator, Operator::Aggregate(_) | Operator::TopN(_) | Operator::Session(_));
+        let keeps_records = matches!(
+            operator,
+            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Session(_)
+        );
         if self.options.emit == Emit::Stream && properties.reads_records && keeps_records {
-            return Err(self.refuse("grouping, ranking or DISTINCT over a topic", "use CREATE MATERIALIZED VIEW"));
+            return Err(self.refuse(
+                "grouping, ranking or DISTINCT over a topic",
+                "use CREATE MATERIALIZED VIEW",
+            ));
         }
         properties.keys.truncate(KEYS_MAX);
-        self.drafts.push(DraftNode { plan, inputs, operator, properties });
+        self.drafts.push(DraftNode {
+            plan,
+            inputs,
+            operator,
+            properties,
+        });
         Ok(self.drafts.len() - 1)
     }
 
@@ -98,9 +130,10 @@ impl<'a> Compiler<'a> {
         match plan {
             LogicalPlan::TableScan(scan) => self.scan(scan),
             LogicalPlan::Values(values) => self.values(&values.values, plan.schema()),
-            LogicalPlan::EmptyRelation(empty) => {
-                self.values(&vec![Vec::new(); empty.produce_one_row.into()], plan.schema())
-            }
+            LogicalPlan::EmptyRelation(empty) => self.values(
+                &vec![Vec::new(); empty.produce_one_row.into()],
+                plan.schema(),
+            ),
             LogicalPlan::SubqueryAlias(_) => Ok((Operator::Union, self.inherit(inputs[0]))),
             LogicalPlan::Union(_) => self.union(inputs),
             LogicalPlan::Filter(filter) => self.filter(&filter.predicate, inputs[0]),
@@ -110,7 +143,9 @@ impl<'a> Compiler<'a> {
             LogicalPlan::Join(join) => self.join(join, [inputs[0], inputs[1]]),
             LogicalPlan::Window(window) => self.window(window, inputs[0]),
             LogicalPlan::Sort(sort) => self.sort(sort, inputs[0]),
-            LogicalPlan::Limit(_) => Err(self.refuse("OFFSET, or LIMIT without ORDER BY,", USE_A_QUERY)),
+            LogicalPlan::Limit(_) => {
+                Err(self.refuse("OFFSET, or LIMIT without ORDER BY,", USE_A_QUERY))
+            }
             LogicalPlan::RecursiveQuery(_) => Err(self.refuse("WITH RECURSIVE", USE_A_QUERY)),
             _ => Err(self.refuse("this kind of query", USE_A_QUERY)),
         }
@@ -118,16 +153,28 @@ impl<'a> Compiler<'a> {
 
     /// Compiles the keys of groups. Also returns the keys that are windows, by index.
     fn grouping(&mut self, keys: &[Expr], input: usize) -> Result<(Grouping, Vec<(usize, Time)>)> {
-        let (schema, mut expiry, mut windows) = (self.schema(input), Expiry::default(), Vec::new());
+        let schema = self.schema(input);
+        let mut expiry = Expiry::default();
+        let mut windows = Vec::new();
         for (index, key) in keys.iter().enumerate() {
-            let Some(mut time) = self.time_of(input, key).filter(|time| time.is_window) else { continue };
+            let Some(mut time) = self.time_of(input, key).filter(|time| time.is_window) else {
+                continue;
+            };
             if self.apply_requirements(&mut time)? {
                 expiry.0.push((self.expression(key, schema)?, time.lag_ms));
             }
             windows.push((index, time));
         }
         let is_final = self.options.emit == Emit::Final && !expiry.is_never();
-        Ok((Grouping { keys: self.expressions(keys, schema)?, codec: codec(keys, schema)?, expiry, is_final }, windows))
+        Ok((
+            Grouping {
+                keys: self.expressions(keys, schema)?,
+                codec: codec(keys, schema)?,
+                expiry,
+                is_final,
+            },
+            windows,
+        ))
     }
 
     fn schema(&self, node: usize) -> &'a DFSchema {
@@ -136,7 +183,10 @@ impl<'a> Compiler<'a> {
 
     /// Returns the properties of a node that passes on the rows of `input`.
     fn inherit(&self, input: usize) -> Properties {
-        Properties { times: Vec::new(), ..self.drafts[input].properties.clone() }
+        Properties {
+            times: Vec::new(),
+            ..self.drafts[input].properties.clone()
+        }
     }
 
     const fn new_table(&mut self) -> usize {
@@ -145,26 +195,47 @@ impl<'a> Compiler<'a> {
     }
 
     fn expression(&self, expr: &Expr, schema: &DFSchema) -> Result<Expression> {
-        create_physical_expr(expr, schema, self.state.execution_props(), &PhysicalPlanningContext::default())
+        create_physical_expr(
+            expr,
+            schema,
+            self.state.execution_props(),
+            &PhysicalPlanningContext::default(),
+        )
     }
 
     fn expressions(&self, exprs: &[Expr], schema: &DFSchema) -> Result<Vec<Expression>> {
-        exprs.iter().map(|expr| self.expression(expr, schema)).collect()
+        exprs
+            .iter()
+            .map(|expr| self.expression(expr, schema))
+            .collect()
     }
 
     fn refuse(&self, what: &str, instead: &str) -> DataFusionError {
-        let place = if self.options.emit == Emit::Stream { "stream" } else { "materialized view" };
+        let place = if self.options.emit == Emit::Stream {
+            "stream"
+        } else {
+            "materialized view"
+        };
         unsupported(&format!("{what} in a {place}"), instead).into()
     }
 }
 
 fn codec(exprs: &[Expr], schema: &DFSchema) -> Result<Codec> {
-    Codec::new(exprs.iter().map(|expr| expr.get_type(schema)).collect::<Result<Vec<_>>>()?)
+    Codec::new(
+        exprs
+            .iter()
+            .map(|expr| expr.get_type(schema))
+            .collect::<Result<Vec<_>>>()?,
+    )
 }
 
 fn nullable(schema: &DFSchema) -> SchemaRef {
     Arc::new(Schema::new(
-        schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true)).collect::<Vec<_>>(),
+        schema
+            .fields()
+            .iter()
+            .map(|field| field.as_ref().clone().with_nullable(true))
+            .collect::<Vec<_>>(),
     ))
 }
 
@@ -173,15 +244,18 @@ fn column(schema: &DFSchema, index: usize) -> Expr {
 }
 
 fn unaliased(expr: &Expr) -> &Expr {
-    if let Expr::Alias(alias) = expr { unaliased(&alias.expr) } else { expr }
+    if let Expr::Alias(alias) = expr {
+        unaliased(&alias.expr)
+    } else {
+        expr
+    }
 }
 
 /// Returns the index of the column that an expression merely names.
 fn column_index(expr: &Expr, schema: &DFSchema) -> Option<usize> {
     match unaliased(expr) {
-        Expr::Cast(cast) if cast.field.data_type().is_string() => {
-            column_index(&cast.expr, schema).filter(|index| schema.field(*index).data_type().is_string())
-        }
+        Expr::Cast(cast) if cast.field.data_type().is_string() => column_index(&cast.expr, schema)
+            .filter(|index| schema.field(*index).data_type().is_string()),
         other => schema.maybe_index_of_column(other.try_as_col()?),
     }
 }

@@ -7,7 +7,8 @@ use arrow::array::{ArrayRef, Int64Array};
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, internal_err};
 
-/// Times of a row, each with a lag in milliseconds. The row expires at the smallest `time + lag`, or never if the list is empty.
+/// Times of a row, each with a lag in milliseconds. The row expires at the smallest `time + lag`,
+/// or never if the list is empty.
 #[derive(Clone, Default)]
 pub(crate) struct Expiry(pub(super) Vec<(Expression, i64)>);
 
@@ -19,8 +20,13 @@ impl Expiry {
     pub(super) fn of(&self, delta: &Delta) -> Result<Vec<i64>> {
         let mut expiries = vec![NEVER; delta.len()];
         for (time, lag_ms) in &self.0 {
-            for (expiry, time) in expiries.iter_mut().zip(&milliseconds(&delta.evaluate(time)?)?) {
-                *expiry = time.map_or(NEVER, |time| time.saturating_add(*lag_ms)).min(*expiry);
+            for (expiry, time) in expiries
+                .iter_mut()
+                .zip(&milliseconds(&delta.evaluate(time)?)?)
+            {
+                *expiry = time
+                    .map_or(NEVER, |time| time.saturating_add(*lag_ms))
+                    .min(*expiry);
             }
         }
         Ok(expiries)
@@ -31,7 +37,9 @@ impl Expiry {
 pub(super) fn milliseconds(times: &ArrayRef) -> Result<Int64Array> {
     Ok(match times.data_type() {
         DataType::Timestamp(unit, _) => ticks(times)?.unary(|time| to_milliseconds(time, *unit)),
-        DataType::Date32 => ticks(&conform(times.clone(), &DataType::Int32)?)?.unary(|days| days * DAY_MS),
+        DataType::Date32 => {
+            ticks(&conform(times.clone(), &DataType::Int32)?)?.unary(|days| days * DAY_MS)
+        }
         other => return internal_err!("an event time has the type {other}"),
     })
 }
@@ -40,6 +48,8 @@ pub(super) const fn to_milliseconds(time: i64, unit: TimeUnit) -> i64 {
     match unit {
         TimeUnit::Second => time.saturating_mul(1000),
         TimeUnit::Millisecond => time,
-        TimeUnit::Microsecond | TimeUnit::Nanosecond => time.div_euclid(ticks_per_second(unit) / 1000),
+        TimeUnit::Microsecond | TimeUnit::Nanosecond => {
+            time.div_euclid(ticks_per_second(unit) / 1000)
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Operators. Each one converts the changes of its inputs to the change of its output, and keeps its state in the store.
+//! Operators. Each one converts the changes of its inputs to the change of its output, and keeps
+//! its state in the store.
 
 pub(super) mod accumulator;
 pub(super) mod aggregate;
@@ -53,7 +54,8 @@ impl Step<'_> {
     /// Removes rows from the output that cancel each other.
     fn consolidate(&mut self) -> Result<()> {
         let output = Delta::concat(self.schema, std::mem::take(&mut self.output))?;
-        self.output.push(output.consolidated(&Codec::of(self.schema)?)?);
+        self.output
+            .push(output.consolidated(&Codec::of(self.schema)?)?);
         Ok(())
     }
 
@@ -82,7 +84,11 @@ impl Grouping {
     fn split(&self, input: &Delta) -> Result<BatchGroups> {
         let keys = self.codec.encode_keys(&input.evaluate_all(&self.keys)?)?;
         let groups = Groups::of(&keys, input.len());
-        Ok(BatchGroups { expiries: self.expiry.of(&input.take(&groups.firsts)?)?, keys, groups })
+        Ok(BatchGroups {
+            expiries: self.expiry.of(&input.take(&groups.firsts)?)?,
+            keys,
+            groups,
+        })
     }
 }
 
@@ -95,7 +101,11 @@ struct BatchGroups {
 
 impl BatchGroups {
     fn slot(&self, table: usize, group: usize) -> Slot<'_> {
-        Slot { table, expiry: self.expiries[group], key: self.keys.get(self.groups.firsts[group]) }
+        Slot {
+            table,
+            expiry: self.expiries[group],
+            key: self.keys.get(self.groups.firsts[group]),
+        }
     }
 }
 
@@ -116,22 +126,34 @@ pub(super) enum Operator {
 }
 
 impl Operator {
-    /// Applies the changes of the inputs before the event, so that the last rows of a window arrive before it closes.
+    /// Applies the changes of the inputs before the event, so that the last rows of a window arrive
+    /// before it closes.
     pub(super) fn run(&self, inputs: &[&Delta], step: &mut Step<'_>) -> Result<()> {
-        for (index, input) in inputs.iter().enumerate().filter(|(_, input)| !input.is_empty()) {
+        for (index, input) in inputs
+            .iter()
+            .enumerate()
+            .filter(|(_, input)| !input.is_empty())
+        {
             self.apply(index, input, step)?;
         }
         match (self, step.event) {
             (Self::Scan(scan), Event::Rows(input)) => scan.read(input, step)?,
-            (Self::Values(rows, table), _) if step.store.bucket(Slot::permanent(*table, &[])).is_none() => {
+            (Self::Values(rows, table), _)
+                if step.store.bucket(Slot::permanent(*table, &[])).is_none() =>
+            {
                 step.store.add(Slot::permanent(*table, &[]), &[], 1);
                 step.output.push(rows.clone());
             }
-            // Pairs of a new left row and an old right row cancel. Later expressions must not see them and fail.
-            (Self::Join(join), _) if !join.is_append_only && inputs.iter().all(|input| !input.is_empty()) => {
+            // Pairs of a new left row and an old right row cancel. Later expressions must not see
+            // them and fail.
+            (Self::Join(join), _)
+                if !join.is_append_only && inputs.iter().all(|input| !input.is_empty()) =>
+            {
                 step.consolidate()?;
             }
-            (Self::Aggregate(aggregate), Event::Rows(_)) if step.is_stream => aggregate.start(step)?,
+            (Self::Aggregate(aggregate), Event::Rows(_)) if step.is_stream => {
+                aggregate.start(step)?
+            }
             _ => {}
         }
         match step.event {
@@ -142,8 +164,12 @@ impl Operator {
 
     fn apply(&self, index: usize, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         match self {
-            Self::Scan(_) | Self::Values(..) | Self::Union => step.emit_for(input, input.columns().to_vec()),
-            Self::Filter(condition) => Self::Union.apply(index, &input.take(&input.matching(condition)?)?, step),
+            Self::Scan(_) | Self::Values(..) | Self::Union => {
+                step.emit_for(input, input.columns().to_vec())
+            }
+            Self::Filter(condition) => {
+                Self::Union.apply(index, &input.take(&input.matching(condition)?)?, step)
+            }
             Self::Project(expressions) => step.emit_for(input, input.evaluate_all(expressions)?),
             Self::Unnest(unnest) => unnest.apply(input, step),
             Self::Aggregate(aggregate) => aggregate.apply(input, step),
@@ -161,9 +187,12 @@ impl Operator {
             Self::TopN(top) => top.close(watermark_ms, step),
             Self::Session(session) => session.close(watermark_ms, step),
             Self::Retention(retention) => retention.close(watermark_ms, step),
-            Self::Scan(_) | Self::Values(..) | Self::Union | Self::Filter(_) | Self::Project(_) | Self::Unnest(_) => {
-                Ok(())
-            }
+            Self::Scan(_)
+            | Self::Values(..)
+            | Self::Union
+            | Self::Filter(_)
+            | Self::Project(_)
+            | Self::Unnest(_) => Ok(()),
         }
     }
 }

@@ -20,7 +20,8 @@ pub(crate) enum Emit {
     Changes,
     /// A window appears once, when it closes.
     Final,
-    /// Each record is joined with the state of the tables at the time it is processed. The result is never corrected.
+    /// Each record is joined with the state of the tables at the time it is processed. The result
+    /// is never corrected.
     Stream,
 }
 
@@ -31,7 +32,8 @@ pub(crate) struct Options {
     pub(crate) emit: Emit,
     /// Distance of the watermark from event time. Without it no row is late and no window closes.
     pub(crate) lateness_ms: Option<i64>,
-    /// Event time for which a closed window stays in the result. Without it the window stays for ever.
+    /// Event time for which a closed window stays in the result. Without it the window stays for
+    /// ever.
     pub(crate) retention_ms: Option<i64>,
     /// Rows that are further ahead of the clock are treated like late rows.
     pub(crate) future_ms_max: i64,
@@ -94,18 +96,37 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Hash of the layout of the state. If the same statement compiles to another fingerprint, for example after a schema
-    /// change, its old state must not be restored.
+    /// Hash of the layout of the state. If the same statement compiles to another fingerprint, for
+    /// example after a schema change, its old state must not be restored.
     pub(crate) fn fingerprint(&self) -> u64 {
-        let Options { emit, lateness_ms, retention_ms, .. } = &self.options;
-        let mut parts = vec![format!("{emit:?} {} {retention_ms:?} {}", lateness_ms.is_some(), self.tables)];
+        let Options {
+            emit,
+            lateness_ms,
+            retention_ms,
+            ..
+        } = &self.options;
+        let mut parts = vec![format!(
+            "{emit:?} {} {retention_ms:?} {}",
+            lateness_ms.is_some(),
+            self.tables
+        )];
         for source in &self.sources {
             parts.push(format!("{} {}", source.topic, source.is_latest));
-            parts.extend(source.projection.iter().map(|index| source.layout.schema.field(*index).name().clone()));
+            parts.extend(
+                source
+                    .projection
+                    .iter()
+                    .map(|index| source.layout.schema.field(*index).name().clone()),
+            );
         }
         for node in &self.nodes {
             parts.push(format!("{:?}", node.inputs));
-            parts.extend(node.schema.fields().iter().map(|field| field.data_type().to_string()));
+            parts.extend(
+                node.schema
+                    .fields()
+                    .iter()
+                    .map(|field| field.data_type().to_string()),
+            );
         }
         // FNV-1a, because the hashers of the standard library may change between releases.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -119,10 +140,19 @@ impl Program {
         let mut deltas: Vec<Delta> = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {
             let inputs: Vec<&Delta> = node.inputs.iter().map(|input| &deltas[*input]).collect();
-            let mut step = Step { store, event, schema: &node.schema, output: Vec::new(), bytes_max, is_stream };
+            let mut step = Step {
+                store,
+                event,
+                schema: &node.schema,
+                output: Vec::new(),
+                bytes_max,
+                is_stream,
+            };
             node.operator.run(&inputs, &mut step)?;
             deltas.push(Delta::concat(&node.schema, step.output)?);
         }
-        deltas.pop().ok_or_else(|| internal_datafusion_err!("a program has no operator"))
+        deltas
+            .pop()
+            .ok_or_else(|| internal_datafusion_err!("a program has no operator"))
     }
 }

@@ -1,8 +1,9 @@
 //! State of all operators, with an undo log.
 //!
-//! The address of an entry consists of a table, an expiry time, a key and an item. Keys are hashed, and the items of a key
-//! are ordered. Entries with the same expiry time form a pane, which is dropped as a whole. In the changelog an address is
-//! the table (2 bytes), the expiry (8), the length of the key (4), the key and the item.
+//! The address of an entry consists of a table, an expiry time, a key and an item. Keys are hashed,
+//! and the items of a key are ordered. Entries with the same expiry time form a pane, which is
+//! dropped as a whole. In the changelog an address is the table (2 bytes), the expiry (8), the
+//! length of the key (4), the key and the item.
 
 mod pane;
 
@@ -37,7 +38,11 @@ pub(super) struct Slot<'a> {
 
 impl<'a> Slot<'a> {
     pub(super) const fn permanent(table: usize, key: &'a [u8]) -> Self {
-        Self { table, expiry: NEVER, key }
+        Self {
+            table,
+            expiry: NEVER,
+            key,
+        }
     }
 
     fn write(self, item: &[u8], address: &mut Vec<u8>) {
@@ -53,7 +58,14 @@ impl<'a> Slot<'a> {
         let (expiry, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (key, item) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        Some((Self { table: u16::from_be_bytes(*table).into(), expiry: i64::from_be_bytes(*expiry), key }, item))
+        Some((
+            Self {
+                table: u16::from_be_bytes(*table).into(),
+                expiry: i64::from_be_bytes(*expiry),
+                key,
+            },
+            item,
+        ))
     }
 }
 
@@ -61,7 +73,8 @@ impl<'a> Slot<'a> {
 type PaneId = (usize, i64);
 
 enum Undo {
-    /// An entry changed. The fields are its address, as a range of `Store::addresses`, and its old value.
+    /// An entry changed. The fields are its address, as a range of `Store::addresses`, and its old
+    /// value.
     Set(Range<usize>, Option<Blob>),
     Created(PaneId),
     Expired(PaneId, Arc<Pane>),
@@ -81,7 +94,11 @@ impl Store {
     pub(super) fn new(tables: usize) -> Result<Self, Error> {
         let limit = usize::from(u16::MAX);
         if tables > limit {
-            return Err(Error::TooComplex { what: "a number of state tables of", value: tables, limit });
+            return Err(Error::TooComplex {
+                what: "a number of state tables of",
+                value: tables,
+                limit,
+            });
         }
         Ok(Self {
             tables: vec![BTreeMap::new(); tables],
@@ -97,11 +114,20 @@ impl Store {
     }
 
     pub(super) fn bucket(&self, slot: Slot<'_>) -> Option<&Bucket> {
-        self.tables[slot.table].get(&slot.expiry)?.buckets.get(slot.key)
+        self.tables[slot.table]
+            .get(&slot.expiry)?
+            .buckets
+            .get(slot.key)
     }
 
-    pub(super) fn panes(&self, table: usize, expiries: RangeInclusive<i64>) -> impl Iterator<Item = (&i64, &Pane)> {
-        self.tables[table].range(*expiries.start()..).take_while(move |(expiry, _)| *expiry <= expiries.end())
+    pub(super) fn panes(
+        &self,
+        table: usize,
+        expiries: RangeInclusive<i64>,
+    ) -> impl Iterator<Item = (&i64, &Pane)> {
+        self.tables[table]
+            .range(*expiries.start()..)
+            .take_while(move |(expiry, _)| *expiry <= expiries.end())
     }
 
     pub(super) fn get(&self, slot: Slot<'_>, item: &[u8]) -> Option<&[u8]> {
@@ -112,7 +138,8 @@ impl Store {
         if !self.tables[slot.table].contains_key(&slot.expiry) {
             self.undo.push(Undo::Created((slot.table, slot.expiry)));
         }
-        let (old, start) = (self.replace(slot, item, value), self.addresses.len());
+        let old = self.replace(slot, item, value);
+        let start = self.addresses.len();
         slot.write(item, &mut self.addresses);
         self.undo.push(Undo::Set(start..self.addresses.len(), old));
     }
@@ -125,7 +152,8 @@ impl Store {
         old
     }
 
-    /// Removes and returns the panes of a table that expire at or before the watermark, oldest first.
+    /// Removes and returns the panes of a table that expire at or before the watermark, oldest
+    /// first.
     pub(super) fn expire(&mut self, table: usize, watermark_ms: i64) -> Vec<Arc<Pane>> {
         let mut expired = Vec::new();
         while let Some(first) = self.tables[table].first_entry()
@@ -166,7 +194,8 @@ impl Store {
     }
 
     pub(super) fn commit(&mut self) {
-        // The buffers keep room for a transaction like this one, so that a burst does not hold memory for ever.
+        // The buffers keep room for a transaction like this one, so that a burst does not hold
+        // memory for ever.
         self.undo.shrink_to(2 * self.undo.len());
         self.addresses.shrink_to(2 * self.addresses.len());
         self.undo.clear();
@@ -174,10 +203,12 @@ impl Store {
         self.reported = 0;
     }
 
-    /// Visits the entries that changed since the last call. A pane that was created and expired in between costs nothing.
+    /// Visits the entries that changed since the last call. A pane that was created and expired in
+    /// between costs nothing.
     pub(super) fn take_changed(&mut self, visit: &mut Visitor<'_>) {
         let from = std::mem::replace(&mut self.reported, self.undo.len());
-        let (mut created, mut seen) = (HashSet::<PaneId>::new(), HashSet::<&[u8]>::new());
+        let mut created = HashSet::<PaneId>::new();
+        let mut seen = HashSet::<&[u8]>::new();
         for undo in &self.undo[from..] {
             match undo {
                 Undo::Created(id) => drop(created.insert(*id)),
@@ -200,7 +231,10 @@ impl Store {
                 }),
             }
         }
-        for (id, pane) in created.into_iter().filter_map(|id| Some((id, self.tables[id.0].get(&id.1)?))) {
+        for (id, pane) in created
+            .into_iter()
+            .filter_map(|id| Some((id, self.tables[id.0].get(&id.1)?)))
+        {
             visit_pane(id, pane, &mut |address, value| visit(address, Some(value)));
         }
     }
@@ -208,19 +242,28 @@ impl Store {
     #[cfg(test)]
     pub(super) fn snapshot(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
         for (table, panes) in self.tables.iter().enumerate() {
-            panes.iter().for_each(|(expiry, pane)| visit_pane((table, *expiry), pane, visit));
+            panes
+                .iter()
+                .for_each(|(expiry, pane)| visit_pane((table, *expiry), pane, visit));
         }
     }
 
     pub(super) fn restore(&mut self, address: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        let Some((slot, item)) = Slot::parse(address).filter(|(slot, _)| slot.table < self.tables.len()) else {
-            let reason =
-                "the changelog has an entry that does not belong to this view; drop the view and create it again";
-            return Err(Error::Invalid { reason: reason.to_owned() });
+        let Some((slot, item)) =
+            Slot::parse(address).filter(|(slot, _)| slot.table < self.tables.len())
+        else {
+            let reason = "the changelog has an entry that does not belong to this view; drop the view and create it again";
+            return Err(Error::Invalid {
+                reason: reason.to_owned(),
+            });
         };
         self.replace(slot, item, value);
         let panes = &mut self.tables[slot.table];
-        if value.is_none() && panes.get(&slot.expiry).is_some_and(|pane| pane.buckets.is_empty()) {
+        if value.is_none()
+            && panes
+                .get(&slot.expiry)
+                .is_some_and(|pane| pane.buckets.is_empty())
+        {
             panes.remove(&slot.expiry);
         }
         Ok(())
@@ -237,7 +280,9 @@ impl Store {
 
 /// Reads the number at the start of a value. An empty value counts as zero.
 pub(super) fn number(value: &[u8]) -> i64 {
-    value.first_chunk().map_or(0, |bytes| i64::from_le_bytes(*bytes))
+    value
+        .first_chunk()
+        .map_or(0, |bytes| i64::from_le_bytes(*bytes))
 }
 
 /// Returns the bytes after the number at the start of a value.

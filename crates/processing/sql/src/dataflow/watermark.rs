@@ -1,7 +1,8 @@
 //! Event time of partitions, the watermark of a view, and late rows.
 //!
-//! The watermark is the event time of the slowest partition that is not idle, minus the allowed lateness. Rows before it
-//! never reach an operator, so operators can drop the state that only such rows would need.
+//! The watermark is the event time of the slowest partition that is not idle, minus the allowed
+//! lateness. Rows before it never reach an operator, so operators can drop the state that only such
+//! rows would need.
 
 use super::delta::Expression;
 use super::expiry::milliseconds;
@@ -33,10 +34,16 @@ impl Partitions {
         self.0.insert((source, partition), is_idle);
     }
 
-    /// Returns the time of the slowest active partition, or the highest time if all partitions are idle.
+    /// Returns the time of the slowest active partition, or the highest time if all partitions are
+    /// idle.
     pub(super) fn event_time_ms(&self, store: &Store, quiet_until_ms: Option<i64>) -> Option<i64> {
         let time = |(source, partition): &(usize, i32)| of_partition(store, *source, *partition);
-        let slowest = self.0.iter().filter(|(_, is_idle)| !**is_idle).map(|(id, _)| time(id)).min();
+        let slowest = self
+            .0
+            .iter()
+            .filter(|(_, is_idle)| !**is_idle)
+            .map(|(id, _)| time(id))
+            .min();
         slowest.unwrap_or_else(|| Some(self.0.keys().filter_map(time).max()?).max(quiet_until_ms))
     }
 }
@@ -53,18 +60,33 @@ pub(super) fn of_partition(store: &Store, source: usize, partition: i32) -> Opti
     store.get(PARTITIONS, &item(source, partition)).map(number)
 }
 
-/// Separates the rows that are on time from the others, and moves the event time of their partition.
-pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> Result<(RecordBatch, Vec<LateRow>)> {
-    let Some(event_time) = program.sources.get(input.source).and_then(|source| source.event_time.as_ref()) else {
+/// Separates the rows that are on time from the others, and moves the event time of their
+/// partition.
+pub(super) fn admit(
+    program: &Program,
+    store: &mut Store,
+    input: Input<'_>,
+) -> Result<(RecordBatch, Vec<LateRow>)> {
+    let Some(event_time) = program
+        .sources
+        .get(input.source)
+        .and_then(|source| source.event_time.as_ref())
+    else {
         return Ok((input.rows.clone(), Vec::new()));
     };
-    let (from, to) = (get(store).unwrap_or(i64::MIN), input.now_ms.saturating_add(program.options.future_ms_max));
-    let (mut highest, mut late) = (None, Vec::new());
+    let from = get(store).unwrap_or(i64::MIN);
+    let to = input.now_ms.saturating_add(program.options.future_ms_max);
+    let mut highest = None;
+    let mut late = Vec::new();
     for (row, time) in (0..).zip(&event_times(event_time, input.rows)) {
         let reason = match time {
             None => "the record has no valid event time".to_owned(),
             Some(time) if time < from => {
-                format!("the event time {} is before the watermark {}", text(time), text(from))
+                format!(
+                    "the event time {} is before the watermark {}",
+                    text(time),
+                    text(from)
+                )
             }
             Some(time) if time > to => {
                 format!(
@@ -74,32 +96,50 @@ pub(super) fn admit(program: &Program, store: &mut Store, input: Input<'_>) -> R
                 )
             }
             Some(time) => {
-                // A producer whose clock is fast must not make the rows of all other producers late.
+                // A producer whose clock is fast must not make the rows of all other producers
+                // late.
                 highest = highest.max(Some(time.min(input.now_ms)));
                 continue;
             }
         };
         late.push(LateRow { row, reason });
     }
-    if let Some(time) = highest.filter(|_| highest > of_partition(store, input.source, input.partition)) {
-        store.set(PARTITIONS, &item(input.source, input.partition), Some(&time.to_le_bytes()));
+    if let Some(time) =
+        highest.filter(|_| highest > of_partition(store, input.source, input.partition))
+    {
+        store.set(
+            PARTITIONS,
+            &item(input.source, input.partition),
+            Some(&time.to_le_bytes()),
+        );
     }
     if late.is_empty() {
         return Ok((input.rows.clone(), late));
     }
     let mut on_time = vec![true; input.rows.num_rows()];
-    late.iter().for_each(|late| on_time[late.row as usize] = false);
-    Ok((filter_record_batch(input.rows, &BooleanArray::from(on_time))?, late))
+    late.iter()
+        .for_each(|late| on_time[late.row as usize] = false);
+    Ok((
+        filter_record_batch(input.rows, &BooleanArray::from(on_time))?,
+        late,
+    ))
 }
 
-/// Evaluates the event time, with NULL where that fails. The query does not fail then, because WHERE may exclude the row.
+/// Evaluates the event time, with NULL where that fails. The query does not fail then, because
+/// WHERE may exclude the row.
 fn event_times(time: &Expression, rows: &RecordBatch) -> Int64Array {
     let count = rows.num_rows();
-    match time.evaluate(rows).and_then(|times| milliseconds(&times.into_array(count)?)) {
+    match time
+        .evaluate(rows)
+        .and_then(|times| milliseconds(&times.into_array(count)?))
+    {
         Ok(times) => times,
         Err(_) if count <= 1 => Int64Array::new_null(count),
         Err(_) => {
-            let halves = [rows.slice(0, count / 2), rows.slice(count / 2, count - count / 2)];
+            let halves = [
+                rows.slice(0, count / 2),
+                rows.slice(count / 2, count - count / 2),
+            ];
             let [first, second] = halves.map(|half| event_times(time, &half));
             first.iter().chain(&second).collect()
         }
@@ -111,6 +151,8 @@ fn item(source: usize, partition: i32) -> [u8; 8] {
 }
 
 fn text(time_ms: i64) -> String {
-    DateTime::from_timestamp_millis(time_ms)
-        .map_or_else(|| format!("{time_ms} ms"), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+    DateTime::from_timestamp_millis(time_ms).map_or_else(
+        || format!("{time_ms} ms"),
+        |time| time.to_rfc3339_opts(SecondsFormat::Millis, true),
+    )
 }

@@ -47,7 +47,10 @@ const ENDLESS: [&str; 12] = [
 async fn abandoned_query_frees_its_threads() {
     let engine = engine();
     for sql in ENDLESS {
-        let mut query = engine.query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        let mut query = engine
+            .query(sql)
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"));
         let early = tokio::time::timeout(Duration::from_millis(200), query.next()).await;
         assert!(early.is_err(), "{sql}: {early:?}");
         let budget = Arc::downgrade(&query.threads.budget);
@@ -69,6 +72,11 @@ async fn stopping_node_cancels_its_queries() {
     let long = "SELECT sum(a.value * b.value) FROM generate_series(1, 1000000) a, generate_series(1, 1000000) b";
     let mut query = engine.query(long).await.expect("a query");
     runtime.tasks.stop();
-    let ended = tokio::time::timeout(Duration::from_secs(10), query.next()).await.expect("an end");
-    assert_eq!(ended.expect("an error").map(|_| ()), Err(crate::Error::Stopping));
+    let ended = tokio::time::timeout(Duration::from_secs(10), query.next())
+        .await
+        .expect("an end");
+    assert_eq!(
+        ended.expect("an error").map(|_| ()),
+        Err(crate::Error::Stopping)
+    );
 }

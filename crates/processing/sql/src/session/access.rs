@@ -39,6 +39,12 @@ pub(super) struct VisibleRows {
 #[async_trait]
 impl SystemTables for VisibleRows {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Map<String, Value>>, TaskError> {
-        Ok(self.all.rows(table).await?.into_iter().filter_map(|row| self.access.visible(table, row)).collect())
+        Ok(self
+            .all
+            .rows(table)
+            .await?
+            .into_iter()
+            .filter_map(|row| self.access.visible(table, row))
+            .collect())
     }
 }

@@ -1,4 +1,5 @@
-//! Classifies statements, and parses those that change topics and views up to the query that they contain.
+//! Classifies statements, and parses those that change topics and views up to the query that they
+//! contain.
 
 use super::Words;
 use crate::Error;
@@ -43,7 +44,8 @@ pub struct CreateView {
     pub query: String,
 }
 
-/// `CREATE TABLE [IF NOT EXISTS] name [(column type, ...)] [WITH (option = value, ...)] [AS query]`.
+/// `CREATE TABLE [IF NOT EXISTS] name [(column type, ...)] [WITH (option = value, ...)] [AS
+/// query]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateTable {
     pub name: String,
@@ -82,11 +84,16 @@ impl Command {
         } else if words.skip_over("CREATE OR REPLACE VIEW") {
             create_view(words, OnExisting::Replace)
         } else if words.skip_over("DROP VIEW") {
-            let (if_exists, name) = (words.skip_over("IF EXISTS"), words.table()?);
+            let if_exists = words.skip_over("IF EXISTS");
+            let name = words.table()?;
             words.end().map(|()| Self::DropView { name, if_exists })
         } else if words.skip_over("CANCEL QUERY") {
             let error = words.expected("an id from SHOW QUERIES");
-            let id = words.value().ok().and_then(|id| id.parse().ok()).ok_or(error)?;
+            let id = words
+                .value()
+                .ok()
+                .and_then(|id| id.parse().ok())
+                .ok_or(error)?;
             words.end().map(|()| Self::Cancel(id))
         } else {
             Ok(match statement_kind(sql)? {
@@ -100,45 +107,91 @@ impl Command {
 
 fn insert(words: &mut Words<'_>) -> Result<Command, Error> {
     let topic = words.table()?;
-    let has_columns = words.follows("(") && !["( SELECT", "( WITH", "( VALUES ("].iter().any(|one| words.follows(one));
-    let columns = if has_columns { words.list(Words::name)? } else { Vec::new() };
-    Ok(Command::Insert(Insert { topic, columns, query: words.query()? }))
+    let has_columns = words.follows("(")
+        && !["( SELECT", "( WITH", "( VALUES ("]
+            .iter()
+            .any(|one| words.follows(one));
+    let columns = if has_columns {
+        words.list(Words::name)?
+    } else {
+        Vec::new()
+    };
+    Ok(Command::Insert(Insert {
+        topic,
+        columns,
+        query: words.query()?,
+    }))
 }
 
 fn create_view(words: &mut Words<'_>, on_existing: OnExisting) -> Result<Command, Error> {
     let name = words.table()?;
     words.require("AS")?;
-    Ok(Command::CreateView(CreateView { name, on_existing, query: words.query()? }))
+    Ok(Command::CreateView(CreateView {
+        name,
+        on_existing,
+        query: words.query()?,
+    }))
 }
 
 fn create_table(words: &mut Words<'_>) -> Result<Command, Error> {
-    let (if_not_exists, name) = (words.skip_over("IF NOT EXISTS"), words.table()?);
+    let if_not_exists = words.skip_over("IF NOT EXISTS");
+    let name = words.table()?;
     let columns = words.follows("(").then(|| words.list(column)).transpose()?;
-    let options = if words.skip_over("WITH") { words.list(option)? } else { Vec::new() };
+    let options = if words.skip_over("WITH") {
+        words.list(option)?
+    } else {
+        Vec::new()
+    };
     let mut configs = BTreeMap::from_iter(options);
     let partitions = configs.remove("partitions").map_or(Ok(1), |text| {
         let reason = format!("the option partitions = {text:?} is not a number from 1 to 10000");
-        text.parse().ok().filter(|count| (1..=10_000).contains(count)).ok_or(Error::Invalid { reason })
+        text.parse()
+            .ok()
+            .filter(|count| (1..=10_000).contains(count))
+            .ok_or(Error::Invalid { reason })
     })?;
     let query = match columns {
-        Some(columns) => words.end().map(|()| format!("SELECT {} WHERE false", columns.join(", ")))?,
+        Some(columns) => words
+            .end()
+            .map(|()| format!("SELECT {} WHERE false", columns.join(", ")))?,
         None => words.require("AS").and_then(|()| words.query())?,
     };
-    Ok(Command::CreateTable(CreateTable { name, if_not_exists, partitions, configs, query }))
+    Ok(Command::CreateTable(CreateTable {
+        name,
+        if_not_exists,
+        partitions,
+        configs,
+        query,
+    }))
 }
 
 /// Reads the definition of a column, and returns a null of its type and name.
 fn column(words: &mut Words<'_>) -> Result<String, Error> {
-    const CONSTRAINTS: [&str; 7] = ["NULL", "KEY", "UNIQUE", "DEFAULT", "CHECK", "REFERENCES", "GENERATED"];
+    const CONSTRAINTS: [&str; 7] = [
+        "NULL",
+        "KEY",
+        "UNIQUE",
+        "DEFAULT",
+        "CHECK",
+        "REFERENCES",
+        "GENERATED",
+    ];
     let name = words.name()?;
     let sql_type: Vec<String> = words.item().iter().map(ToString::to_string).collect();
-    if sql_type.iter().any(|word| CONSTRAINTS.contains(&word.to_ascii_uppercase().as_str())) {
+    if sql_type
+        .iter()
+        .any(|word| CONSTRAINTS.contains(&word.to_ascii_uppercase().as_str()))
+    {
         return Err(unsupported(
             "a constraint or default",
             "write only names and types, or register a schema with rules",
         ));
     }
-    Ok(format!("CAST(NULL AS {}) AS \"{}\"", sql_type.join(" "), name.replace('"', "\"\"")))
+    Ok(format!(
+        "CAST(NULL AS {}) AS \"{}\"",
+        sql_type.join(" "),
+        name.replace('"', "\"\"")
+    ))
 }
 
 fn option(words: &mut Words<'_>) -> Result<(String, String), Error> {

@@ -1,4 +1,5 @@
-//! Port for a protocol whose clients expect further tables and functions, such as PostgreSQL's catalog.
+//! Port for a protocol whose clients expect further tables and functions, such as PostgreSQL's
+//! catalog.
 
 use super::Right;
 use super::planner::Planner;
@@ -16,7 +17,8 @@ use serde_json::Value;
 /// Adapts statements before they are planned.
 #[async_trait]
 pub trait Frontend: Send + Sync + 'static {
-    /// Rewrites a statement and adds the tables and functions that it needs. It runs on the threads of the query.
+    /// Rewrites a statement and adds the tables and functions that it needs. It runs on the threads
+    /// of the query.
     async fn prepare(
         &self,
         statement: &mut Statement,
@@ -54,31 +56,51 @@ impl Relations {
     /// # Errors
     /// The materialized views cannot be listed.
     pub async fn list(&self) -> Result<Vec<Relation>, Error> {
-        let materialized = self.0.context.system.rows(SystemTable::MaterializedViews).await?;
-        let (catalog, access) = (WithViews(self.0.clone()), &self.0.session.access);
+        let materialized = self
+            .0
+            .context
+            .system
+            .rows(SystemTable::MaterializedViews)
+            .await?;
+        let catalog = WithViews(self.0.clone());
+        let access = &self.0.session.access;
         let relation = |schema: &String, name: String| {
-            let row = materialized.iter().find(|row| row.get("name").is_some_and(|found| *found == name));
+            let row = materialized
+                .iter()
+                .find(|row| row.get("name").is_some_and(|found| *found == name));
             let (kind, definition) = match row {
                 _ if schema != PUBLIC => (RelationKind::View, None),
-                Some(row) => {
-                    (RelationKind::MaterializedView, row.get("sql").and_then(Value::as_str).map(str::to_owned))
-                }
+                Some(row) => (
+                    RelationKind::MaterializedView,
+                    row.get("sql").and_then(Value::as_str).map(str::to_owned),
+                ),
                 None if self.0.context.log.topic(&name).is_some() => (RelationKind::Topic, None),
                 None => (RelationKind::View, catalog.query(&name)),
             };
             let is_readable = kind == RelationKind::View || access.may(Right::Read, &name);
             let is_writable = kind == RelationKind::Topic && access.may(Right::Write, &name);
-            Relation { schema: schema.clone(), name, kind, definition, is_readable, is_writable }
+            Relation {
+                schema: schema.clone(),
+                name,
+                kind,
+                definition,
+                is_readable,
+                is_writable,
+            }
         };
         let mut relations = Vec::new();
         for schema in catalog.schema_names() {
-            let names = catalog.schema(&schema).map(|tables| tables.table_names()).unwrap_or_default();
+            let names = catalog
+                .schema(&schema)
+                .map(|tables| tables.table_names())
+                .unwrap_or_default();
             relations.extend(names.into_iter().map(|name| relation(&schema, name)));
         }
         Ok(relations)
     }
 
-    /// Returns the columns of a table, or `None` if it is gone or its schema or query cannot be used.
+    /// Returns the columns of a table, or `None` if it is gone or its schema or query cannot be
+    /// used.
     pub async fn columns(&self, relation: &Relation) -> Option<SchemaRef> {
         let tables = WithViews(self.0.clone()).schema(&relation.schema)?;
         Some(tables.table(&relation.name).await.ok()??.schema())

@@ -28,6 +28,10 @@ pub struct Rows {
 
 impl From<QueryStream> for Rows {
     fn from(query: QueryStream) -> Self {
-        Self { schema: query.schema(), left_out: Box::new(query.watch_left_out()), batches: query.boxed() }
+        Self {
+            schema: query.schema(),
+            left_out: Box::new(query.watch_left_out()),
+            batches: query.boxed(),
+        }
     }
 }

@@ -1,5 +1,6 @@
-//! Parameters (`$1`). Their values become literals of the syntax tree: they are never parsed as SQL, and they work
-//! wherever a literal does, such as in `LIMIT`, in table functions and in filters on offsets.
+//! Parameters (`$1`). Their values become literals of the syntax tree: they are never parsed as
+//! SQL, and they work wherever a literal does, such as in `LIMIT`, in table functions and in
+//! filters on offsets.
 
 use super::Words;
 use crate::Error;
@@ -7,7 +8,9 @@ use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Expr as Planned, LogicalPlan};
-use datafusion::sql::sqlparser::ast::{Array, CastKind, Expr, Statement, Value, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{
+    Array, CastKind, Expr, Statement, Value, visit_expressions_mut,
+};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_sql_dialect::Postgres;
@@ -20,7 +23,8 @@ const BOUND_BYTES_MAX: usize = 32 << 20;
 /// Value of a parameter.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Parameter {
-    /// An array stands for an SQL array, and an object for its JSON text. A `bytea` is a string of hexadecimal digits.
+    /// An array stands for an SQL array, and an object for its JSON text. A `bytea` is a string of
+    /// hexadecimal digits.
     pub value: Json,
     /// SQL type to which the value is cast. Without one, it has the type of its literal.
     pub sql_type: Option<String>,
@@ -31,20 +35,39 @@ pub struct Parameter {
 /// # Errors
 /// The text is too large, or a string in it is not terminated.
 pub fn parameter_count(sql: &str) -> Result<usize, Error> {
-    let indexes =
-        Words::new(sql)?.filter_map(|token| if let Token::Placeholder(name) = token { index(&name) } else { None });
+    let indexes = Words::new(sql)?.filter_map(|token| {
+        if let Token::Placeholder(name) = token {
+            index(&name)
+        } else {
+            None
+        }
+    });
     Ok(indexes.max().map_or(0, |last| last + 1))
 }
 
-/// Replaces the parameters by their values. With `keeps_untyped`, parameters without a type remain placeholders.
-pub(super) fn bind(statement: &mut Statement, parameters: &[Parameter], keeps_untyped: bool) -> Result<(), Error> {
+/// Replaces the parameters by their values. With `keeps_untyped`, parameters without a type remain
+/// placeholders.
+pub(super) fn bind(
+    statement: &mut Statement,
+    parameters: &[Parameter],
+    keeps_untyped: bool,
+) -> Result<(), Error> {
     let mut bytes = 0;
     let mut replace = |expr: &mut Expr| {
-        let Expr::Value(literal) = expr else { return Ok(()) };
-        let Value::Placeholder(name) = &literal.value else { return Ok(()) };
-        let parameter = index(name).and_then(|index| parameters.get(index)).ok_or_else(|| Error::Invalid {
-            reason: format!("the parameter {name} has no value: the request has {} parameters", parameters.len()),
-        })?;
+        let Expr::Value(literal) = expr else {
+            return Ok(());
+        };
+        let Value::Placeholder(name) = &literal.value else {
+            return Ok(());
+        };
+        let parameter = index(name)
+            .and_then(|index| parameters.get(index))
+            .ok_or_else(|| Error::Invalid {
+                reason: format!(
+                    "the parameter {name} has no value: the request has {} parameters",
+                    parameters.len()
+                ),
+            })?;
         bytes += size(&parameter.value);
         if bytes > BOUND_BYTES_MAX {
             return Err(Error::TooComplex {
@@ -58,18 +81,24 @@ pub(super) fn bind(statement: &mut Statement, parameters: &[Parameter], keeps_un
         }
         Ok(())
     };
-    let visited =
-        visit_expressions_mut(statement, |expr| replace(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue));
+    let visited = visit_expressions_mut(statement, |expr| {
+        replace(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    });
     visited.break_value().map_or(Ok(()), Err)
 }
 
 /// Returns a field with the inferred type of each of `count` parameters.
-pub(super) fn inferred_types(plan: Option<&LogicalPlan>, count: usize) -> Result<Schema, DataFusionError> {
+pub(super) fn inferred_types(
+    plan: Option<&LogicalPlan>,
+    count: usize,
+) -> Result<Schema, DataFusionError> {
     let mut types = vec![DataType::Null; count];
     let mut infer = |expr: &Planned, data_type: Option<&DataType>| {
         if let Planned::Placeholder(placeholder) = expr
-            && let Some(data_type) = data_type.or(placeholder.field.as_ref().map(|field| field.data_type()))
-            && let Some(unknown @ DataType::Null) = index(&placeholder.id).and_then(|index| types.get_mut(index))
+            && let Some(data_type) =
+                data_type.or(placeholder.field.as_ref().map(|field| field.data_type()))
+            && let Some(unknown @ DataType::Null) =
+                index(&placeholder.id).and_then(|index| types.get_mut(index))
         {
             unknown.clone_from(data_type);
         }
@@ -84,13 +113,21 @@ pub(super) fn inferred_types(plan: Option<&LogicalPlan>, count: usize) -> Result
             })
         })
     };
-    plan.map(|plan| plan.apply_with_subqueries(of_node)).transpose()?;
-    Ok(Schema::new(types.into_iter().map(|data_type| Field::new("", data_type, true)).collect::<Vec<_>>()))
+    plan.map(|plan| plan.apply_with_subqueries(of_node))
+        .transpose()?;
+    Ok(Schema::new(
+        types
+            .into_iter()
+            .map(|data_type| Field::new("", data_type, true))
+            .collect::<Vec<_>>(),
+    ))
 }
 
-/// Returns the indexes of parameter and column for each parameter that is a whole value in a row of `VALUES`.
+/// Returns the indexes of parameter and column for each parameter that is a whole value in a row of
+/// `VALUES`.
 pub(super) fn in_values(query: &str) -> Result<Vec<(usize, usize)>, Error> {
-    let (mut words, mut found) = (Words::new(query)?, Vec::new());
+    let mut words = Words::new(query)?;
+    let mut found = Vec::new();
     let mut has_row = words.skip_over("VALUES");
     while has_row {
         for (column, tokens) in words.list(|words| Ok(words.item()))?.iter().enumerate() {
@@ -118,16 +155,32 @@ fn size(value: &Json) -> usize {
 }
 
 fn expression(parameter: &Parameter) -> Result<Expr, Error> {
-    if let (Some("bytea"), Json::String(digits)) = (parameter.sql_type.as_deref(), &parameter.value) {
+    if let (Some("bytea"), Json::String(digits)) = (parameter.sql_type.as_deref(), &parameter.value)
+    {
         return Ok(Expr::value(Value::HexStringLiteral(digits.clone())));
     }
     let value = literal(&parameter.value);
     // A string literal is text already, and some functions accept only literals.
-    let sql_type = parameter.sql_type.as_deref().filter(|name| *name != "text" || !parameter.value.is_string());
-    let Some(sql_type) = sql_type else { return Ok(value) };
-    let parsed = Parser::new(&Postgres).try_with_sql(sql_type).and_then(|mut parser| parser.parse_data_type());
-    let data_type = parsed.map_err(|error| Error::Syntax { reason: error.to_string() })?;
-    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(value), data_type, array: false, format: None })
+    let sql_type = parameter
+        .sql_type
+        .as_deref()
+        .filter(|name| *name != "text" || !parameter.value.is_string());
+    let Some(sql_type) = sql_type else {
+        return Ok(value);
+    };
+    let parsed = Parser::new(&Postgres)
+        .try_with_sql(sql_type)
+        .and_then(|mut parser| parser.parse_data_type());
+    let data_type = parsed.map_err(|error| Error::Syntax {
+        reason: error.to_string(),
+    })?;
+    Ok(Expr::Cast {
+        kind: CastKind::Cast,
+        expr: Box::new(value),
+        data_type,
+        array: false,
+        format: None,
+    })
 }
 
 fn literal(value: &Json) -> Expr {
@@ -137,6 +190,11 @@ fn literal(value: &Json) -> Expr {
         Json::Number(number) => Value::Number(number.to_string(), false),
         Json::String(text) => Value::SingleQuotedString(text.clone()),
         Json::Object(_) => Value::SingleQuotedString(value.to_string()),
-        Json::Array(items) => return Expr::Array(Array { elem: items.iter().map(literal).collect(), named: true }),
+        Json::Array(items) => {
+            return Expr::Array(Array {
+                elem: items.iter().map(literal).collect(),
+                named: true,
+            });
+        }
     })
 }

@@ -1,4 +1,5 @@
-//! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of the right to read.
+//! Plans one statement of a session: parameters, the frontend's rewrites, views, and the check of
+//! the right to read.
 
 use super::saved_views::WithViews;
 use super::{Relations, Request, Right, Session, parameters, show};
@@ -44,11 +45,22 @@ pub(super) struct Planner {
 
 impl Planner {
     pub(super) fn new(session: Session, context: Arc<Context>) -> Self {
-        Self { session, context, views: Vec::new(), is_planned: Arc::default() }
+        Self {
+            session,
+            context,
+            views: Vec::new(),
+            is_planned: Arc::default(),
+        }
     }
 
-    pub(super) async fn start(&self, request: Request, goal: Goal) -> Result<SendableRecordBatchStream, Error> {
-        self.stream(request, goal).await.map_err(|error| self.context.explain(error))
+    pub(super) async fn start(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        self.stream(request, goal)
+            .await
+            .map_err(|error| self.context.explain(error))
     }
 
     pub(super) fn is_planned(&self) -> bool {
@@ -56,33 +68,61 @@ impl Planner {
     }
 
     /// Plans the query of a view.
-    pub(super) async fn view(&self, name: &str, query: &str) -> Result<LogicalPlan, DataFusionError> {
-        let invalid = |reason: &str| Err(Error::Invalid { reason: format!("the view {name:?} {reason}") }.into());
+    pub(super) async fn view(
+        &self,
+        name: &str,
+        query: &str,
+    ) -> Result<LogicalPlan, DataFusionError> {
+        let invalid = |reason: &str| {
+            Err(Error::Invalid {
+                reason: format!("the view {name:?} {reason}"),
+            }
+            .into())
+        };
         if self.views.iter().any(|outer| outer == name) {
             return invalid("reads itself; give the new view another name");
         }
         if self.views.len() >= VIEW_DEPTH_MAX {
-            return invalid(&format!("is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"));
+            return invalid(&format!(
+                "is nested in {VIEW_DEPTH_MAX} views, which is the limit; combine some of them"
+            ));
         }
         let mut inner = self.clone();
         inner.views.push(name.to_owned());
         let mut statement = parse_query(query)?;
-        standard_sql(&mut statement).map(|sql| parameters::bind(sql, &[], false)).transpose()?;
+        standard_sql(&mut statement)
+            .map(|sql| parameters::bind(sql, &[], false))
+            .transpose()?;
         let plan = logical_plan(&inner.state()?, statement).await?;
         let mut names = HashSet::new();
-        if let Some(repeated) = plan.schema().fields().iter().find(|field| !names.insert(field.name())) {
-            return invalid(&format!("has the column {:?} twice; name its columns with AS", repeated.name()));
+        if let Some(repeated) = plan
+            .schema()
+            .fields()
+            .iter()
+            .find(|field| !names.insert(field.name()))
+        {
+            return invalid(&format!(
+                "has the column {:?} twice; name its columns with AS",
+                repeated.name()
+            ));
         }
         Ok(plan)
     }
 
-    async fn stream(&self, request: Request, goal: Goal) -> Result<SendableRecordBatchStream, DataFusionError> {
+    async fn stream(
+        &self,
+        request: Request,
+        goal: Goal,
+    ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let mut state = self.state()?;
         let plan = match &goal {
             Goal::ParameterTypes => {
                 // Many functions cannot be planned with an argument of unknown type.
                 let plan = self.plan(&mut state, &request, &goal).await.ok();
-                return Ok(empty(Arc::new(parameters::inferred_types(plan.as_ref(), request.parameters.len())?)));
+                return Ok(empty(Arc::new(parameters::inferred_types(
+                    plan.as_ref(),
+                    request.parameters.len(),
+                )?)));
             }
             Goal::View(name) => {
                 let plan = self.view(name, &request.sql).await?;
@@ -95,7 +135,10 @@ impl Planner {
             self.is_planned.store(true, Ordering::Relaxed);
             return execute_plan(state, plan).await;
         }
-        let analyzed = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
+        let analyzed =
+            state
+                .analyzer()
+                .execute_and_check(plan, state.config_options(), |_, _| {})?;
         Ok(empty(analyzed.schema().inner().clone()))
     }
 
@@ -111,7 +154,8 @@ impl Planner {
         if let Some(sql) = standard_sql(&mut statement) {
             parameters::bind(sql, &request.parameters, *goal == Goal::ParameterTypes)?;
             if let Some(frontend) = &request.frontend {
-                // The frontend gets a separate context, because it only describes topics and must not need the right to read them.
+                // The frontend gets a separate context, because it only describes topics and must
+                // not need the right to read them.
                 let relations = Relations(Self::new(self.session.clone(), self.session.context()));
                 frontend.prepare(sql, state, &relations).await?;
             }
@@ -125,7 +169,11 @@ impl Planner {
             .iter()
             .any(|name| self.session.views.query(name.table()).is_some())
         {
-            state.config_mut().options_mut().sql_parser.enable_subquery_sort_elimination = false;
+            state
+                .config_mut()
+                .options_mut()
+                .sql_parser
+                .enable_subquery_sort_elimination = false;
         }
         let plan = logical_plan(state, statement).await?;
         self.context.log.require_on_referenced(right)?;
@@ -134,7 +182,9 @@ impl Planner {
 
     fn state(&self) -> Result<SessionState, Error> {
         let state = self.session.engine.session(&self.context)?;
-        state.catalog_list().register_catalog(CATALOG.to_owned(), Arc::new(WithViews(self.clone())));
+        state
+            .catalog_list()
+            .register_catalog(CATALOG.to_owned(), Arc::new(WithViews(self.clone())));
         Ok(state)
     }
 }

@@ -1,4 +1,5 @@
-//! Converts the rows of `INSERT` and `CREATE TABLE ... AS` to records that match the schema of their topic.
+//! Converts the rows of `INSERT` and `CREATE TABLE ... AS` to records that match the schema of
+//! their topic.
 
 use super::Insert;
 use crate::Error;
@@ -8,7 +9,8 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Schema, TimestampMillisecondType};
 use millstream_record::Columns;
 use millstream_schema::{
-    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject, wire,
+    Encoder, FieldShape, JSON_TEXT, JsonForm, SchemaLookup, SchemaType, json_schema, value_subject,
+    wire,
 };
 use millstream_types::TimestampMs;
 use serde_json::Value;
@@ -18,23 +20,39 @@ use std::sync::Arc;
 
 const METADATA: [&str; 5] = [PARTITION, OFFSET, TIMESTAMP, KEY, HEADERS];
 
-/// Returns the JSON Schema for a new topic with these columns, or `None` if they have no field but `_value`.
+/// Returns the JSON Schema for a new topic with these columns, or `None` if they have no field but
+/// `_value`.
 ///
 /// # Errors
 /// A name repeats.
 pub fn table_schema(topic: &str, columns: &Schema) -> Result<Option<String>, Error> {
     check_distinct(columns.fields().iter().map(|field| field.name()))?;
-    let fields = columns.fields().iter().filter(|field| !METADATA.contains(&field.name().as_str()));
+    let fields = columns
+        .fields()
+        .iter()
+        .filter(|field| !METADATA.contains(&field.name().as_str()));
     let fields: Vec<FieldRef> = fields.cloned().collect();
-    Ok(fields.iter().any(|field| field.name() != VALUE).then(|| json_schema(topic, &Schema::new(fields))))
+    Ok(fields
+        .iter()
+        .any(|field| field.name() != VALUE)
+        .then(|| json_schema(topic, &Schema::new(fields))))
 }
 
 /// Returns the columns to which the values of a row go.
-pub(super) fn target_columns(insert: &Insert, schemas: &dyn SchemaLookup) -> Result<Vec<FieldRef>, Error> {
+pub(super) fn target_columns(
+    insert: &Insert,
+    schemas: &dyn SchemaLookup,
+) -> Result<Vec<FieldRef>, Error> {
     let layout = Layout::of(&insert.topic, Rows::Valid, schemas)?;
-    let targets =
-        if insert.columns.is_empty() { value_columns(&layout) } else { match_by_name(&layout, &insert.columns)? };
-    Ok(targets.into_iter().map(|index| layout.schema.fields()[index].clone()).collect())
+    let targets = if insert.columns.is_empty() {
+        value_columns(&layout)
+    } else {
+        match_by_name(&layout, &insert.columns)?
+    };
+    Ok(targets
+        .into_iter()
+        .map(|index| layout.schema.fields()[index].clone())
+        .collect())
 }
 
 /// Converter of the rows of one statement.
@@ -71,24 +89,40 @@ impl RecordWriter {
             match_by_name(&layout, &insert.columns)?
         };
         if targets.len() != rows.fields().len() {
-            let (given, wanted) = (rows.fields().len(), targets.len());
+            let given = rows.fields().len();
+            let wanted = targets.len();
             let reason = format!(
                 "a row has {given} values for {wanted} columns of {:?}; give one value per column",
                 insert.topic
             );
             return Err(Error::Invalid { reason });
         }
-        check_distinct(targets.iter().map(|index| layout.schema.field(*index).name()))?;
+        check_distinct(
+            targets
+                .iter()
+                .map(|index| layout.schema.field(*index).name()),
+        )?;
         let latest = schemas.latest(&value_subject(&insert.topic));
-        let form = latest.as_ref().map(|latest| millstream_schema::Schema::of(latest, schemas).and_then(JsonForm::new));
-        let form = form
-            .transpose()
-            .map_err(|error| Error::Schema { topic: insert.topic.clone(), reason: error.to_string() })?;
-        let avro_id = latest.filter(|latest| latest.schema_type == SchemaType::Avro).map(|latest| latest.id);
-        Ok(Self { layout, targets, form, avro_id })
+        let form = latest
+            .as_ref()
+            .map(|latest| millstream_schema::Schema::of(latest, schemas).and_then(JsonForm::new));
+        let form = form.transpose().map_err(|error| Error::Schema {
+            topic: insert.topic.clone(),
+            reason: error.to_string(),
+        })?;
+        let avro_id = latest
+            .filter(|latest| latest.schema_type == SchemaType::Avro)
+            .map(|latest| latest.id);
+        Ok(Self {
+            layout,
+            targets,
+            form,
+            avro_id,
+        })
     }
 
-    /// Converts rows. Those without `_timestamp` get the time `now`, and those without any field become tombstones.
+    /// Converts rows. Those without `_timestamp` get the time `now`, and those without any field
+    /// become tombstones.
     ///
     /// # Errors
     /// A value does not match the type of its column or a rule of the schema.
@@ -96,21 +130,33 @@ impl RecordWriter {
         let parts = self.parts(batch)?;
         let mut records = Columns::default();
         for row in 0..batch.num_rows() {
-            let encoded = self.value(&parts.fields, row).map_err(|error| self.mismatch("a row", &error))?;
-            let value = encoded.as_deref().or_else(|| bytes(parts.value.as_ref(), row));
+            let encoded = self
+                .value(&parts.fields, row)
+                .map_err(|error| self.mismatch("a row", &error))?;
+            let value = encoded
+                .as_deref()
+                .or_else(|| bytes(parts.value.as_ref(), row));
             let times = parts.timestamp.as_ref().filter(|times| times.is_valid(row));
-            let time = times.map_or(now.0, |times| times.as_primitive::<TimestampMillisecondType>().value(row));
+            let time = times.map_or(now.0, |times| {
+                times.as_primitive::<TimestampMillisecondType>().value(row)
+            });
             let pairs = parts
                 .headers
                 .as_ref()
                 .filter(|lists| lists.is_valid(row))
                 .map(|lists| lists.as_list::<i32>().value(row));
             let headers = pairs.iter().flat_map(|pairs| {
-                let [names, values] = [0, 1].map(|index| pairs.as_struct().column(index).as_string::<i32>());
-                names.iter().zip(values).map(|(name, value)| (name.unwrap_or_default(), value.map(decode_hex)))
+                let [names, values] =
+                    [0, 1].map(|index| pairs.as_struct().column(index).as_string::<i32>());
+                names
+                    .iter()
+                    .zip(values)
+                    .map(|(name, value)| (name.unwrap_or_default(), value.map(decode_hex)))
             });
             let headers: Vec<_> = headers.collect();
-            let headers = headers.iter().map(|(name, value)| (*name, value.as_deref()));
+            let headers = headers
+                .iter()
+                .map(|(name, value)| (*name, value.as_deref()));
             records.push(time, bytes(parts.key.as_ref(), row), value, headers);
         }
         Ok(records)
@@ -118,19 +164,38 @@ impl RecordWriter {
 
     fn parts(&self, batch: &RecordBatch) -> Result<Parts<'_>, Error> {
         let mut parts = Parts::default();
-        for ((source, column), index) in batch.schema_ref().fields().iter().zip(batch.columns()).zip(&self.targets) {
+        for ((source, column), index) in batch
+            .schema_ref()
+            .fields()
+            .iter()
+            .zip(batch.columns())
+            .zip(&self.targets)
+        {
             let target = &self.layout.schema.fields()[*index];
-            let misfit =
-                |reason: String| self.mismatch(&format!("a value for the column {:?}", target.name()), &reason);
+            let misfit = |reason: String| {
+                self.mismatch(
+                    &format!("a value for the column {:?}", target.name()),
+                    &reason,
+                )
+            };
             match self.layout.parts[*index] {
                 Part::Field(field) => {
                     let texts = self.json_texts(source, column, target).map_err(misfit)?;
-                    parts.fields.extend(self.layout.values.as_ref().map(|table| (&table.fields()[field], texts)));
+                    parts.fields.extend(
+                        self.layout
+                            .values
+                            .as_ref()
+                            .map(|table| (&table.fields()[field], texts)),
+                    );
                 }
                 Part::Value => parts.value = Some(binary(source, column).map_err(misfit)?),
                 Part::Key => parts.key = Some(binary(source, column).map_err(misfit)?),
-                Part::Timestamp => parts.timestamp = Some(cast(column, target.data_type()).map_err(misfit)?),
-                Part::Headers => parts.headers = Some(cast(column, target.data_type()).map_err(misfit)?),
+                Part::Timestamp => {
+                    parts.timestamp = Some(cast(column, target.data_type()).map_err(misfit)?)
+                }
+                Part::Headers => {
+                    parts.headers = Some(cast(column, target.data_type()).map_err(misfit)?)
+                }
                 // The log assigns positions.
                 _ => {}
             }
@@ -138,21 +203,36 @@ impl RecordWriter {
         Ok(parts)
     }
 
-    /// Converts a column to the type of a field, and returns its values in the JSON form of the schema.
-    fn json_texts(&self, source: &FieldRef, column: &ArrayRef, target: &FieldRef) -> Result<StringArray, String> {
-        let takes_json = target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
+    /// Converts a column to the type of a field, and returns its values in the JSON form of the
+    /// schema.
+    fn json_texts(
+        &self,
+        source: &FieldRef,
+        column: &ArrayRef,
+        target: &FieldRef,
+    ) -> Result<StringArray, String> {
+        let takes_json =
+            target.data_type().is_nested() || target.metadata().contains_key(JSON_TEXT);
         if takes_json && column.data_type().is_string() {
             let texts = cast(column, &DataType::Utf8)?.as_string::<i32>().clone();
             let parsed = texts
                 .iter()
                 .flatten()
                 .try_for_each(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).map(drop));
-            return parsed.map(|()| texts).map_err(|error| format!("it is not JSON: {error}"));
+            return parsed
+                .map(|()| texts)
+                .map_err(|error| format!("it is not JSON: {error}"));
         }
         if takes_json || column.data_type().is_nested() {
-            // The encoder writes bytes as hexadecimal digits, which Avro would take for the bytes themselves.
+            // The encoder writes bytes as hexadecimal digits, which Avro would take for the bytes
+            // themselves.
             let nested = Schema::new(vec![source.clone()]);
-            if self.avro_id.is_some() && nested.flattened_fields().iter().any(|field| field.data_type().is_binary()) {
+            if self.avro_id.is_some()
+                && nested
+                    .flattened_fields()
+                    .iter()
+                    .any(|field| field.data_type().is_binary())
+            {
                 return Err("bytes inside of a list or struct can't be written; give the value as JSON text".to_owned());
             }
             return json(source, column);
@@ -160,7 +240,8 @@ impl RecordWriter {
         if column.data_type().is_binary() && self.avro_id.is_none() {
             return json(source, column);
         }
-        let (from, to) = (column.data_type(), target.data_type());
+        let from = column.data_type();
+        let to = target.data_type();
         // A cast would take the number for a count of the type's internal unit.
         if (from.is_numeric() && to.is_temporal()) || (from.is_temporal() && to.is_numeric()) {
             return Err(
@@ -171,12 +252,20 @@ impl RecordWriter {
         match column.data_type() {
             // Avro's JSON form has one character per byte.
             bytes if bytes.is_binary() => {
-                let text =
-                    |bytes: &[u8]| Value::from(bytes.iter().copied().map(char::from).collect::<String>()).to_string();
-                Ok(cast(&column, &DataType::Binary)?.as_binary::<i32>().iter().map(|bytes| bytes.map(text)).collect())
+                let text = |bytes: &[u8]| {
+                    Value::from(bytes.iter().copied().map(char::from).collect::<String>())
+                        .to_string()
+                };
+                Ok(cast(&column, &DataType::Binary)?
+                    .as_binary::<i32>()
+                    .iter()
+                    .map(|bytes| bytes.map(text))
+                    .collect())
             }
             // A JSON number would be read as a float.
-            DataType::Decimal128(..) if self.avro_id.is_some() => json(target, &cast(&column, &DataType::Utf8)?),
+            DataType::Decimal128(..) if self.avro_id.is_some() => {
+                json(target, &cast(&column, &DataType::Utf8)?)
+            }
             _ => json(target, &column),
         }
     }
@@ -186,32 +275,46 @@ impl RecordWriter {
         fields: &[(&FieldShape, StringArray)],
         row: usize,
     ) -> Result<Option<Vec<u8>>, millstream_schema::Error> {
-        let Some(form) = self.form.as_ref().filter(|_| !fields.is_empty()) else { return Ok(None) };
+        let Some(form) = self.form.as_ref().filter(|_| !fields.is_empty()) else {
+            return Ok(None);
+        };
         // An optional field of a JSON Schema is null in a row when it is absent in the record.
-        let present =
-            fields.iter().filter(|(field, texts)| texts.is_valid(row) || field.nullable || self.avro_id.is_some());
+        let present = fields.iter().filter(|(field, texts)| {
+            texts.is_valid(row) || field.nullable || self.avro_id.is_some()
+        });
         let members = present.map(|(field, texts)| {
             format!(
                 "{}:{}",
                 Value::from(field.name.as_str()),
-                if texts.is_valid(row) { texts.value(row) } else { "null" }
+                if texts.is_valid(row) {
+                    texts.value(row)
+                } else {
+                    "null"
+                }
             )
         });
         let object = format!("{{{}}}", members.collect::<Vec<_>>().join(","));
-        let mut value = self.avro_id.map_or_else(Vec::new, |id| wire::prefix(id).to_vec());
+        let mut value = self
+            .avro_id
+            .map_or_else(Vec::new, |id| wire::prefix(id).to_vec());
         value.extend_from_slice(&form.encode(object.as_bytes())?);
         Ok(Some(value))
     }
 
     fn mismatch(&self, what: &str, reason: &dyn Display) -> Error {
         Error::Invalid {
-            reason: format!("{what} does not fit the topic {:?}, so no row was written: {reason}", self.layout.topic),
+            reason: format!(
+                "{what} does not fit the topic {:?}, so no row was written: {reason}",
+                self.layout.topic
+            ),
         }
     }
 }
 
 fn value_columns(layout: &Layout) -> Vec<usize> {
-    (0..layout.parts.len()).filter(|index| matches!(layout.parts[*index], Part::Field(_) | Part::Value)).collect()
+    (0..layout.parts.len())
+        .filter(|index| matches!(layout.parts[*index], Part::Field(_) | Part::Value))
+        .collect()
 }
 
 /// Assigns metadata columns by name, and the others to the fields in order.
@@ -231,27 +334,40 @@ fn match_by_name(layout: &Layout, columns: &[String]) -> Result<Vec<usize>, Erro
                 reason: format!("{column} can't be set: leave it out; _key chooses the partition"),
             });
         }
-        layout.schema.index_of(column).map_err(|_| Error::UnknownColumn {
-            column: column.clone(),
-            place: format!(" in {:?}", layout.topic),
-            hint: format!("DESCRIBE {:?} lists the columns", layout.topic),
-        })
+        layout
+            .schema
+            .index_of(column)
+            .map_err(|_| Error::UnknownColumn {
+                column: column.clone(),
+                place: format!(" in {:?}", layout.topic),
+                hint: format!("DESCRIBE {:?} lists the columns", layout.topic),
+            })
     };
     columns.iter().map(target).collect()
 }
 
 fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Error> {
     let mut seen = HashSet::new();
-    names.find(|name| !seen.insert(*name)).map_or(Ok(()), |name| {
-        Err(Error::Invalid { reason: format!("the column {name:?} appears twice; leave one out or rename it with AS") })
-    })
+    names
+        .find(|name| !seen.insert(*name))
+        .map_or(Ok(()), |name| {
+            Err(Error::Invalid {
+                reason: format!(
+                    "the column {name:?} appears twice; leave one out or rename it with AS"
+                ),
+            })
+        })
 }
 
 /// Casts a column, and fails where a cast would give null or drop a fraction.
 fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
-    let options = CastOptions { safe: false, ..CastOptions::default() };
-    let strict =
-        |column: &ArrayRef, to: &DataType| cast_with_options(column, to, &options).map_err(|error| error.to_string());
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    let strict = |column: &ArrayRef, to: &DataType| {
+        cast_with_options(column, to, &options).map_err(|error| error.to_string())
+    };
     let result = strict(column, to)?;
     if to.is_integer()
         && column.data_type().is_numeric()
@@ -262,30 +378,46 @@ fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef, String> {
     Ok(result)
 }
 
-/// Converts keys or whole values: bytes stay as they are, nested values become JSON, and all others text.
+/// Converts keys or whole values: bytes stay as they are, nested values become JSON, and all others
+/// text.
 fn binary(source: &FieldRef, column: &ArrayRef) -> Result<ArrayRef, String> {
     let texts = match column.data_type() {
         bytes if bytes.is_binary() => return cast(column, &DataType::Binary),
         nested if nested.is_nested() => json(source, column)?,
         _ => cast(column, &DataType::Utf8)?.as_string().clone(),
     };
-    Ok(Arc::new(texts.iter().map(|text| text.map(decode_hex)).collect::<BinaryArray>()))
+    Ok(Arc::new(
+        texts
+            .iter()
+            .map(|text| text.map(decode_hex))
+            .collect::<BinaryArray>(),
+    ))
 }
 
 /// Decodes the `\xff00` notation, which queries use for bytes that are not UTF-8.
 fn decode_hex(text: &str) -> Vec<u8> {
-    let bytes = text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok());
-    bytes.filter(|bytes| std::str::from_utf8(bytes).is_err()).unwrap_or_else(|| text.into())
+    let bytes = text
+        .strip_prefix("\\x")
+        .and_then(|digits| hex::decode(digits).ok());
+    bytes
+        .filter(|bytes| std::str::from_utf8(bytes).is_err())
+        .unwrap_or_else(|| text.into())
 }
 
 fn json(field: &FieldRef, column: &ArrayRef) -> Result<StringArray, String> {
-    let texts = Encoder::new().texts(field, column.as_ref()).map_err(|error| error.to_string())?;
+    let texts = Encoder::new()
+        .texts(field, column.as_ref())
+        .map_err(|error| error.to_string())?;
     if column.data_type().is_floating() && texts.iter().any(|text| text == Some("null")) {
-        return Err("NaN and infinity can't be written; replace them with a number or null".to_owned());
+        return Err(
+            "NaN and infinity can't be written; replace them with a number or null".to_owned(),
+        );
     }
     Ok(texts)
 }
 
 fn bytes(column: Option<&ArrayRef>, row: usize) -> Option<&[u8]> {
-    column.filter(|column| column.is_valid(row)).map(|column| column.as_binary::<i32>().value(row))
+    column
+        .filter(|column| column.is_valid(row))
+        .map(|column| column.as_binary::<i32>().value(row))
 }

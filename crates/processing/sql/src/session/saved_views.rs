@@ -1,5 +1,6 @@
-//! Views of `CREATE VIEW`: queries with a name. A view is planned at every use, with the permissions of its reader.
-//! Streams cannot read one, because a change of the view would change the topics that they read.
+//! Views of `CREATE VIEW`: queries with a name. A view is planned at every use, with the
+//! permissions of its reader. Streams cannot read one, because a change of the view would change
+//! the topics that they read.
 
 use super::Right;
 use super::planner::Planner;
@@ -29,7 +30,10 @@ impl WithViews {
     /// Returns the query of a view that the caller may see.
     pub(super) fn query(&self, name: &str) -> Option<String> {
         let session = &self.0.session;
-        session.views.query(name).filter(|_| session.access.may(Right::Describe, name))
+        session
+            .views
+            .query(name)
+            .filter(|_| session.access.may(Right::Describe, name))
     }
 }
 
@@ -46,7 +50,14 @@ impl CatalogProvider for WithViews {
 
     fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
         let topics = Catalog(self.0.context.clone()).schema(name)?;
-        Some(if name == PUBLIC { Arc::new(PublicSchema { topics, views: self.clone() }) } else { topics })
+        Some(if name == PUBLIC {
+            Arc::new(PublicSchema {
+                topics,
+                views: self.clone(),
+            })
+        } else {
+            topics
+        })
     }
 }
 
@@ -61,7 +72,15 @@ struct PublicSchema {
 impl SchemaProvider for PublicSchema {
     fn table_names(&self) -> Vec<String> {
         let mut names = self.topics.table_names();
-        names.extend(self.views.0.session.views.names().into_iter().filter(|name| self.views.query(name).is_some()));
+        names.extend(
+            self.views
+                .0
+                .session
+                .views
+                .names()
+                .into_iter()
+                .filter(|name| self.views.query(name).is_some()),
+        );
         names.sort();
         names.dedup();
         names
@@ -71,21 +90,30 @@ impl SchemaProvider for PublicSchema {
         if let Some(topic) = self.topics.table(name).await? {
             return Ok(Some(topic));
         }
-        let Some(query) = self.views.query(name) else { return Ok(None) };
+        let Some(query) = self.views.query(name) else {
+            return Ok(None);
+        };
         let planner = &self.views.0;
         match planner.view(name, &query).await {
             Ok(plan) => Ok(Some(Arc::new(ViewTable::new(plan, Some(query))))),
             // One broken view must not fail the list of all columns.
             Err(_) if planner.is_planned() => Ok(None),
             Err(error) => {
-                let reason = format!("the view {name:?} can't be read: {}", planner.context.explain(error));
+                let reason = format!(
+                    "the view {name:?} can't be read: {}",
+                    planner.context.explain(error)
+                );
                 Err(Error::Invalid { reason }.into())
             }
         }
     }
 
     async fn table_type(&self, name: &str) -> Result<Option<TableType>, DataFusionError> {
-        Ok(self.topics.table_type(name).await?.or_else(|| self.views.query(name).map(|_| TableType::View)))
+        Ok(self
+            .topics
+            .table_type(name)
+            .await?
+            .or_else(|| self.views.query(name).map(|_| TableType::View)))
     }
 
     fn table_exist(&self, name: &str) -> bool {

@@ -6,10 +6,19 @@ use crate::{Error, SystemTable};
 use millstream_sql_dialect::unsupported;
 
 const LISTS: [(&str, &str); 5] = [
-    ("TOPICS", "name, partitions, records, bytes FROM system.topics WHERE NOT internal"),
-    ("STREAMS", "name, state, inputs, outputs, lag, last_error FROM system.streams"),
+    (
+        "TOPICS",
+        "name, partitions, records, bytes FROM system.topics WHERE NOT internal",
+    ),
+    (
+        "STREAMS",
+        "name, state, inputs, outputs, lag, last_error FROM system.streams",
+    ),
     ("VIEWS", "name, query FROM system.views"),
-    ("MATERIALIZED VIEWS", "* EXCLUDE (sql) FROM system.materialized_views"),
+    (
+        "MATERIALIZED VIEWS",
+        "* EXCLUDE (sql) FROM system.materialized_views",
+    ),
     ("QUERIES", "* FROM system.queries"),
 ];
 
@@ -19,28 +28,50 @@ const DEFINITIONS: [(&str, SystemTable); 3] = [
     ("materialized view", SystemTable::MaterializedViews),
 ];
 
-/// Returns the query that answers a statement, or `None` if it is not one of these `SHOW` statements.
+/// Returns the query that answers a statement, or `None` if it is not one of these `SHOW`
+/// statements.
 pub(super) async fn query(sql: &str, context: &Context) -> Result<Option<String>, Error> {
     let mut words = Words::new(sql)?;
     if !words.skip_over("SHOW") {
         return Ok(None);
     }
-    if let Some((_, list)) = LISTS.into_iter().find(|(phrase, _)| words.skip_over(phrase)) {
-        return words.end().map(|()| Some(format!("SELECT {list} ORDER BY 1")));
+    if let Some((_, list)) = LISTS
+        .into_iter()
+        .find(|(phrase, _)| words.skip_over(phrase))
+    {
+        return words
+            .end()
+            .map(|()| Some(format!("SELECT {list} ORDER BY 1")));
     }
     if !words.skip_over("CREATE") {
         return Ok(None);
     }
-    let Some((kind, table)) = DEFINITIONS.into_iter().find(|(phrase, _)| words.skip_over(phrase)) else {
-        return Err(unsupported("this SHOW CREATE", "name a STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic"));
+    let Some((kind, table)) = DEFINITIONS
+        .into_iter()
+        .find(|(phrase, _)| words.skip_over(phrase))
+    else {
+        return Err(unsupported(
+            "this SHOW CREATE",
+            "name a STREAM, VIEW or MATERIALIZED VIEW, or use DESCRIBE topic",
+        ));
     };
     let name = words.table()?;
     words.end()?;
-    if !context.system.rows(table).await?.iter().any(|row| row.get("name").is_some_and(|found| *found == name)) {
+    if !context
+        .system
+        .rows(table)
+        .await?
+        .iter()
+        .any(|row| row.get("name").is_some_and(|found| *found == name))
+    {
         return Err(Error::UnknownTable {
             table: name,
             hint: format!("SHOW {}S lists the {kind}s", kind.to_uppercase()),
         });
     }
-    Ok(Some(format!("SELECT sql FROM system.{} WHERE name = '{}'", table.name(), name.replace('\'', "''"))))
+    Ok(Some(format!(
+        "SELECT sql FROM system.{} WHERE name = '{}'",
+        table.name(),
+        name.replace('\'', "''")
+    )))
 }

@@ -1,5 +1,6 @@
-//! Gives the cells of `INSERT ... VALUES` the types of their columns. By itself, `VALUES` finds one type for all cells
-//! of a column, which turns `('007'), (8)` into numbers and reads decimals as floats.
+//! Gives the cells of `INSERT ... VALUES` the types of their columns. By itself, `VALUES` finds one
+//! type for all cells of a column, which turns `('007'), (8)` into numbers and reads decimals as
+//! floats.
 
 use super::Words;
 use crate::Error;
@@ -18,14 +19,25 @@ pub(super) fn rewrite(query: &str, columns: &[FieldRef]) -> Result<String, Error
         let mut row: Vec<String> = Vec::new();
         for (index, (start, tokens, end)) in cells.into_iter().enumerate() {
             let text = &query[start..end];
-            if let Some(column) = columns.get(index).filter(|column| column.data_type().is_temporal())
-                && matches!(&tokens[..], [Token::Number(..)] | [Token::Minus, Token::Number(..)])
+            if let Some(column) = columns
+                .get(index)
+                .filter(|column| column.data_type().is_temporal())
+                && matches!(
+                    &tokens[..],
+                    [Token::Number(..)] | [Token::Minus, Token::Number(..)]
+                )
             {
                 let name = column.name();
-                let reason = format!("a number is not a time; for the column {name:?} write to_timestamp(seconds)");
+                let reason = format!(
+                    "a number is not a time; for the column {name:?} write to_timestamp(seconds)"
+                );
                 return Err(Error::Invalid { reason });
             }
-            row.push(columns.get(index).map_or_else(|| text.to_owned(), |column| cell(text, &tokens, column)));
+            row.push(
+                columns
+                    .get(index)
+                    .map_or_else(|| text.to_owned(), |column| cell(text, &tokens, column)),
+            );
         }
         rows.push(format!("({})", row.join(",")));
         has_row = words.skip_over(",");
@@ -40,17 +52,28 @@ pub(super) fn rewrite(query: &str, columns: &[FieldRef]) -> Result<String, Error
 fn cell(text: &str, tokens: &[Token], column: &FieldRef) -> String {
     let data_type = column.data_type();
     let is_text = data_type.is_string() || data_type.is_decimal();
-    let takes_any_type = [KEY, VALUE].contains(&column.name().as_str()) || column.metadata().contains_key(JSON_TEXT);
-    let sign = if tokens.first() == Some(&Token::Minus) { "-" } else { "" };
+    let takes_any_type =
+        [KEY, VALUE].contains(&column.name().as_str()) || column.metadata().contains_key(JSON_TEXT);
+    let sign = if tokens.first() == Some(&Token::Minus) {
+        "-"
+    } else {
+        ""
+    };
     match tokens {
-        _ if matches!(data_type, DataType::Timestamp(..)) => format!("CAST({text} AS timestamptz(6))"),
-        [Token::Number(digits, _)] | [Token::Minus, Token::Number(digits, _)] => match digits.split_once('.') {
-            _ if is_text => format!("'{sign}{digits}'"),
-            Some((whole, zeros)) if data_type.is_integer() && zeros.bytes().all(|digit| digit == b'0') => {
-                format!("{sign}0{whole}")
+        _ if matches!(data_type, DataType::Timestamp(..)) => {
+            format!("CAST({text} AS timestamptz(6))")
+        }
+        [Token::Number(digits, _)] | [Token::Minus, Token::Number(digits, _)] => {
+            match digits.split_once('.') {
+                _ if is_text => format!("'{sign}{digits}'"),
+                Some((whole, zeros))
+                    if data_type.is_integer() && zeros.bytes().all(|digit| digit == b'0') =>
+                {
+                    format!("{sign}0{whole}")
+                }
+                _ => text.to_owned(),
             }
-            _ => text.to_owned(),
-        },
+        }
         [Token::SingleQuotedString(_)] => text.to_owned(),
         _ if is_text && !takes_any_type => format!("CAST({text} AS text)"),
         _ => text.to_owned(),

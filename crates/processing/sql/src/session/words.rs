@@ -17,15 +17,27 @@ impl<'a> Words<'a> {
     /// The text is too large, or a string in it is not terminated.
     pub fn new(text: &'a str) -> Result<Self, Error> {
         let mut tokens = tokens(text)?;
-        tokens.retain(|positioned| !matches!(positioned.token, Token::Whitespace(_) | Token::SemiColon));
-        Ok(Self { text, tokens, next: 0 })
+        tokens.retain(|positioned| {
+            !matches!(positioned.token, Token::Whitespace(_) | Token::SemiColon)
+        });
+        Ok(Self {
+            text,
+            tokens,
+            next: 0,
+        })
     }
 
-    /// Returns whether these keywords and signs follow. They are separated by spaces, and their case is ignored.
+    /// Returns whether these keywords and signs follow. They are separated by spaces, and their
+    /// case is ignored.
     #[must_use]
     pub fn follows(&self, phrase: &str) -> bool {
-        let mut rest = self.tokens[self.next..].iter().map(|positioned| positioned.token.to_string());
-        phrase.split(' ').all(|word| rest.next().is_some_and(|token| token.eq_ignore_ascii_case(word)))
+        let mut rest = self.tokens[self.next..]
+            .iter()
+            .map(|positioned| positioned.token.to_string());
+        phrase.split(' ').all(|word| {
+            rest.next()
+                .is_some_and(|token| token.eq_ignore_ascii_case(word))
+        })
     }
 
     /// Skips a phrase if it follows, and returns whether it did.
@@ -42,7 +54,11 @@ impl<'a> Words<'a> {
     /// # Errors
     /// Something else follows.
     pub fn require(&mut self, phrase: &str) -> Result<(), Error> {
-        if self.skip_over(phrase) { Ok(()) } else { Err(self.expected(phrase)) }
+        if self.skip_over(phrase) {
+            Ok(())
+        } else {
+            Err(self.expected(phrase))
+        }
     }
 
     /// Reads names that are joined by dots. Those without quotes become lower case.
@@ -64,7 +80,11 @@ impl<'a> Words<'a> {
     pub fn value(&mut self) -> Result<String, Error> {
         let sign = if self.skip_over("-") { "-" } else { "" };
         let value = match self.peek() {
-            Some(Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::Number(text, _)) => {
+            Some(
+                Token::SingleQuotedString(text)
+                | Token::EscapedStringLiteral(text)
+                | Token::Number(text, _),
+            ) => {
                 format!("{sign}{text}")
             }
             _ => return self.name().map_err(|_| self.expected("a value")),
@@ -78,12 +98,19 @@ impl<'a> Words<'a> {
     /// # Errors
     /// It continues.
     pub fn end(&self) -> Result<(), Error> {
-        self.peek().map_or(Ok(()), |_| Err(self.expected("the end of the statement")))
+        self.peek()
+            .map_or(Ok(()), |_| Err(self.expected("the end of the statement")))
     }
 
     pub(super) fn name(&mut self) -> Result<String, Error> {
-        let Some(Token::Word(word)) = self.peek() else { return Err(self.expected("a name")) };
-        let name = if word.quote_style.is_some() { word.value.clone() } else { word.value.to_ascii_lowercase() };
+        let Some(Token::Word(word)) = self.peek() else {
+            return Err(self.expected("a name"));
+        };
+        let name = if word.quote_style.is_some() {
+            word.value.clone()
+        } else {
+            word.value.to_ascii_lowercase()
+        };
         self.next += 1;
         Ok(name)
     }
@@ -94,13 +121,19 @@ impl<'a> Words<'a> {
         match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [name] | [PUBLIC, name] | [CATALOG, PUBLIC, name] => Ok(name.to_owned()),
             _ => Err(Error::Invalid {
-                reason: format!("{} is not in the schema public; a name with dots needs double quotes", path.join(".")),
+                reason: format!(
+                    "{} is not in the schema public; a name with dots needs double quotes",
+                    path.join(".")
+                ),
             }),
         }
     }
 
     /// Reads items that are separated by commas, in parentheses.
-    pub(super) fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    pub(super) fn list<T>(
+        &mut self,
+        item: impl Fn(&mut Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
         self.require("(")?;
         let mut items = vec![item(self)?];
         while self.skip_over(",") {
@@ -112,7 +145,8 @@ impl<'a> Words<'a> {
 
     /// Reads the tokens up to the end of an item of a list.
     pub(super) fn item(&mut self) -> Vec<Token> {
-        let (mut depth, mut tokens) = (0_usize, Vec::new());
+        let mut depth = 0_usize;
+        let mut tokens = Vec::new();
         while let Some(token) = self.peek() {
             match token {
                 Token::Comma | Token::RParen if depth == 0 => break,
@@ -127,23 +161,37 @@ impl<'a> Words<'a> {
 
     /// Returns the rest of the text, which must be a query.
     pub(super) fn query(&self) -> Result<String, Error> {
-        let is_query = ["SELECT", "WITH", "VALUES", "("].iter().any(|word| self.follows(word));
-        let first = self.tokens.get(self.next).filter(|_| is_query).ok_or_else(|| self.expected("SELECT or VALUES"))?;
+        let is_query = ["SELECT", "WITH", "VALUES", "("]
+            .iter()
+            .any(|word| self.follows(word));
+        let first = self
+            .tokens
+            .get(self.next)
+            .filter(|_| is_query)
+            .ok_or_else(|| self.expected("SELECT or VALUES"))?;
         Ok(self.text[first.offset..].to_owned())
     }
 
     /// Returns the byte offset of the next token.
     pub(super) fn offset(&self) -> usize {
-        self.tokens.get(self.next).map_or(self.text.len(), |positioned| positioned.offset)
+        self.tokens
+            .get(self.next)
+            .map_or(self.text.len(), |positioned| positioned.offset)
     }
 
     fn peek(&self) -> Option<&Token> {
-        self.tokens.get(self.next).map(|positioned| &positioned.token)
+        self.tokens
+            .get(self.next)
+            .map(|positioned| &positioned.token)
     }
 
     pub(super) fn expected(&self, what: &str) -> Error {
-        let found = self.peek().map_or_else(|| "the end".to_owned(), ToString::to_string);
-        Error::Syntax { reason: format!("expected {what}, found {found}") }
+        let found = self
+            .peek()
+            .map_or_else(|| "the end".to_owned(), ToString::to_string);
+        Error::Syntax {
+            reason: format!("expected {what}, found {found}"),
+        }
     }
 }
 

@@ -43,7 +43,11 @@ pub(crate) enum Step {
 }
 
 /// Parses and plans a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement.
-pub(crate) async fn spec(state: &SessionState, sql: &str, context: &Arc<Context>) -> Result<StreamSpec, Error> {
+pub(crate) async fn spec(
+    state: &SessionState,
+    sql: &str,
+    context: &Arc<Context>,
+) -> Result<StreamSpec, Error> {
     let header = Header::parse(sql)?;
     let plan = logical(state, &header.query, context, header.is_view).await?;
     let spec = if header.is_view || PlanCounts::of(&plan)?.needs_state() {
@@ -51,23 +55,39 @@ pub(crate) async fn spec(state: &SessionState, sql: &str, context: &Arc<Context>
     } else {
         let program = chain(state, &plan, context)?;
         if header.state != StateOptions::default() {
-            return Err(unsupported("an option for windows or state in a stream without a join", "remove it"));
+            return Err(unsupported(
+                "an option for windows or state in a stream without a join",
+                "remove it",
+            ));
         }
         header.spec(&program.input, &program.schema)?
     };
     if spec.inputs().contains(&spec.output) {
-        let (noun, name, output) = (spec.noun(), &spec.name, &spec.output);
+        let noun = spec.noun();
+        let name = &spec.name;
+        let output = &spec.output;
         let reason = format!(
             "the {noun} {name:?} would write into {output:?}, the topic it reads, and never end; choose another topic"
         );
         return Err(Error::Invalid { reason });
     }
-    Ok(StreamSpec { sql: sql.trim().trim_end_matches(';').to_owned(), ..spec })
+    Ok(StreamSpec {
+        sql: sql.trim().trim_end_matches(';').to_owned(),
+        ..spec
+    })
 }
 
 /// Validates and compiles the query of a stream without state.
-pub(crate) async fn program(state: &SessionState, query: &str, context: &Arc<Context>) -> Result<Program, Error> {
-    chain(state, &logical(state, query, context, false).await?, context)
+pub(crate) async fn program(
+    state: &SessionState,
+    query: &str,
+    context: &Arc<Context>,
+) -> Result<Program, Error> {
+    chain(
+        state,
+        &logical(state, query, context, false).await?,
+        context,
+    )
 }
 
 /// Parses and plans a continuous query, without optimizing it.
@@ -81,27 +101,47 @@ pub(crate) async fn logical(
     wildcard::narrow(&mut statement, context, is_view);
     if !matches!(&statement, Statement::Statement(sql) if matches!(sql.as_ref(), Sql::Query(_))) {
         return Err(unsupported(
-            if is_view { "a view without a SELECT" } else { "a stream without a SELECT" },
+            if is_view {
+                "a view without a SELECT"
+            } else {
+                "a stream without a SELECT"
+            },
             "write AS SELECT ... FROM topic",
         ));
     }
-    logical_plan(state, statement).await.map_err(|error| context.explain(error))
+    logical_plan(state, statement)
+        .await
+        .map_err(|error| context.explain(error))
 }
 
 fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<Program, Error> {
     check(plan)?;
-    let plan = state.optimize(plan).map_err(|error| context.explain(error))?;
-    let mut chain = Chain { state, steps: Vec::new(), schema: None };
+    let plan = state
+        .optimize(plan)
+        .map_err(|error| context.explain(error))?;
+    let mut chain = Chain {
+        state,
+        steps: Vec::new(),
+        schema: None,
+    };
     let (table, projection) = chain.walk(&plan).map_err(|error| context.explain(error))?;
     let provider = source_as_provider(&table.source).map_err(|error| context.explain(error))?;
     let provider: &dyn Any = provider.as_ref();
-    let view = provider.downcast_ref::<ViewTable>().map(|view| view.table.as_ref());
+    let view = provider
+        .downcast_ref::<ViewTable>()
+        .map(|view| view.table.as_ref());
     let Some(topic) = provider.downcast_ref::<TopicTable>().or(view) else {
-        return Err(unsupported(&format!("a stream over {}", table.table_name), "a stream reads a topic"));
+        return Err(unsupported(
+            &format!("a stream over {}", table.table_name),
+            "a stream reads a topic",
+        ));
     };
     let schema = chain.schema.unwrap_or_else(|| {
         Arc::new(Schema::new(
-            projection.iter().map(|index| topic.layout.schema.fields()[*index].clone()).collect::<Vec<_>>(),
+            projection
+                .iter()
+                .map(|index| topic.layout.schema.fields()[*index].clone())
+                .collect::<Vec<_>>(),
         ))
     });
     Ok(Program {
@@ -114,22 +154,28 @@ fn chain(state: &SessionState, plan: &LogicalPlan, context: &Context) -> Result<
     })
 }
 
-/// Rejects operations other than filters and projections over one topic, with an error that names the operation.
+/// Rejects operations other than filters and projections over one topic, with an error that names
+/// the operation.
 fn check(plan: &LogicalPlan) -> Result<(), Error> {
     let mut found = None;
     let visited = plan.apply(|node| {
         found = unsupported_node(node).or_else(|| unsupported_expressions(node));
-        Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+        Ok(if found.is_some() {
+            TreeNodeRecursion::Stop
+        } else {
+            TreeNodeRecursion::Continue
+        })
     });
-    visited.map_err(|error| Error::Internal { reason: error.strip_backtrace() })?;
+    visited.map_err(|error| Error::Internal {
+        reason: error.strip_backtrace(),
+    })?;
     match found {
         Some((what, instead)) => Err(unsupported(&format!("{what} in a stream"), instead)),
         None => Ok(()),
     }
 }
 
-const USE_A_QUERY: &str =
-    "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
+const USE_A_QUERY: &str = "a stream filters, projects and joins; use CREATE MATERIALIZED VIEW, or a query over its output";
 
 fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> {
     match node {
@@ -143,9 +189,14 @@ fn unsupported_node(node: &LogicalPlan) -> Option<(&'static str, &'static str)> 
         LogicalPlan::Sort(_) => Some(("ORDER BY", "records keep the order of their partition")),
         LogicalPlan::Limit(_) => Some(("LIMIT or OFFSET", "a stream has no end; filter by WHERE")),
         LogicalPlan::Window(_) => Some(("a window function", USE_A_QUERY)),
-        LogicalPlan::Union(_) => Some(("UNION", "make a stream of each part, both WITH (topic = 'the same')")),
+        LogicalPlan::Union(_) => Some((
+            "UNION",
+            "make a stream of each part, both WITH (topic = 'the same')",
+        )),
         LogicalPlan::Subquery(_) => Some(("a subquery", USE_A_QUERY)),
-        LogicalPlan::Unnest(_) => Some(("unnest", "use a function for one record that becomes many")),
+        LogicalPlan::Unnest(_) => {
+            Some(("unnest", "use a function for one record that becomes many"))
+        }
         LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_) => {
             Some(("a query without a topic", "name a topic after FROM"))
         }
@@ -160,19 +211,27 @@ fn unsupported_expressions(node: &LogicalPlan) -> Option<(&'static str, &'static
         // The closure returns no errors, so the traversal cannot fail.
         let _ = expression.apply(|inner| {
             found = match inner {
-                Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => {
-                    Some(("a subquery", USE_A_QUERY))
-                }
+                Expr::ScalarSubquery(_)
+                | Expr::Exists(_)
+                | Expr::InSubquery(_)
+                | Expr::SetComparison(_) => Some(("a subquery", USE_A_QUERY)),
                 // With one argument, `age` uses the current date.
                 Expr::ScalarFunction(call)
                     if call.func.signature().volatility == Volatility::Stable
                         || (call.func.name() == "age" && call.args.len() == 1) =>
                 {
-                    Some(("the current time", "it would stay at the time when the stream started: use _timestamp"))
+                    Some((
+                        "the current time",
+                        "it would stay at the time when the stream started: use _timestamp",
+                    ))
                 }
                 _ => None,
             };
-            Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+            Ok(if found.is_some() {
+                TreeNodeRecursion::Stop
+            } else {
+                TreeNodeRecursion::Continue
+            })
         });
         if found.is_some() {
             return found;
@@ -188,8 +247,12 @@ struct Chain<'a> {
 }
 
 impl Chain<'_> {
-    /// Compiles the steps of the plan, innermost first. Returns the scanned table and the columns to read.
-    fn walk<'p>(&mut self, plan: &'p LogicalPlan) -> Result<(&'p TableScan, Vec<usize>), DataFusionError> {
+    /// Compiles the steps of the plan, innermost first. Returns the scanned table and the columns
+    /// to read.
+    fn walk<'p>(
+        &mut self,
+        plan: &'p LogicalPlan,
+    ) -> Result<(&'p TableScan, Vec<usize>), DataFusionError> {
         match plan {
             LogicalPlan::TableScan(scan) => {
                 let all = || (0..scan.source.schema().fields().len()).collect();
@@ -198,19 +261,23 @@ impl Chain<'_> {
             LogicalPlan::SubqueryAlias(alias) => self.walk(&alias.input),
             LogicalPlan::Filter(filter) => {
                 let below = self.walk(&filter.input)?;
-                let predicate = self.state.create_physical_expr(filter.predicate.clone(), filter.input.schema())?;
+                let predicate = self
+                    .state
+                    .create_physical_expr(filter.predicate.clone(), filter.input.schema())?;
                 self.steps.push(Step::Filter(predicate));
                 Ok(below)
             }
             LogicalPlan::Projection(projection) => {
                 let below = self.walk(&projection.input)?;
                 let input = projection.input.schema();
-                let (mut expressions, mut fields) = (Vec::new(), Vec::new());
+                let mut expressions = Vec::new();
+                let mut fields = Vec::new();
                 for (expression, field) in projection.expr.iter().zip(projection.schema.fields()) {
                     let physical = self.state.create_physical_expr(expression.clone(), input)?;
                     let made = physical.return_field(input.as_arrow())?;
                     fields.push(
-                        Field::new(field.name(), made.data_type().clone(), true).with_metadata(made.metadata().clone()),
+                        Field::new(field.name(), made.data_type().clone(), true)
+                            .with_metadata(made.metadata().clone()),
                     );
                     expressions.push(physical);
                 }

@@ -9,10 +9,14 @@ use millstream_sql_dialect::{first_words, identifier, tokens};
 /// # Errors
 /// The statement is too large, or a string in it is not terminated.
 pub fn drops_view(sql: &str) -> Result<bool, Error> {
-    Ok(first_words(&tokens(sql)?).iter().take(3).eq(["drop", "materialized", "view"]))
+    Ok(first_words(&tokens(sql)?)
+        .iter()
+        .take(3)
+        .eq(["drop", "materialized", "view"]))
 }
 
-/// Parses `DROP STREAM | MATERIALIZED VIEW [IF EXISTS] name`. Returns the name, and true with `IF EXISTS`.
+/// Parses `DROP STREAM | MATERIALIZED VIEW [IF EXISTS] name`. Returns the name, and true with
+/// `IF EXISTS`.
 ///
 /// # Errors
 /// The statement has another form.
@@ -25,7 +29,8 @@ pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
         .collect();
     let is = |token: &Token, text: &str| matches!(token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(text));
     let expected = || Error::Syntax {
-        reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW".to_owned(),
+        reason: "expected DROP STREAM [IF EXISTS] name, or the same with MATERIALIZED VIEW"
+            .to_owned(),
     };
     let rest = match significant.as_slice() {
         [drop, stream, rest @ ..] if is(drop, "drop") && is(stream, "stream") => rest,
@@ -37,7 +42,10 @@ pub fn drop_stream_name(sql: &str) -> Result<(String, bool), Error> {
         _ => (rest, false),
     };
     match rest {
-        [Token::Word(name)] => Ok((identifier(&name.value, name.quote_style.is_some()), if_exists)),
+        [Token::Word(name)] => Ok((
+            identifier(&name.value, name.quote_style.is_some()),
+            if_exists,
+        )),
         _ => Err(expected()),
     }
 }
@@ -48,8 +56,14 @@ mod tests {
 
     #[test]
     fn name_is_parsed() {
-        assert_eq!(drop_stream_name("DROP STREAM Late_Flights;"), Ok(("late_flights".to_owned(), false)));
-        assert_eq!(drop_stream_name("drop stream if exists \"Late\""), Ok(("Late".to_owned(), true)));
+        assert_eq!(
+            drop_stream_name("DROP STREAM Late_Flights;"),
+            Ok(("late_flights".to_owned(), false))
+        );
+        assert_eq!(
+            drop_stream_name("drop stream if exists \"Late\""),
+            Ok(("Late".to_owned(), true))
+        );
         assert!(drop_stream_name("drop stream").is_err());
         assert!(drop_stream_name("drop stream a b").is_err());
     }

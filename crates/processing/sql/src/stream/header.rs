@@ -12,7 +12,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use millstream_schema::json_schema;
-use millstream_sql_dialect::{PositionedToken, check_depth, identifier, split_statements, tokens, unsupported};
+use millstream_sql_dialect::{
+    PositionedToken, check_depth, identifier, split_statements, tokens, unsupported,
+};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 
 /// Name, options and query.
@@ -57,7 +59,9 @@ impl Header {
             return Err(if statements.is_empty() {
                 Error::Empty
             } else {
-                Error::MultipleStatements { count: statements.len() }
+                Error::MultipleStatements {
+                    count: statements.len(),
+                }
             });
         };
         let tokens = tokens(statement)?;
@@ -71,23 +75,41 @@ impl Header {
             existing = Existing::Replace;
         }
         let is_view = rest.has_word("materialized");
-        let noun: &[&str] = if is_view { &["materialized", "view"] } else { &["stream"] };
+        let noun: &[&str] = if is_view {
+            &["materialized", "view"]
+        } else {
+            &["stream"]
+        };
         noun.iter().try_for_each(|word| rest.word(word))?;
         if existing == Existing::Refuse && rest.has_words(&["if", "not", "exists"]) {
-            ["if", "not", "exists"].into_iter().try_for_each(|word| rest.word(word))?;
+            ["if", "not", "exists"]
+                .into_iter()
+                .try_for_each(|word| rest.word(word))?;
             existing = Existing::Keep;
         }
         let name = rest.name()?;
         check_name(&name)?;
-        let mut header = Self { name, existing, is_view, ..Self::default() };
+        let mut header = Self {
+            name,
+            existing,
+            is_view,
+            ..Self::default()
+        };
         if rest.has_word("with") {
             rest.word("with")?;
             header.options(&mut rest)?;
         }
         rest.word("as")?;
         let (query, clause) = rest.split_at_partition_by();
-        let end = clause.0.first().map_or(statement.len(), |positioned| positioned.offset);
-        header.query = query.first().map_or("", |positioned| &statement[positioned.offset..end]).trim().to_owned();
+        let end = clause
+            .0
+            .first()
+            .map_or(statement.len(), |positioned| positioned.offset);
+        header.query = query
+            .first()
+            .map_or("", |positioned| &statement[positioned.offset..end])
+            .trim()
+            .to_owned();
         header.partition_by = clause.partition_by()?;
         if is_view && !header.partition_by.is_empty() {
             return Err(unsupported(
@@ -98,7 +120,8 @@ impl Header {
         Ok(header)
     }
 
-    /// Returns the spec of a query over `input` with these result columns, without the statement's text.
+    /// Returns the spec of a query over `input` with these result columns, without the statement's
+    /// text.
     pub(crate) fn spec(&self, input: &str, columns: &SchemaRef) -> Result<StreamSpec, Error> {
         rekey::keys(&self.partition_by, &RecordBatch::new_empty(columns.clone()))?;
         let output = self.topic.clone().unwrap_or_else(|| self.name.clone());
@@ -125,7 +148,10 @@ impl Header {
             rest.token(&Token::Eq)?;
             let value = rest.value()?;
             if self.is_view && !VIEW_OPTIONS.contains(&option.as_str()) {
-                let reason = format!("unknown view option {option:?}; the options are {}", VIEW_OPTIONS.join(", "));
+                let reason = format!(
+                    "unknown view option {option:?}; the options are {}",
+                    VIEW_OPTIONS.join(", ")
+                );
                 return Err(Error::Invalid { reason });
             }
             if !self.state.set(&option, &value)? {
@@ -140,12 +166,17 @@ impl Header {
     }
 
     fn set(&mut self, option: &str, value: &str) -> Result<(), Error> {
-        let invalid =
-            |expected: &str| Error::Invalid { reason: format!("the option {option} = {value:?} is not {expected}") };
+        let invalid = |expected: &str| Error::Invalid {
+            reason: format!("the option {option} = {value:?} is not {expected}"),
+        };
         match option {
             "partitions" => {
-                let partitions = value.parse().ok().filter(|count| (1..=10_000).contains(count));
-                self.partitions = Some(partitions.ok_or_else(|| invalid("a number from 1 to 10000"))?);
+                let partitions = value
+                    .parse()
+                    .ok()
+                    .filter(|count| (1..=10_000).contains(count));
+                self.partitions =
+                    Some(partitions.ok_or_else(|| invalid("a number from 1 to 10000"))?);
             }
             "on_error" => {
                 self.on_error = match value {
@@ -156,7 +187,8 @@ impl Header {
                 };
             }
             "format" if self.is_view => {
-                self.format = serde_json::from_value(value.into()).map_err(|_| invalid("'json' or 'avro'"))?;
+                self.format = serde_json::from_value(value.into())
+                    .map_err(|_| invalid("'json' or 'avro'"))?;
             }
             "topic" => {
                 check_name(value)?;
@@ -177,8 +209,12 @@ impl Header {
                 };
             }
             "commit_interval_ms" => {
-                let interval = value.parse().ok().filter(|interval| (1..=60_000).contains(interval));
-                self.commit_interval_ms = Some(interval.ok_or_else(|| invalid("a number from 1 to 60000"))?);
+                let interval = value
+                    .parse()
+                    .ok()
+                    .filter(|interval| (1..=60_000).contains(interval));
+                self.commit_interval_ms =
+                    Some(interval.ok_or_else(|| invalid("a number from 1 to 60000"))?);
             }
             _ => {
                 return Err(Error::Invalid {
@@ -193,8 +229,14 @@ impl Header {
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
-    let is_valid = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
-    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(is_valid) || name == "." || name == ".." {
+    let is_valid =
+        |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
+    if name.is_empty()
+        || name.len() > NAME_CHARS_MAX
+        || !name.chars().all(is_valid)
+        || name == "."
+        || name == ".."
+    {
         return Err(Error::Invalid {
             reason: format!(
                 "{name:?} is not a valid topic name: use 1 to {NAME_CHARS_MAX} letters, digits, dots, underscores and dashes"
@@ -205,8 +247,13 @@ fn check_name(name: &str) -> Result<(), Error> {
 }
 
 fn unexpected(token: Option<&Token>) -> Error {
-    let found = token.map_or_else(|| "the end".to_owned(), |token| format!("{:?}", token.to_string()));
-    Error::Syntax { reason: format!("{found} is unexpected; the form is {USAGE}") }
+    let found = token.map_or_else(
+        || "the end".to_owned(),
+        |token| format!("{:?}", token.to_string()),
+    );
+    Error::Syntax {
+        reason: format!("{found} is unexpected; the form is {USAGE}"),
+    }
 }
 
 /// Remaining tokens.
@@ -214,7 +261,10 @@ struct Tokens<'a>(&'a [PositionedToken]);
 
 impl<'a> Tokens<'a> {
     fn next(&mut self) -> Option<&'a Token> {
-        let at = self.0.iter().position(|positioned| !matches!(positioned.token, Token::Whitespace(_)))?;
+        let at = self
+            .0
+            .iter()
+            .position(|positioned| !matches!(positioned.token, Token::Whitespace(_)))?;
         let positioned = self.0.get(at);
         self.0 = self.0.get(at + 1..).unwrap_or_default();
         positioned.map(|positioned| &positioned.token)
@@ -226,7 +276,8 @@ impl<'a> Tokens<'a> {
         let at = (0..self.0.len()).find(|at| {
             let token = &self.0[*at].token;
             depth += i32::from(*token == Token::LParen) - i32::from(*token == Token::RParen);
-            let is_partition = matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case("partition"));
+            let is_partition =
+                matches!(token, Token::Word(word) if word.value.eq_ignore_ascii_case("partition"));
             depth == 0 && is_partition && Tokens(&self.0[*at..]).has_words(&["partition", "by"])
         });
         let (before, clause) = self.0.split_at(at.unwrap_or(self.0.len()));
@@ -238,7 +289,9 @@ impl<'a> Tokens<'a> {
         if self.0.is_empty() {
             return Ok(Vec::new());
         }
-        ["partition", "by"].into_iter().try_for_each(|word| self.word(word))?;
+        ["partition", "by"]
+            .into_iter()
+            .try_for_each(|word| self.word(word))?;
         let mut columns = vec![self.name()?];
         while let Some(token) = self.next() {
             if *token != Token::Comma {
@@ -263,7 +316,9 @@ impl<'a> Tokens<'a> {
 
     fn word(&mut self, expected: &str) -> Result<(), Error> {
         match self.next() {
-            Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected) => {
+            Some(Token::Word(word))
+                if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected) =>
+            {
                 Ok(())
             }
             other => Err(unexpected(other)),
@@ -288,7 +343,9 @@ impl<'a> Tokens<'a> {
         match self.next() {
             Some(Token::SingleQuotedString(text)) => Ok(text.replace("''", "'")),
             Some(Token::Number(text, _)) => Ok(text.clone()),
-            Some(Token::Word(word)) if word.quote_style.is_none() => Ok(word.value.to_ascii_lowercase()),
+            Some(Token::Word(word)) if word.quote_style.is_none() => {
+                Ok(word.value.to_ascii_lowercase())
+            }
             other => Err(unexpected(other)),
         }
     }
@@ -317,23 +374,56 @@ mod tests {
             })
         );
         let named = |sql: &str| Header::parse(sql).map(|header| (header.name, header.existing));
-        assert_eq!(named("CREATE STREAM \"Late-1\" AS SELECT 1"), Ok(("Late-1".into(), Existing::Refuse)));
-        assert_eq!(named("create stream if not exists s as select 1"), Ok(("s".into(), Existing::Keep)));
-        assert_eq!(named("create stream if as select 1"), Ok(("if".into(), Existing::Refuse)));
+        assert_eq!(
+            named("CREATE STREAM \"Late-1\" AS SELECT 1"),
+            Ok(("Late-1".into(), Existing::Refuse))
+        );
+        assert_eq!(
+            named("create stream if not exists s as select 1"),
+            Ok(("s".into(), Existing::Keep))
+        );
+        assert_eq!(
+            named("create stream if as select 1"),
+            Ok(("if".into(), Existing::Refuse))
+        );
     }
 
     #[test]
     fn errors_name_the_problem() {
         for (sql, words) in [
             ("CREATE STREAM AS SELECT 1", "unexpected"),
-            ("CREATE STREAM s SELECT 1", "\"SELECT\" is unexpected; the form is CREATE [OR REPLACE] STREAM"),
-            ("CREATE STREAM \"a b\" AS SELECT 1", "\"a b\" is not a valid topic name"),
-            ("CREATE STREAM s WITH (replicas = 1) AS SELECT 1", "unknown stream option \"replicas\""),
-            ("CREATE STREAM s WITH (partitions = 'many') AS SELECT 1", "a number from 1 to 10000"),
-            ("CREATE STREAM s WITH (on_error = 'ignore') AS SELECT 1", "'fail', 'skip' or 'dead-letter'"),
-            ("CREATE STREAM s WITH (processing_guarantee = 'once') AS SELECT 1", "'exactly-once' or 'at-least-once'"),
-            ("CREATE STREAM s WITH (commit_interval_ms = 0) AS SELECT 1", "a number from 1 to 60000"),
-            ("CREATE STREAM s WITH (partitions = 1 AS SELECT 1", "unexpected"),
+            (
+                "CREATE STREAM s SELECT 1",
+                "\"SELECT\" is unexpected; the form is CREATE [OR REPLACE] STREAM",
+            ),
+            (
+                "CREATE STREAM \"a b\" AS SELECT 1",
+                "\"a b\" is not a valid topic name",
+            ),
+            (
+                "CREATE STREAM s WITH (replicas = 1) AS SELECT 1",
+                "unknown stream option \"replicas\"",
+            ),
+            (
+                "CREATE STREAM s WITH (partitions = 'many') AS SELECT 1",
+                "a number from 1 to 10000",
+            ),
+            (
+                "CREATE STREAM s WITH (on_error = 'ignore') AS SELECT 1",
+                "'fail', 'skip' or 'dead-letter'",
+            ),
+            (
+                "CREATE STREAM s WITH (processing_guarantee = 'once') AS SELECT 1",
+                "'exactly-once' or 'at-least-once'",
+            ),
+            (
+                "CREATE STREAM s WITH (commit_interval_ms = 0) AS SELECT 1",
+                "a number from 1 to 60000",
+            ),
+            (
+                "CREATE STREAM s WITH (partitions = 1 AS SELECT 1",
+                "unexpected",
+            ),
             ("CREATE STREAM", "the end is unexpected"),
         ] {
             let error = Header::parse(sql).expect_err(sql).to_string();

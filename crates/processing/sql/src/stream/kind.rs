@@ -36,7 +36,10 @@ impl Kind for StreamKind {
         }
         let program = self.0.compile(&spec.query).await?;
         if program.input == spec.output {
-            let reason = format!("the stream {:?} would write into {:?}, the topic it reads", spec.name, spec.output);
+            let reason = format!(
+                "the stream {:?} would write into {:?}, the topic it reads",
+                spec.name, spec.output
+            );
             return Err(Error::Invalid { reason }.into());
         }
         Ok(())
@@ -52,9 +55,12 @@ impl Kind for StreamKind {
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, TaskError> {
         let spec = StreamSpec::from_value(&deployment.spec)?;
-        let program =
-            Arc::new(Program { partition_by: spec.partition_by.clone(), ..self.0.compile(&spec.query).await? });
-        let (schemas, compute) = (self.0.schemas(), self.0.runtime().compute.clone());
+        let program = Arc::new(Program {
+            partition_by: spec.partition_by.clone(),
+            ..self.0.compile(&spec.query).await?
+        });
+        let schemas = self.0.schemas();
+        let compute = self.0.runtime().compute.clone();
         Ok(Plan {
             inputs: vec![program.input.clone()],
             outputs: vec![spec.output.clone()],

@@ -1,5 +1,6 @@
-//! Operator of a stream: converts input records to rows, applies the compiled steps and writes output records with the
-//! key, timestamp and headers of the input. A tombstone that passes the filter stays a tombstone.
+//! Operator of a stream: converts input records to rows, applies the compiled steps and writes
+//! output records with the key, timestamp and headers of the input. A tombstone that passes the
+//! filter stays a tombstone.
 
 use super::compile::{Program, Step};
 use super::rekey;
@@ -22,7 +23,8 @@ pub(crate) struct StreamOperator {
     pub(crate) partition: PartitionIndex,
     pub(crate) schemas: Arc<dyn SchemaLookup>,
     pub(crate) compute: Compute,
-    /// Creates the rows. `None` while a batch is on a compute thread, and after a batch was lost there.
+    /// Creates the rows. `None` while a batch is on a compute thread, and after a batch was lost
+    /// there.
     pub(crate) row_builder: Option<RowBuilder>,
 }
 
@@ -31,15 +33,18 @@ impl Operator for StreamOperator {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         let program = self.program.clone();
         let row_builder = self.row_builder.take();
-        let mut row_builder =
-            row_builder.unwrap_or_else(|| RowBuilder::new(&program.layout, &program.projection, self.schemas.clone()));
-        let (input, partition) = (input.clone(), self.partition.0);
+        let mut row_builder = row_builder.unwrap_or_else(|| {
+            RowBuilder::new(&program.layout, &program.projection, self.schemas.clone())
+        });
+        let input = input.clone();
+        let partition = self.partition.0;
         let processed = self.compute.run(async move {
             let outcome = program.run(&mut row_builder, &input, partition);
             (row_builder, outcome)
         });
-        let (row_builder, outcome) =
-            processed.await.map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
+        let (row_builder, outcome) = processed
+            .await
+            .map_err(|error| OperatorError::new(ErrorKind::Unavailable, error.to_string()))?;
         self.row_builder = Some(row_builder);
         outcome
     }
@@ -58,19 +63,32 @@ impl Program {
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
         let all = || (0..u32::try_from(input.len()).unwrap_or(u32::MAX)).collect();
         let sources = UInt32Array::from(converted.records.unwrap_or_else(all));
-        // An expression fails because of a single record, which the host then finds by retrying smaller batches.
-        let guest_error = |error: DataFusionError| OperatorError::new(ErrorKind::Guest, error.strip_backtrace());
+        // An expression fails because of a single record, which the host then finds by retrying
+        // smaller batches.
+        let guest_error =
+            |error: DataFusionError| OperatorError::new(ErrorKind::Guest, error.strip_backtrace());
         let (batch, sources) = self.steps(converted.batch, sources).map_err(guest_error)?;
         let mut values = BinaryColumn::with_capacity(batch.num_rows(), input.values.data().len());
         Encoder::new()
             .encode(&batch, &mut values)
             .map_err(|error| OperatorError::new(error.kind(), error.to_string()))?;
-        let keys = rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
+        let keys =
+            rekey::keys(&self.partition_by, &batch).map_err(|error| guest_error(error.into()))?;
         let quarantine = self.layout.rows == crate::topic::layout::Rows::Quarantined;
         let failures = converted.bad.into_iter().filter(|_| !quarantine);
         Ok(Outcome {
-            outputs: vec![rekey::output(input, sources.values(), keys.as_ref(), &values)],
-            failures: failures.map(|bad| Failure { input: bad.index, message: bad.reason }).collect(),
+            outputs: vec![rekey::output(
+                input,
+                sources.values(),
+                keys.as_ref(),
+                &values,
+            )],
+            failures: failures
+                .map(|bad| Failure {
+                    input: bad.index,
+                    message: bad.reason,
+                })
+                .collect(),
         })
     }
 
@@ -84,9 +102,9 @@ impl Program {
             match step {
                 Step::Filter(predicate) => {
                     let mask = predicate.evaluate(&batch)?.into_array(rows)?;
-                    let mask = mask
-                        .as_boolean_opt()
-                        .ok_or_else(|| DataFusionError::Internal("a condition gave no booleans".to_owned()))?;
+                    let mask = mask.as_boolean_opt().ok_or_else(|| {
+                        DataFusionError::Internal("a condition gave no booleans".to_owned())
+                    })?;
                     let kept = filter(&sources, mask)?;
                     batch = filter_record_batch(&batch, mask)?;
                     sources = kept.as_primitive::<arrow::datatypes::UInt32Type>().clone();

@@ -1,13 +1,15 @@
 //! Ownership of the topic that a stream writes to.
 //!
-//! A stream owns its topic unless the statement names a topic that is in use. It registers a schema only for a topic
-//! that it owns. That schema keeps the columns of earlier generations, so that their records can still be read.
+//! A stream owns its topic unless the statement names a topic that is in use. It registers a schema
+//! only for a topic that it owns. That schema keeps the columns of earlier generations, so that
+//! their records can still be read.
 
 use super::header::{Existing, Header};
 use crate::{Error, StreamSpec};
 use arrow::datatypes::{FieldRef, Schema};
 use millstream_schema::{
-    FieldShape, Registered, SchemaLookup, SchemaType, Shape, TableSchema, json_schema, value_subject,
+    FieldShape, Registered, SchemaLookup, SchemaType, Shape, TableSchema, json_schema,
+    value_subject,
 };
 
 /// Existing stream and topic with the names that a `CREATE STREAM` statement uses.
@@ -40,7 +42,8 @@ pub enum Creation {
 /// Decides the effect of a statement whose query compiled to `spec`.
 ///
 /// # Errors
-/// The stream exists, the topic belongs to others, or the columns do not match the schema of the topic.
+/// The stream exists, the topic belongs to others, or the columns do not match the schema of the
+/// topic.
 pub fn decide(
     sql: &str,
     spec: StreamSpec,
@@ -49,24 +52,40 @@ pub fn decide(
 ) -> Result<Creation, Error> {
     let header = Header::parse(sql)?;
     let replaced = match (&found.stream, header.existing) {
-        (Some(StreamSpec { view: Some(_), name, .. }), _) => {
-            let reason =
-                format!("{name:?} is a materialized view; choose another name, or DROP MATERIALIZED VIEW first");
+        (
+            Some(StreamSpec {
+                view: Some(_),
+                name,
+                ..
+            }),
+            _,
+        ) => {
+            let reason = format!(
+                "{name:?} is a materialized view; choose another name, or DROP MATERIALIZED VIEW first"
+            );
             return Err(Error::AlreadyExists { reason });
         }
         (Some(_), Existing::Keep) => return Ok(Creation::Exists),
         (Some(_), Existing::Refuse) => return Err(exists_error(&spec.name)),
-        (stream, _) => stream.as_ref().filter(|stream| stream.output == spec.output),
+        (stream, _) => stream
+            .as_ref()
+            .filter(|stream| stream.output == spec.output),
     };
     let latest = schemas.latest(&spec.subject());
-    let in_use = found.topic.as_ref().and_then(|topic| in_use(topic, latest.is_some()));
+    let in_use = found
+        .topic
+        .as_ref()
+        .and_then(|topic| in_use(topic, latest.is_some()));
     let shares_topic = match (replaced, in_use) {
         (Some(replaced), _) => replaced.shares_topic,
         (None, None) => false,
         (None, Some(_)) if header.topic.is_some() => true,
         (None, Some(reason)) => return Err(conflict_error(&spec, &reason)),
     };
-    let mut spec = StreamSpec { shares_topic, ..spec };
+    let mut spec = StreamSpec {
+        shares_topic,
+        ..spec
+    };
     if shares_topic {
         if let Some(latest) = &latest {
             check_schema(&spec, latest, schemas)?;
@@ -75,7 +94,9 @@ pub fn decide(
         let has_records = found.topic.as_ref().is_some_and(|topic| topic.has_records);
         spec.schema = with_earlier_columns(&spec, &latest, has_records, schemas)?;
     }
-    Ok(Creation::Deploy { spec: Box::new(spec) })
+    Ok(Creation::Deploy {
+        spec: Box::new(spec),
+    })
 }
 
 fn exists_error(name: &str) -> Error {
@@ -86,7 +107,8 @@ fn exists_error(name: &str) -> Error {
     }
 }
 
-/// Returns the reason why a topic belongs to others, or `None` for a topic that was created but never used.
+/// Returns the reason why a topic belongs to others, or `None` for a topic that was created but
+/// never used.
 pub(crate) fn in_use(topic: &ExistingTopic, has_schema: bool) -> Option<String> {
     match (topic.writers.first(), topic.has_records, has_schema) {
         (Some(writer), ..) => Some(format!("is written by the {writer}")),
@@ -108,19 +130,31 @@ fn conflict_error(spec: &StreamSpec, reason: &str) -> Error {
 }
 
 /// Checks that the output of the stream matches the schema of a topic that belongs to others.
-fn check_schema(spec: &StreamSpec, latest: &Registered, schemas: &dyn SchemaLookup) -> Result<(), Error> {
+fn check_schema(
+    spec: &StreamSpec,
+    latest: &Registered,
+    schemas: &dyn SchemaLookup,
+) -> Result<(), Error> {
     let topic = columns(latest, &spec.output, schemas)?;
     let stream = columns(&output_schema(spec), &spec.output, schemas)?;
     let conflict = if latest.schema_type == SchemaType::Json {
-        let of_stream = stream.iter().find_map(|column| match topic.iter().find(|other| other.name == column.name) {
-            None => Some(format!("the schema has no column {:?}", column.name)),
-            Some(other) if can_read(&other.shape, &column.shape) => None,
-            Some(other) => Some(describe_change(column, &other.shape, &column.shape)),
+        let of_stream = stream.iter().find_map(|column| {
+            match topic.iter().find(|other| other.name == column.name) {
+                None => Some(format!("the schema has no column {:?}", column.name)),
+                Some(other) if can_read(&other.shape, &column.shape) => None,
+                Some(other) => Some(describe_change(column, &other.shape, &column.shape)),
+            }
         });
-        let missing = topic.iter().find(|other| other.required && stream.iter().all(|one| one.name != other.name));
-        of_stream.or_else(|| missing.map(|other| format!("the query has no column {:?}", other.name)))
+        let missing = topic
+            .iter()
+            .find(|other| other.required && stream.iter().all(|one| one.name != other.name));
+        of_stream
+            .or_else(|| missing.map(|other| format!("the query has no column {:?}", other.name)))
     } else {
-        Some(format!("the schema is {}, and a stream writes JSON", latest.schema_type))
+        Some(format!(
+            "the schema is {}, and a stream writes JSON",
+            latest.schema_type
+        ))
     };
     match conflict {
         None => Ok(()),
@@ -133,8 +167,8 @@ fn check_schema(spec: &StreamSpec, latest: &Registered, schemas: &dyn SchemaLook
     }
 }
 
-/// Returns the schema for the stream's own topic: the columns of its query, followed by those that only earlier
-/// generations wrote.
+/// Returns the schema for the stream's own topic: the columns of its query, followed by those that
+/// only earlier generations wrote.
 fn with_earlier_columns(
     spec: &StreamSpec,
     latest: &Registered,
@@ -169,11 +203,14 @@ fn with_earlier_columns(
     Ok(json_schema(&spec.output, &Schema::new(fields)))
 }
 
-/// Keeps a float column that now gets decimals, because a float column can read both types. Older versions registered decimals as floats.
+/// Keeps a float column that now gets decimals, because a float column can read both types. Older
+/// versions registered decimals as floats.
 fn keep_floats(now: &mut Shape, earlier: &Shape) {
     match (now, earlier) {
         (now @ Shape::Decimal(..), Shape::Float64) => *now = Shape::Float64,
-        (Shape::List(now), Shape::List(earlier)) | (Shape::Map(now), Shape::Map(earlier)) => keep_floats(now, earlier),
+        (Shape::List(now), Shape::List(earlier)) | (Shape::Map(now), Shape::Map(earlier)) => {
+            keep_floats(now, earlier)
+        }
         (Shape::Struct(now), Shape::Struct(earlier)) => {
             for field in now {
                 if let Some(same) = earlier.iter().find(|other| other.name == field.name) {
@@ -186,7 +223,12 @@ fn keep_floats(now: &mut Shape, earlier: &Shape) {
 }
 
 fn describe_change(column: &FieldShape, old: &Shape, new: &Shape) -> String {
-    format!("the column {:?} is {} there and would be {}", column.name, old.type_name(), new.type_name())
+    format!(
+        "the column {:?} is {} there and would be {}",
+        column.name,
+        old.type_name(),
+        new.type_name()
+    )
 }
 
 /// Returns whether a column of shape `reader` accepts the values of a column of shape `writer`.
@@ -197,7 +239,9 @@ fn can_read(reader: &Shape, writer: &Shape) -> bool {
         | (Shape::Int64, Shape::Int32)
         | (Shape::Text, Shape::Timestamp(..) | Shape::Date | Shape::Time(_)) => true,
         (Shape::Decimal(precision, scale), Shape::Decimal(written, fraction)) => {
-            scale >= fraction && i16::from(*precision) - i16::from(*scale) >= i16::from(*written) - i16::from(*fraction)
+            scale >= fraction
+                && i16::from(*precision) - i16::from(*scale)
+                    >= i16::from(*written) - i16::from(*fraction)
         }
         (Shape::List(reader), Shape::List(writer)) | (Shape::Map(reader), Shape::Map(writer)) => {
             can_read(reader, writer)
@@ -222,9 +266,16 @@ fn output_schema(spec: &StreamSpec) -> Registered {
     }
 }
 
-fn columns(schema: &Registered, topic: &str, schemas: &dyn SchemaLookup) -> Result<Vec<FieldShape>, Error> {
+fn columns(
+    schema: &Registered,
+    topic: &str,
+    schemas: &dyn SchemaLookup,
+) -> Result<Vec<FieldShape>, Error> {
     let table = TableSchema::of(schema, schemas);
-    let table = table.map_err(|error| Error::Schema { topic: topic.to_owned(), reason: error.to_string() })?;
+    let table = table.map_err(|error| Error::Schema {
+        topic: topic.to_owned(),
+        reason: error.to_string(),
+    })?;
     Ok(table.fields().to_vec())
 }
 
@@ -233,7 +284,8 @@ mod tests {
     use super::*;
     use millstream_schema::MemorySchemas;
 
-    const PRICES: &str = r#"{"type":"object","properties":{"symbol":{"type":"string"},"price":{"type":"number"}}}"#;
+    const PRICES: &str =
+        r#"{"type":"object","properties":{"symbol":{"type":"string"},"price":{"type":"number"}}}"#;
 
     fn spec(name: &str, output: &str, properties: &str) -> StreamSpec {
         StreamSpec {
@@ -251,27 +303,40 @@ mod tests {
     const TEXT: &str = r#""price":{"type":["string","null"]}"#;
 
     fn used() -> Option<ExistingTopic> {
-        Some(ExistingTopic { has_records: true, writers: Vec::new() })
+        Some(ExistingTopic {
+            has_records: true,
+            writers: Vec::new(),
+        })
     }
 
     fn schemas(topic: &str) -> MemorySchemas {
         let schemas = MemorySchemas::new();
-        schemas.register(&value_subject(topic), SchemaType::Json, PRICES, &[]).expect("a schema");
+        schemas
+            .register(&value_subject(topic), SchemaType::Json, PRICES, &[])
+            .expect("a schema");
         schemas
     }
 
     #[test]
     fn replacing_a_stream_needs_or_replace() {
-        let found = ExistingNames { stream: Some(spec("st", "st", PRICE)), topic: used() };
+        let found = ExistingNames {
+            stream: Some(spec("st", "st", PRICE)),
+            topic: used(),
+        };
         let decide = |sql: &str| decide(sql, spec("st", "st", PRICE), &found, &schemas("st"));
         let error = decide("CREATE STREAM st AS SELECT 1").expect_err("a conflict");
         assert_eq!(error.kind(), millstream_types::ErrorKind::Conflict);
         let text = error.to_string();
         assert!(
-            text.contains("\"st\" already exists") && text.contains("OR REPLACE") && text.contains("DROP STREAM"),
+            text.contains("\"st\" already exists")
+                && text.contains("OR REPLACE")
+                && text.contains("DROP STREAM"),
             "{text}"
         );
-        assert_eq!(decide("CREATE STREAM IF NOT EXISTS st AS SELECT 1"), Ok(Creation::Exists));
+        assert_eq!(
+            decide("CREATE STREAM IF NOT EXISTS st AS SELECT 1"),
+            Ok(Creation::Exists)
+        );
         assert!(matches!(
             decide("CREATE OR REPLACE STREAM st AS SELECT 1"),
             Ok(Creation::Deploy { spec }) if !spec.shares_topic
@@ -282,69 +347,141 @@ mod tests {
     fn shared_topic_must_be_named_and_keeps_its_schema() {
         let writers = vec!["function \"enrich\"".to_owned()];
         let uses = [
-            (ExistingTopic { has_records: true, ..ExistingTopic::default() }, MemorySchemas::new(), "holds records"),
+            (
+                ExistingTopic {
+                    has_records: true,
+                    ..ExistingTopic::default()
+                },
+                MemorySchemas::new(),
+                "holds records",
+            ),
             (ExistingTopic::default(), schemas("prices"), "has a schema"),
-            (ExistingTopic { writers, ..ExistingTopic::default() }, MemorySchemas::new(), "written by the function"),
+            (
+                ExistingTopic {
+                    writers,
+                    ..ExistingTopic::default()
+                },
+                MemorySchemas::new(),
+                "written by the function",
+            ),
         ];
         for (topic, schemas, words) in uses {
-            let found = ExistingNames { stream: None, topic: Some(topic) };
+            let found = ExistingNames {
+                stream: None,
+                topic: Some(topic),
+            };
             let decide = |sql: &str| decide(sql, spec("prices", "prices", PRICE), &found, &schemas);
-            for sql in ["CREATE STREAM prices AS SELECT 1", "CREATE OR REPLACE STREAM prices AS SELECT 1"] {
+            for sql in [
+                "CREATE STREAM prices AS SELECT 1",
+                "CREATE OR REPLACE STREAM prices AS SELECT 1",
+            ] {
                 let text = decide(sql).expect_err(sql).to_string();
-                assert!(text.contains(words) && text.contains("WITH (topic = 'prices')"), "{text}");
+                assert!(
+                    text.contains(words) && text.contains("WITH (topic = 'prices')"),
+                    "{text}"
+                );
             }
             let named = decide("CREATE STREAM prices WITH (topic = 'prices') AS SELECT 1");
-            let Ok(Creation::Deploy { spec }) = named else { panic!("{named:?}") };
+            let Ok(Creation::Deploy { spec }) = named else {
+                panic!("{named:?}")
+            };
             assert!(spec.shares_topic);
         }
     }
 
     #[test]
     fn unused_topic_is_adopted() {
-        let found = ExistingNames { stream: None, topic: Some(ExistingTopic::default()) };
-        let made =
-            decide("CREATE STREAM p AS SELECT 1", spec("p", "p", PRICE), &found, &MemorySchemas::new()).expect("made");
+        let found = ExistingNames {
+            stream: None,
+            topic: Some(ExistingTopic::default()),
+        };
+        let made = decide(
+            "CREATE STREAM p AS SELECT 1",
+            spec("p", "p", PRICE),
+            &found,
+            &MemorySchemas::new(),
+        )
+        .expect("made");
         assert!(matches!(made, Creation::Deploy { spec } if !spec.shares_topic));
     }
 
     #[test]
     fn error_names_columns_that_mismatch_a_shared_topic() {
         let sql = "CREATE STREAM s WITH (topic = 'prices') AS SELECT 1";
-        let found = ExistingNames { stream: None, topic: used() };
+        let found = ExistingNames {
+            stream: None,
+            topic: used(),
+        };
         for (properties, words) in [
             (TEXT, "\"price\" is a number there and would be a string"),
             (r#""other":{"type":"string"}"#, "has no column \"other\""),
         ] {
-            let text = decide(sql, spec("s", "prices", properties), &found, &schemas("prices")).expect_err(words);
+            let text = decide(
+                sql,
+                spec("s", "prices", properties),
+                &found,
+                &schemas("prices"),
+            )
+            .expect_err(words);
             assert!(text.to_string().contains(words), "{text}");
         }
     }
 
     #[test]
     fn new_generation_keeps_old_records_readable() {
-        let found = ExistingNames { stream: Some(spec("prices", "prices", PRICE)), topic: used() };
+        let found = ExistingNames {
+            stream: Some(spec("prices", "prices", PRICE)),
+            topic: used(),
+        };
         let sql = "CREATE OR REPLACE STREAM prices AS SELECT 1";
         let replaced = |properties: &str, found: &ExistingNames| {
-            decide(sql, spec("prices", "prices", properties), found, &schemas("prices"))
+            decide(
+                sql,
+                spec("prices", "prices", properties),
+                found,
+                &schemas("prices"),
+            )
         };
-        let Ok(Creation::Deploy { spec: kept, .. }) = replaced(r#""volume":{"type":"integer"}"#, &found) else {
+        let Ok(Creation::Deploy { spec: kept, .. }) =
+            replaced(r#""volume":{"type":"integer"}"#, &found)
+        else {
             panic!("a further column is fine")
         };
-        assert!(kept.schema.find("\"volume\"") < kept.schema.find("\"symbol\""), "{}", kept.schema);
+        assert!(
+            kept.schema.find("\"volume\"") < kept.schema.find("\"symbol\""),
+            "{}",
+            kept.schema
+        );
         assert!(kept.schema.contains("\"price\""), "{}", kept.schema);
-        let text = replaced(TEXT, &found).expect_err("another type").to_string();
-        assert!(text.contains("\"price\" is a number there and would be a string"), "{text}");
-        let decimal = arrow::datatypes::Field::new("price", arrow::datatypes::DataType::Decimal128(10, 2), true);
+        let text = replaced(TEXT, &found)
+            .expect_err("another type")
+            .to_string();
+        assert!(
+            text.contains("\"price\" is a number there and would be a string"),
+            "{text}"
+        );
+        let decimal = arrow::datatypes::Field::new(
+            "price",
+            arrow::datatypes::DataType::Decimal128(10, 2),
+            true,
+        );
         let schema = json_schema("prices", &Schema::new(vec![decimal]));
-        let exact = StreamSpec { schema, ..spec("prices", "prices", PRICE) };
-        let Ok(Creation::Deploy { spec: kept }) = decide(sql, exact, &found, &schemas("prices")) else {
+        let exact = StreamSpec {
+            schema,
+            ..spec("prices", "prices", PRICE)
+        };
+        let Ok(Creation::Deploy { spec: kept }) = decide(sql, exact, &found, &schemas("prices"))
+        else {
             panic!("a float column reads decimals")
         };
         assert_eq!(
             columns(&output_schema(&kept), "prices", &schemas("prices")).expect("columns")[0].shape,
             Shape::Float64
         );
-        let unused = ExistingNames { topic: Some(ExistingTopic::default()), ..found };
+        let unused = ExistingNames {
+            topic: Some(ExistingTopic::default()),
+            ..found
+        };
         assert!(replaced(TEXT, &unused).is_ok(), "nothing was written yet");
     }
 }

@@ -8,40 +8,70 @@ use millstream_record::{BinaryColumn, Columns};
 use millstream_schema::Encoder;
 use millstream_task::Output;
 
-/// Returns the new key of each row, or `None` without `PARTITION BY`. One column becomes its text, so that the key
-/// equals `column::text`. Several columns become a JSON object.
-pub(crate) fn keys(partition_by: &[String], rows: &RecordBatch) -> Result<Option<BinaryColumn>, Error> {
-    let invalid = |reason: String| Error::Invalid { reason: format!("PARTITION BY {reason}") };
+/// Returns the new key of each row, or `None` without `PARTITION BY`. One column becomes its text,
+/// so that the key equals `column::text`. Several columns become a JSON object.
+pub(crate) fn keys(
+    partition_by: &[String],
+    rows: &RecordBatch,
+) -> Result<Option<BinaryColumn>, Error> {
+    let invalid = |reason: String| Error::Invalid {
+        reason: format!("PARTITION BY {reason}"),
+    };
     let unfit = |error: &dyn std::error::Error| invalid(format!("can't make a key: {error}"));
     let index = |name: &String| {
-        let missing = |_| invalid(format!("names {name:?}, which is not a column of the result; add it after SELECT"));
+        let missing = |_| {
+            invalid(format!(
+                "names {name:?}, which is not a column of the result; add it after SELECT"
+            ))
+        };
         rows.schema_ref().index_of(name).map_err(missing)
     };
     let mut keys = BinaryColumn::new();
-    match partition_by.iter().map(index).collect::<Result<Vec<_>, _>>()?.as_slice() {
+    match partition_by
+        .iter()
+        .map(index)
+        .collect::<Result<Vec<_>, _>>()?
+        .as_slice()
+    {
         [] => return Ok(None),
         [one] => {
             let texts = cast(rows.column(*one), &DataType::Utf8).map_err(|error| unfit(&error))?;
-            texts.as_string::<i32>().iter().for_each(|text| keys.push(text.map(str::as_bytes)));
+            texts
+                .as_string::<i32>()
+                .iter()
+                .for_each(|text| keys.push(text.map(str::as_bytes)));
         }
         several => {
             let columns = rows.project(several).map_err(|error| unfit(&error))?;
-            Encoder::new().encode(&columns, &mut keys).map_err(|error| unfit(&error))?;
+            Encoder::new()
+                .encode(&columns, &mut keys)
+                .map_err(|error| unfit(&error))?;
         }
     }
     Ok(Some(keys))
 }
 
-/// Returns a record for each of `values`, with the timestamp and headers of the input record that `sources` names. A
-/// tombstone stays a tombstone. With new keys it is dropped, because it has no columns to make a key from.
-pub(crate) fn output(input: &Columns, sources: &[u32], keys: Option<&BinaryColumn>, values: &BinaryColumn) -> Output {
+/// Returns a record for each of `values`, with the timestamp and headers of the input record that
+/// `sources` names. A tombstone stays a tombstone. With new keys it is dropped, because it has no
+/// columns to make a key from.
+pub(crate) fn output(
+    input: &Columns,
+    sources: &[u32],
+    keys: Option<&BinaryColumn>,
+    values: &BinaryColumn,
+) -> Output {
     let mut output = Output::default();
     for (row, source) in sources.iter().enumerate() {
         let index = *source as usize;
         let value = input.values.get(index).and_then(|_| values.get(row));
         if keys.is_none() || value.is_some() {
             let key = keys.map_or_else(|| input.keys.get(index), |keys| keys.get(row));
-            output.records.push(input.timestamps[index], key, value, input.headers.get(index));
+            output.records.push(
+                input.timestamps[index],
+                key,
+                value,
+                input.headers.get(index),
+            );
             output.inputs.push(*source);
         }
     }

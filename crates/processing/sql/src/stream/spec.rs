@@ -4,8 +4,8 @@ use crate::{Error, StateSpec, ViewSpec};
 use millstream_task::{ErrorPolicy, Guarantee, StartAt};
 use serde::{Deserialize, Serialize};
 
-/// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its deployment:
-/// fields are only ever added.
+/// Content of a `CREATE STREAM` or `CREATE MATERIALIZED VIEW` statement. Stored as the spec of its
+/// deployment: fields are only ever added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamSpec {
     /// Name of the stream.
@@ -32,7 +32,8 @@ pub struct StreamSpec {
     /// Delivery guarantee.
     #[serde(default)]
     pub guarantee: Guarantee,
-    /// True if the topic existed before and others may write to it too. The stream then does not register a schema.
+    /// True if the topic existed before and others may write to it too. The stream then does not
+    /// register a schema.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_topic: bool,
     /// Commit interval in milliseconds, by default the node's `task.commit.interval.ms`.
@@ -65,7 +66,11 @@ mod from_earliest {
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<StartAt, D::Error> {
-        Ok(if bool::deserialize(deserializer)? { StartAt::Earliest } else { StartAt::Latest })
+        Ok(if bool::deserialize(deserializer)? {
+            StartAt::Earliest
+        } else {
+            StartAt::Latest
+        })
     }
 }
 
@@ -87,7 +92,8 @@ impl StreamSpec {
     /// # Errors
     /// The value is not a valid spec.
     pub fn from_value(value: &serde_json::Value) -> Result<Self, Error> {
-        serde_json::from_value(value.clone())
-            .map_err(|error| Error::Invalid { reason: format!("invalid stream spec: {error}") })
+        serde_json::from_value(value.clone()).map_err(|error| Error::Invalid {
+            reason: format!("invalid stream spec: {error}"),
+        })
     }
 }

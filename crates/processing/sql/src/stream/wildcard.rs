@@ -1,11 +1,13 @@
 //! `*` in a continuous query selects only the fields of topics, without their metadata columns.
 
 use crate::query::Context;
-use crate::topic::layout::{HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema};
+use crate::topic::layout::{
+    HEADERS, KEY, OFFSET, PARTITION, QUARANTINE_SUFFIX, TIMESTAMP, TYPED_KEY, key_schema,
+};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Statement as Sql,
-    TableFactor, WildcardAdditionalOptions,
+    ExceptSelectItem, Ident, ObjectName, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
+    Statement as Sql, TableFactor, WildcardAdditionalOptions,
 };
 use millstream_sql_dialect::{LATEST_SUFFIX, identifier};
 
@@ -15,69 +17,121 @@ struct Relation {
     has_typed_key: bool,
 }
 
-/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without state leave `t.*` as
-/// it is, because stored streams rely on its columns.
+/// Adds `EXCEPT (_partition, ...)` to the plain wildcards of the outermost SELECT. Streams without
+/// state leave `t.*` as it is, because stored streams rely on its columns.
 pub(crate) fn narrow(statement: &mut Statement, context: &Context, is_view: bool) {
-    let Statement::Statement(sql) = statement else { return };
-    let Sql::Query(query) = sql.as_mut() else { return };
-    let SetExpr::Select(select) = query.body.as_mut() else { return };
-    let joined = select.from.iter().flat_map(|from| from.joins.iter().map(|join| &join.relation));
-    let factors: Vec<&TableFactor> = select.from.iter().map(|from| &from.relation).chain(joined).collect();
-    let topics: Vec<Relation> = factors.iter().filter_map(|factor| relation(factor, context)).collect();
+    let Statement::Statement(sql) = statement else {
+        return;
+    };
+    let Sql::Query(query) = sql.as_mut() else {
+        return;
+    };
+    let SetExpr::Select(select) = query.body.as_mut() else {
+        return;
+    };
+    let joined = select
+        .from
+        .iter()
+        .flat_map(|from| from.joins.iter().map(|join| &join.relation));
+    let factors: Vec<&TableFactor> = select
+        .from
+        .iter()
+        .map(|from| &from.relation)
+        .chain(joined)
+        .collect();
+    let topics: Vec<Relation> = factors
+        .iter()
+        .filter_map(|factor| relation(factor, context))
+        .collect();
     let aliases: Option<Vec<String>> = factors.iter().map(|factor| alias_of(factor)).collect();
     if let Some(aliases) = aliases.filter(|_| topics.len() > 1) {
-        select.projection = select.projection.iter().flat_map(|item| qualify(item, &aliases)).collect();
+        select.projection = select
+            .projection
+            .iter()
+            .flat_map(|item| qualify(item, &aliases))
+            .collect();
     }
     for item in &mut select.projection {
         let (qualifier, options) = match item {
             SelectItem::Wildcard(options) => (None, options),
-            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options)
-                if is_view || factors.len() > 1 =>
-            {
-                (last_name(name), options)
-            }
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                options,
+            ) if is_view || factors.len() > 1 => (last_name(name), options),
             _ => continue,
         };
-        let selected = topics.iter().filter(|topic| qualifier.as_ref().is_none_or(|name| *name == topic.alias));
-        if let Some(has_typed_key) = selected.map(|topic| topic.has_typed_key).max().filter(|_| is_plain(options)) {
-            let others = [OFFSET, TIMESTAMP, KEY, HEADERS].into_iter().chain(has_typed_key.then_some(TYPED_KEY));
+        let selected = topics
+            .iter()
+            .filter(|topic| qualifier.as_ref().is_none_or(|name| *name == topic.alias));
+        if let Some(has_typed_key) = selected
+            .map(|topic| topic.has_typed_key)
+            .max()
+            .filter(|_| is_plain(options))
+        {
+            let others = [OFFSET, TIMESTAMP, KEY, HEADERS]
+                .into_iter()
+                .chain(has_typed_key.then_some(TYPED_KEY));
             let additional_elements = others.map(Ident::new).collect();
-            options.opt_except = Some(ExceptSelectItem { first_element: Ident::new(PARTITION), additional_elements });
+            options.opt_except = Some(ExceptSelectItem {
+                first_element: Ident::new(PARTITION),
+                additional_elements,
+            });
         }
     }
 }
 
 fn is_plain(options: &WildcardAdditionalOptions) -> bool {
-    *options == WildcardAdditionalOptions { wildcard_token: options.wildcard_token.clone(), ..Default::default() }
+    *options
+        == WildcardAdditionalOptions {
+            wildcard_token: options.wildcard_token.clone(),
+            ..Default::default()
+        }
 }
 
 /// Replaces `*` by `a.*, b.*`, because EXCEPT refuses a name that several tables have.
 fn qualify(item: &SelectItem, aliases: &[String]) -> Vec<SelectItem> {
-    let name = |alias| SelectItemQualifiedWildcardKind::ObjectName(vec![Ident::with_quote('"', alias)].into());
+    let name = |alias| {
+        SelectItemQualifiedWildcardKind::ObjectName(vec![Ident::with_quote('"', alias)].into())
+    };
     match item {
-        SelectItem::Wildcard(options) if is_plain(options) => {
-            aliases.iter().map(|alias| SelectItem::QualifiedWildcard(name(alias), options.clone())).collect()
-        }
+        SelectItem::Wildcard(options) if is_plain(options) => aliases
+            .iter()
+            .map(|alias| SelectItem::QualifiedWildcard(name(alias), options.clone()))
+            .collect(),
         other => vec![other.clone()],
     }
 }
 
 fn alias_of(factor: &TableFactor) -> Option<String> {
     match factor {
-        TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
-            Some(normalized(&alias.name))
+        TableFactor::Table {
+            alias: Some(alias), ..
         }
+        | TableFactor::Derived {
+            alias: Some(alias), ..
+        } => Some(normalized(&alias.name)),
         TableFactor::Table { name, .. } => last_name(name),
         _ => None,
     }
 }
 
 fn relation(factor: &TableFactor, context: &Context) -> Option<Relation> {
-    let TableFactor::Table { name, args: None, .. } = factor else { return None };
+    let TableFactor::Table {
+        name, args: None, ..
+    } = factor
+    else {
+        return None;
+    };
     let name = last_name(name).filter(|name| context.materialized.spec(name).is_none())?;
-    let topic = context.log.topic(name.trim_end_matches(LATEST_SUFFIX).trim_end_matches(QUARANTINE_SUFFIX))?;
+    let topic = context.log.topic(
+        name.trim_end_matches(LATEST_SUFFIX)
+            .trim_end_matches(QUARANTINE_SUFFIX),
+    )?;
     let has_typed_key = key_schema(&topic.name, context.schemas.as_ref()).is_some();
-    Some(Relation { alias: alias_of(factor)?, has_typed_key })
+    Some(Relation {
+        alias: alias_of(factor)?,
+        has_typed_key,
+    })
 }
 
 fn last_name(name: &ObjectName) -> Option<String> {

@@ -1,5 +1,6 @@
-//! Rows of the system tables. The schema of a table is derived from its row struct, so that a column without a value
-//! does not compile. The doc comments of tables and columns become `docs/reference/system-tables.md`.
+//! Rows of the system tables. The schema of a table is derived from its row struct, so that a
+//! column without a value does not compile. The doc comments of tables and columns become
+//! `docs/reference/system-tables.md`.
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use millstream_schema::UTC;
@@ -102,7 +103,8 @@ system_tables! {
         records: i64,
         /// Size on the local disk in bytes.
         bytes: u64,
-        /// Options that are set on the topic, as a JSON object. NULL without the permission to read them.
+        /// Options that are set on the topic, as a JSON object. NULL without the permission to read
+        /// them.
         configs: Option<String>,
     }
     /// Partitions of the topics.
@@ -119,7 +121,8 @@ system_tables! {
         replicas: Vec<i32>,
         /// Node ids of the in-sync replicas.
         isr: Vec<i32>,
-        /// Node ids of the eligible leader replicas: not in sync, but with all committed records (KIP-966).
+        /// Node ids of the eligible leader replicas: not in sync, but with all committed records
+        /// (KIP-966).
         elr: Vec<i32>,
         /// First offset.
         log_start: Option<i64>,
@@ -130,7 +133,8 @@ system_tables! {
         /// Size in the object store in bytes.
         remote_bytes: u64,
     }
-    /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not fetched from it yet.
+    /// Replicas of the partitions. The lag is NULL for a leader, and for a follower that has not
+    /// fetched from it yet.
     Replicas "replicas" ReplicaRow {
         /// Name of the topic.
         topic: String,
@@ -171,7 +175,8 @@ system_tables! {
         replicas: usize,
         /// Number of its replicas that are not in sync.
         out_of_sync: usize,
-        /// Loss to the cluster if this node died now. Empty if other nodes could take over everything.
+        /// Loss to the cluster if this node died now. Empty if other nodes could take over
+        /// everything.
         at_risk: String,
     }
     /// Local and remote segments of the partitions.
@@ -236,7 +241,8 @@ system_tables! {
         records_out: u64,
         /// Records that could not be processed since the tasks started.
         failures: u64,
-        /// Remaining work: records for a sink, and a unit of its type for a source, such as bytes of a file.
+        /// Remaining work: records for a sink, and a unit of its type for a source, such as bytes
+        /// of a file.
         lag: Option<u64>,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,

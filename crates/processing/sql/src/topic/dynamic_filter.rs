@@ -1,14 +1,17 @@
 //! Offsets and timestamps that a query still needs, from DataFusion's dynamic filters.
 //!
-//! The operators for `ORDER BY _offset DESC LIMIT 5` and `max(_timestamp)` publish a filter that matches all rows that could still change
-//! their result. The scan of a topic uses it to decide which offsets it reads next and when it stops.
+//! The operators for `ORDER BY _offset DESC LIMIT 5` and `max(_timestamp)` publish a filter that
+//! matches all rows that could still change their result. The scan of a topic uses it to decide
+//! which offsets it reads next and when it stops.
 
 use super::prune::{Scope, bound, comparison_scope, position_named};
 use datafusion::common::ScalarValue;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::{BinaryExpr, Column, DynamicFilterPhysicalExpr, IsNullExpr, Literal};
+use datafusion::physical_expr::expressions::{
+    BinaryExpr, Column, DynamicFilterPhysicalExpr, IsNullExpr, Literal,
+};
 use datafusion::physical_expr::utils::collect_columns;
 use std::sync::Arc;
 
@@ -18,13 +21,21 @@ const ALTERNATIVES_MAX: usize = 16;
 /// Returns whether `filter` is a dynamic filter on partitions, offsets or timestamps.
 pub(super) fn filters_positions(filter: &Arc<dyn PhysicalExpr>) -> bool {
     filter.is::<DynamicFilterPhysicalExpr>()
-        && collect_columns(filter).iter().any(|column| position_named(column.name()).is_some())
+        && collect_columns(filter)
+            .iter()
+            .any(|column| position_named(column.name()).is_some())
 }
 
 /// Returns scopes that together contain every record that currently matches `filter`.
-pub(super) fn current_scopes(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusionError> {
+pub(super) fn current_scopes(
+    filter: &Arc<dyn PhysicalExpr>,
+) -> Result<Vec<Scope>, DataFusionError> {
     let scopes = alternatives(filter)?;
-    Ok(if scopes.len() > ALTERNATIVES_MAX { vec![Scope::ALL] } else { scopes })
+    Ok(if scopes.len() > ALTERNATIVES_MAX {
+        vec![Scope::ALL]
+    } else {
+        scopes
+    })
 }
 
 fn alternatives(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusionError> {
@@ -36,9 +47,15 @@ fn alternatives(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusion
     }
     if let Some(null) = filter.downcast_ref::<IsNullExpr>() {
         // Positions are never null.
-        return Ok(if column(null.arg()).is_some() { Vec::new() } else { vec![Scope::ALL] });
+        return Ok(if column(null.arg()).is_some() {
+            Vec::new()
+        } else {
+            vec![Scope::ALL]
+        });
     }
-    let Some(binary) = filter.downcast_ref::<BinaryExpr>() else { return Ok(vec![Scope::ALL]) };
+    let Some(binary) = filter.downcast_ref::<BinaryExpr>() else {
+        return Ok(vec![Scope::ALL]);
+    };
     match binary.op() {
         Operator::Or => {
             let mut scopes = alternatives(binary.left())?;
@@ -46,16 +63,22 @@ fn alternatives(filter: &Arc<dyn PhysicalExpr>) -> Result<Vec<Scope>, DataFusion
             Ok(scopes)
         }
         Operator::And => {
-            let (left, right) = (alternatives(binary.left())?, alternatives(binary.right())?);
+            let left = alternatives(binary.left())?;
+            let right = alternatives(binary.right())?;
             if left.len().saturating_mul(right.len()) > ALTERNATIVES_MAX {
                 return Ok(vec![Scope::ALL]);
             }
-            Ok(left.iter().flat_map(|a| right.iter().map(|b| a.and(b))).collect())
+            Ok(left
+                .iter()
+                .flat_map(|a| right.iter().map(|b| a.and(b)))
+                .collect())
         }
         op => {
             let value = literal(binary.right()).and_then(bound);
             Ok(vec![
-                column(binary.left()).zip(value).map_or(Scope::ALL, |(at, value)| comparison_scope(at, *op, value)),
+                column(binary.left())
+                    .zip(value)
+                    .map_or(Scope::ALL, |(at, value)| comparison_scope(at, *op, value)),
             ])
         }
     }
@@ -85,13 +108,29 @@ mod tests {
         let of = |name: &str| col(name, &schema).expect("a column");
         let binary_expr = |a, op, b| binary(a, op, b, &schema).expect("an expression");
         let above = binary_expr(of("_offset"), Operator::Gt, lit(7i64));
-        let with_null = binary_expr(is_null(of("_offset")).expect("an expression"), Operator::Or, above.clone());
-        let only = |from, to| Scope { offsets: (from, to), ..Scope::ALL };
-        assert_eq!(current_scopes(&with_null).expect("scopes"), [only(8, i64::MAX)]);
+        let with_null = binary_expr(
+            is_null(of("_offset")).expect("an expression"),
+            Operator::Or,
+            above.clone(),
+        );
+        let only = |from, to| Scope {
+            offsets: (from, to),
+            ..Scope::ALL
+        };
+        assert_eq!(
+            current_scopes(&with_null).expect("scopes"),
+            [only(8, i64::MAX)]
+        );
         let below = binary_expr(of("_offset"), Operator::Lt, lit(3i64));
         let ends = binary_expr(below.clone(), Operator::Or, above.clone());
-        assert_eq!(current_scopes(&ends).expect("scopes"), [only(i64::MIN, 2), only(8, i64::MAX)]);
-        assert_eq!(current_scopes(&binary_expr(above, Operator::And, lit(true))).expect("scopes"), [only(8, i64::MAX)]);
+        assert_eq!(
+            current_scopes(&ends).expect("scopes"),
+            [only(i64::MIN, 2), only(8, i64::MAX)]
+        );
+        assert_eq!(
+            current_scopes(&binary_expr(above, Operator::And, lit(true))).expect("scopes"),
+            [only(8, i64::MAX)]
+        );
         assert_eq!(current_scopes(&lit(false)).expect("scopes"), []);
         let other = binary_expr(of("_value"), Operator::Gt, lit("a"));
         assert_eq!(

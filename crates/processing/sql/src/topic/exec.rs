@@ -11,8 +11,12 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_plan::coop::make_cooperative;
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
-use datafusion::physical_plan::filter_pushdown::{ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation};
-use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
+use datafusion::physical_plan::filter_pushdown::{
+    ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation,
+};
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
+};
 use std::fmt;
 use std::sync::Arc;
 
@@ -34,7 +38,11 @@ impl TopicExec {
             Boundedness::Bounded,
         );
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
-        Self { scans, properties, dynamic_filters: Vec::new() }
+        Self {
+            scans,
+            properties,
+            dynamic_filters: Vec::new(),
+        }
     }
 
     /// Returns whether a dynamic filter limits the scan.
@@ -46,9 +54,20 @@ impl TopicExec {
 impl DisplayAs for TopicExec {
     fn fmt_as(&self, _kind: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let schema = self.schema();
-        let columns: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-        write!(f, "TopicExec: partitions={:?}, projection=[{}]", self.scans, columns.join(", "))?;
-        self.dynamic_filters.iter().try_for_each(|filter| write!(f, ", from both ends while {filter}"))
+        let columns: Vec<&str> = schema
+            .fields()
+            .iter()
+            .map(|field| field.name().as_str())
+            .collect();
+        write!(
+            f,
+            "TopicExec: partitions={:?}, projection=[{}]",
+            self.scans,
+            columns.join(", ")
+        )?;
+        self.dynamic_filters
+            .iter()
+            .try_for_each(|filter| write!(f, ", from both ends while {filter}"))
     }
 }
 
@@ -69,7 +88,11 @@ impl ExecutionPlan for TopicExec {
         self: Arc<Self>,
         children: Vec<Arc<dyn ExecutionPlan>>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        if children.is_empty() { Ok(self) } else { internal_err!("a topic has no operators below it") }
+        if children.is_empty() {
+            Ok(self)
+        } else {
+            internal_err!("a topic has no operators below it")
+        }
     }
 
     fn apply_expressions(
@@ -92,14 +115,22 @@ impl ExecutionPlan for TopicExec {
         result: ChildPushdownResult,
         _config: &ConfigOptions,
     ) -> Result<FilterPushdownPropagation<Arc<dyn ExecutionPlan>>, DataFusionError> {
-        let filters: Vec<_> = result.parent_filters.iter().map(|one| one.filter.clone()).collect();
-        // The scan uses the filters to choose offsets. The operators that own them also apply them to the rows.
+        let filters: Vec<_> = result
+            .parent_filters
+            .iter()
+            .map(|one| one.filter.clone())
+            .collect();
+        // The scan uses the filters to choose offsets. The operators that own them also apply them
+        // to the rows.
         let answer = FilterPushdownPropagation::all_unsupported(result);
         let dynamic_filters: Vec<_> = filters.into_iter().filter(filters_positions).collect();
         if phase != FilterPushdownPhase::Post || dynamic_filters.is_empty() {
             return Ok(answer);
         }
-        Ok(answer.with_updated_node(Arc::new(Self { dynamic_filters, ..self.clone() })))
+        Ok(answer.with_updated_node(Arc::new(Self {
+            dynamic_filters,
+            ..self.clone()
+        })))
     }
 
     fn execute(
@@ -108,8 +139,13 @@ impl ExecutionPlan for TopicExec {
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         match self.scans.get(partition) {
-            Some(scan) => Ok(make_cooperative(scan.execute(&context, self.dynamic_filters.clone()))),
-            None => internal_err!("a topic of {} partitions has no partition {partition}", self.scans.len()),
+            Some(scan) => Ok(make_cooperative(
+                scan.execute(&context, self.dynamic_filters.clone()),
+            )),
+            None => internal_err!(
+                "a topic of {} partitions has no partition {partition}",
+                self.scans.len()
+            ),
         }
     }
 }

@@ -1,6 +1,8 @@
-//! `latest(topic)`: the newest record of each key. Tombstones and records without a key give no row.
+//! `latest(topic)`: the newest record of each key. Tombstones and records without a key give no
+//! row.
 //!
-//! Within a partition the higher offset is newer. If a key occurs in several partitions, the timestamps decide.
+//! Within a partition the higher offset is newer. If a key occurs in several partitions, the
+//! timestamps decide.
 
 use super::layout::{Layout, Part};
 use super::table::TopicTable;
@@ -52,22 +54,49 @@ impl TableProvider for LatestTable {
         _filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let wanted = projection.cloned().unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
+        let wanted = projection
+            .cloned()
+            .unwrap_or_else(|| (0..self.table.layout.parts.len()).collect());
         let layout = Arc::new(with_tombstones(&self.table.layout));
-        let leading = LEADING_COLUMNS.iter().filter_map(|part| layout.parts.iter().position(|other| other == part));
+        let leading = LEADING_COLUMNS
+            .iter()
+            .filter_map(|part| layout.parts.iter().position(|other| other == part));
         let read: Vec<usize> = leading.chain(wanted.iter().copied()).collect();
-        let table = TopicTable { context: self.table.context.clone(), topic: self.table.topic.clone(), layout };
+        let table = TopicTable {
+            context: self.table.context.clone(),
+            topic: self.table.topic.clone(),
+            layout,
+        };
         let schema = Arc::new(self.schema().project(&wanted)?);
-        let scan = LatestScan { records: table.scan(state, Some(&read), &[], None).await?, schema: schema.clone() };
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?))
+        let scan = LatestScan {
+            records: table.scan(state, Some(&read), &[], None).await?,
+            schema: schema.clone(),
+        };
+        Ok(Arc::new(StreamingTableExec::try_new(
+            schema,
+            vec![Arc::new(scan)],
+            None,
+            [],
+            false,
+            limit,
+        )?))
     }
 }
 
 fn with_tombstones(layout: &Layout) -> Layout {
     let mut fields = layout.schema.fields().to_vec();
     fields.push(Arc::new(Field::new("_tombstone", DataType::Boolean, false)));
-    let parts = layout.parts.iter().copied().chain([Part::Tombstone]).collect();
-    Layout { schema: Arc::new(Schema::new(fields)), parts, ..layout.clone() }
+    let parts = layout
+        .parts
+        .iter()
+        .copied()
+        .chain([Part::Tombstone])
+        .collect();
+    Layout {
+        schema: Arc::new(Schema::new(fields)),
+        parts,
+        ..layout.clone()
+    }
 }
 
 #[derive(Debug)]
@@ -84,7 +113,8 @@ impl PartitionStream for LatestScan {
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let records = self.records.clone();
         let rows = async move {
-            let mut newest = NewestRows::new(MemoryConsumer::new("latest").register(context.memory_pool()));
+            let mut newest =
+                NewestRows::new(MemoryConsumer::new("latest").register(context.memory_pool()));
             for partition in 0..records.output_partitioning().partition_count() {
                 let mut batches = records.execute(partition, context.clone())?;
                 while let Some(batch) = batches.try_next().await? {
@@ -93,7 +123,10 @@ impl PartitionStream for LatestScan {
             }
             Ok::<_, DataFusionError>(stream::iter(newest.finish()?))
         };
-        Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), rows.try_flatten_stream()))
+        Box::pin(RecordBatchStreamAdapter::new(
+            self.schema.clone(),
+            rows.try_flatten_stream(),
+        ))
     }
 }
 
@@ -117,8 +150,16 @@ struct NewestRows {
 
 impl NewestRows {
     fn new(reservation: MemoryReservation) -> Self {
-        let (keys, batches) = (HashMap::new(), Vec::new());
-        Self { keys, key_bytes: 0, batches, batch_bytes: 0, compact_bytes: COMPACT_BYTES_MIN, reservation }
+        let keys = HashMap::new();
+        let batches = Vec::new();
+        Self {
+            keys,
+            key_bytes: 0,
+            batches,
+            batch_bytes: 0,
+            compact_bytes: COMPACT_BYTES_MIN,
+            reservation,
+        }
     }
 
     fn push(&mut self, partition: usize, batch: RecordBatch) -> Result<(), DataFusionError> {
@@ -127,9 +168,17 @@ impl NewestRows {
         for (index, key) in batch.column(0).as_string::<i32>().iter().enumerate() {
             let Some(key) = key else { continue };
             let row = (!tombstones.value(index)).then_some((self.batches.len(), index));
-            let record = Newest { partition, timestamp: timestamps.value(index), row };
+            let record = Newest {
+                partition,
+                timestamp: timestamps.value(index),
+                row,
+            };
             match self.keys.get_mut(key) {
-                Some(known) if known.partition == partition || known.timestamp <= record.timestamp => *known = record,
+                Some(known)
+                    if known.partition == partition || known.timestamp <= record.timestamp =>
+                {
+                    *known = record
+                }
                 Some(_) => {}
                 None => {
                     self.key_bytes += key.len() + ENTRY_BYTES;
@@ -141,24 +190,38 @@ impl NewestRows {
         if self.batch_bytes >= self.compact_bytes {
             self.compact()?;
         }
-        self.reservation.try_resize(self.key_bytes + self.batch_bytes)
+        self.reservation
+            .try_resize(self.key_bytes + self.batch_bytes)
     }
 
     fn keep(&mut self, batch: RecordBatch) {
-        self.batch_bytes += batch.columns().iter().map(|column| array_bytes(column)).sum::<usize>();
+        self.batch_bytes += batch
+            .columns()
+            .iter()
+            .map(|column| array_bytes(column))
+            .sum::<usize>();
         self.batches.push(batch);
     }
 
     /// Removes superseded rows. The others keep their order.
     fn compact(&mut self) -> Result<(), DataFusionError> {
-        let mut rows: Vec<_> = self.keys.values_mut().filter_map(|newest| newest.row.as_mut()).collect();
+        let mut rows: Vec<_> = self
+            .keys
+            .values_mut()
+            .filter_map(|newest| newest.row.as_mut())
+            .collect();
         rows.sort_unstable();
         let mut kept = Vec::new();
         for chunk in rows.chunks_mut(BATCH_ROWS_MAX) {
-            let (first, last) = (chunk[0].0, chunk[chunk.len() - 1].0);
+            let first = chunk[0].0;
+            let last = chunk[chunk.len() - 1].0;
             let sources: Vec<&RecordBatch> = self.batches[first..=last].iter().collect();
-            let indexes: Vec<(usize, usize)> = chunk.iter().map(|row| (row.0 - first, row.1)).collect();
-            chunk.iter_mut().enumerate().for_each(|(index, row)| **row = (kept.len(), index));
+            let indexes: Vec<(usize, usize)> =
+                chunk.iter().map(|row| (row.0 - first, row.1)).collect();
+            chunk
+                .iter_mut()
+                .enumerate()
+                .for_each(|(index, row)| **row = (kept.len(), index));
             kept.push(interleave_record_batch(&sources, &indexes)?);
         }
         (self.batches, self.batch_bytes) = (Vec::new(), 0);
@@ -167,12 +230,20 @@ impl NewestRows {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<impl Iterator<Item = Result<RecordBatch, DataFusionError>>, DataFusionError> {
+    fn finish(
+        mut self,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch, DataFusionError>>, DataFusionError> {
         self.compact()?;
         let reservation = self.reservation;
         reservation.try_resize(self.batch_bytes)?;
         Ok(self.batches.into_iter().map(move |batch| {
-            reservation.shrink(batch.columns().iter().map(|column| array_bytes(column)).sum());
+            reservation.shrink(
+                batch
+                    .columns()
+                    .iter()
+                    .map(|column| array_bytes(column))
+                    .sum(),
+            );
             Ok(batch.project(&(LEADING_COLUMNS.len()..batch.num_columns()).collect::<Vec<_>>())?)
         }))
     }

@@ -1,9 +1,9 @@
-//! Columns of a topic: the fields of its registered schema, or `_value` without one, plus the position and metadata of
-//! each record.
+//! Columns of a topic: the fields of its registered schema, or `_value` without one, plus the
+//! position and metadata of each record.
 //!
-//! Keys, header values, and values of topics without a schema are strings. Bytes that are not UTF-8 are shown as `\x`
-//! and hexadecimal digits, like PostgreSQL does. No record is lost or skipped this way, `_value->>'a'` works, and the
-//! keys of two topics can be joined.
+//! Keys, header values, and values of topics without a schema are strings. Bytes that are not UTF-8
+//! are shown as `\x` and hexadecimal digits, like PostgreSQL does. No record is lost or skipped
+//! this way, `_value->>'a'` works, and the keys of two topics can be joined.
 
 use super::typed_key;
 use crate::Error;
@@ -77,16 +77,21 @@ impl Layout {
             None => None,
             Some(registered) => {
                 let table = TableSchema::of(&registered, schemas);
-                Some(Arc::new(
-                    table.map_err(|error| Error::Schema { topic: topic.to_owned(), reason: error.to_string() })?,
-                ))
+                Some(Arc::new(table.map_err(|error| Error::Schema {
+                    topic: topic.to_owned(),
+                    reason: error.to_string(),
+                })?))
             }
         };
         let mut columns: Vec<(FieldRef, Part)> = Vec::new();
         match (rows, &values) {
             (Rows::Valid, Some(table)) => {
                 let fields = table.fields().iter().enumerate();
-                columns.extend(fields.map(|(index, field)| (field_of(field, table.fields()), Part::Field(index))));
+                columns.extend(
+                    fields.map(|(index, field)| {
+                        (field_of(field, table.fields()), Part::Field(index))
+                    }),
+                );
             }
             _ => columns.push((new_field(VALUE, DataType::Utf8, true), Part::Value)),
         }
@@ -95,10 +100,21 @@ impl Layout {
         }
         columns.extend(metadata_columns());
         let keys = key_schema(topic, schemas).map(Arc::new);
-        columns
-            .extend(keys.iter().map(|keys| (new_field(TYPED_KEY, typed_key::data_type(keys), true), Part::TypedKey)));
+        columns.extend(keys.iter().map(|keys| {
+            (
+                new_field(TYPED_KEY, typed_key::data_type(keys), true),
+                Part::TypedKey,
+            )
+        }));
         let (fields, parts): (Vec<FieldRef>, Vec<Part>) = columns.into_iter().unzip();
-        Ok(Self { topic: topic.to_owned(), rows, schema: Arc::new(Schema::new(fields)), parts, values, keys })
+        Ok(Self {
+            topic: topic.to_owned(),
+            rows,
+            schema: Arc::new(Schema::new(fields)),
+            parts,
+            values,
+            keys,
+        })
     }
 }
 
@@ -109,11 +125,24 @@ pub(crate) fn key_schema(topic: &str, schemas: &dyn SchemaLookup) -> Option<Tabl
 /// Returns the columns that every topic has.
 fn metadata_columns() -> [(FieldRef, Part); 5] {
     [
-        (new_field(PARTITION, DataType::Int32, false), Part::Partition),
+        (
+            new_field(PARTITION, DataType::Int32, false),
+            Part::Partition,
+        ),
         (new_field(OFFSET, DataType::Int64, false), Part::Offset),
-        (new_field(TIMESTAMP, DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())), false), Part::Timestamp),
+        (
+            new_field(
+                TIMESTAMP,
+                DataType::Timestamp(TimeUnit::Millisecond, Some(UTC.into())),
+                false,
+            ),
+            Part::Timestamp,
+        ),
         (new_field(KEY, DataType::Utf8, true), Part::Key),
-        (new_field(HEADERS, DataType::List(header_item()), false), Part::Headers),
+        (
+            new_field(HEADERS, DataType::List(header_item()), false),
+            Part::Headers,
+        ),
     ]
 }
 
@@ -123,15 +152,18 @@ pub(crate) fn header_item() -> FieldRef {
 }
 
 pub(crate) fn header_fields() -> Fields {
-    Fields::from(vec![new_field("name", DataType::Utf8, false), new_field("value", DataType::Utf8, true)])
+    Fields::from(vec![
+        new_field("name", DataType::Utf8, false),
+        new_field("value", DataType::Utf8, true),
+    ])
 }
 
 fn new_field(name: &str, data_type: DataType, nullable: bool) -> FieldRef {
     Arc::new(Field::new(name, data_type, nullable))
 }
 
-/// Creates the column of a field. If a metadata column has the same name, underscores are appended until the name is
-/// unique.
+/// Creates the column of a field. If a metadata column has the same name, underscores are appended
+/// until the name is unique.
 fn field_of(field: &FieldShape, all: &[FieldShape]) -> FieldRef {
     let arrow = field.arrow();
     let taken = |name: &str| {
@@ -142,7 +174,11 @@ fn field_of(field: &FieldShape, all: &[FieldShape]) -> FieldRef {
     while taken(&name) {
         name.push('_');
     }
-    if name == field.name { arrow } else { Arc::new(arrow.as_ref().clone().with_name(name)) }
+    if name == field.name {
+        arrow
+    } else {
+        Arc::new(arrow.as_ref().clone().with_name(name))
+    }
 }
 
 #[cfg(test)]
@@ -151,30 +187,68 @@ mod tests {
     use millstream_schema::{MemorySchemas, SchemaType};
 
     fn names(layout: &Layout) -> Vec<String> {
-        layout.schema.fields().iter().map(|field| field.name().clone()).collect()
+        layout
+            .schema
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect()
     }
 
     #[test]
     fn a_topic_without_a_schema_has_its_value() {
         let layout = Layout::of("t", Rows::Valid, &MemorySchemas::new()).expect("a layout");
-        assert_eq!(names(&layout), ["_value", "_partition", "_offset", "_timestamp", "_key", "_headers"]);
+        assert_eq!(
+            names(&layout),
+            [
+                "_value",
+                "_partition",
+                "_offset",
+                "_timestamp",
+                "_key",
+                "_headers"
+            ]
+        );
     }
 
     #[test]
     fn a_field_never_shadows_a_metadata_column() {
         let schemas = MemorySchemas::new();
         let text = r#"{"type":"object","properties":{"a":{"type":"integer"},"_offset":{"type":"string"},"_key":{},"_key_":{}}}"#;
-        schemas.register("t-value", SchemaType::Json, text, &[]).expect("a schema");
+        schemas
+            .register("t-value", SchemaType::Json, text, &[])
+            .expect("a schema");
         let layout = Layout::of("t", Rows::Valid, &schemas).expect("a layout");
         assert_eq!(
             names(&layout),
-            ["a", "_offset_", "_key__", "_key_", "_partition", "_offset", "_timestamp", "_key", "_headers"]
+            [
+                "a",
+                "_offset_",
+                "_key__",
+                "_key_",
+                "_partition",
+                "_offset",
+                "_timestamp",
+                "_key",
+                "_headers"
+            ]
         );
     }
 
     #[test]
     fn quarantine_table_has_values_and_reasons() {
         let layout = Layout::of("t", Rows::Quarantined, &MemorySchemas::new()).expect("a layout");
-        assert_eq!(names(&layout), ["_value", "_reason", "_partition", "_offset", "_timestamp", "_key", "_headers"]);
+        assert_eq!(
+            names(&layout),
+            [
+                "_value",
+                "_reason",
+                "_partition",
+                "_offset",
+                "_timestamp",
+                "_key",
+                "_headers"
+            ]
+        );
     }
 }

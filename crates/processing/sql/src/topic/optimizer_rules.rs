@@ -16,8 +16,14 @@ type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 pub(crate) fn physical_rules() -> Vec<Rule> {
     let rules = PhysicalOptimizer::new().rules.into_iter();
     let except = |rule: Rule| match rule.name() {
-        "CombinePartialFinalAggregate" => Arc::new(ConditionalRule { rule, skips: aggregates_positions }) as Rule,
-        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(ConditionalRule { rule, skips: repeats_column_name }),
+        "CombinePartialFinalAggregate" => Arc::new(ConditionalRule {
+            rule,
+            skips: aggregates_positions,
+        }) as Rule,
+        "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(ConditionalRule {
+            rule,
+            skips: repeats_column_name,
+        }),
         _ => rule,
     };
     rules.map(except).collect()
@@ -36,7 +42,11 @@ impl PhysicalOptimizerRule for ConditionalRule {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        if plan.exists(|node| Ok((self.skips)(node.as_ref())))? { Ok(plan) } else { self.rule.optimize(plan, config) }
+        if plan.exists(|node| Ok((self.skips)(node.as_ref())))? {
+            Ok(plan)
+        } else {
+            self.rule.optimize(plan, config)
+        }
     }
 
     fn name(&self) -> &str {
@@ -48,20 +58,30 @@ impl PhysicalOptimizerRule for ConditionalRule {
     }
 }
 
-/// DataFusion finds the columns of a pushed filter by name. Above a join of tables with equal column names, the filter
-/// would be applied to the wrong table. The logical plan has already pushed the filters that are known in advance.
+/// DataFusion finds the columns of a pushed filter by name. Above a join of tables with equal
+/// column names, the filter would be applied to the wrong table. The logical plan has already
+/// pushed the filters that are known in advance.
 fn repeats_column_name(node: &dyn ExecutionPlan) -> bool {
     let schema = node.schema();
     let mut names = HashSet::new();
-    !schema.fields().iter().all(|field| names.insert(field.name()))
+    !schema
+        .fields()
+        .iter()
+        .all(|field| names.insert(field.name()))
 }
 
-/// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter ([`super::dynamic_filter`]).
-/// For a topic with one partition, DataFusion would combine it with the final aggregate.
+/// Matches aggregates such as `max(_offset)`. Only a partial aggregate publishes a dynamic filter
+/// ([`super::dynamic_filter`]). For a topic with one partition, DataFusion would combine it with
+/// the final aggregate.
 fn aggregates_positions(node: &dyn ExecutionPlan) -> bool {
-    let Some(aggregate) = node.downcast_ref::<AggregateExec>() else { return false };
+    let Some(aggregate) = node.downcast_ref::<AggregateExec>() else {
+        return false;
+    };
     let is_end = |name: &str| name == "min" || name == "max";
     *aggregate.mode() == AggregateMode::Partial
         && aggregate.group_expr().is_empty()
-        && aggregate.aggr_expr().iter().all(|call| is_end(call.fun().name()))
+        && aggregate
+            .aggr_expr()
+            .iter()
+            .all(|call| is_end(call.fun().name()))
 }

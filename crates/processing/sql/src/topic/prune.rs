@@ -1,5 +1,5 @@
-//! Derives partitions, offsets and timestamps from the conditions of a query. The result can include too many records
-//! but never too few, and the conditions are applied to the rows again.
+//! Derives partitions, offsets and timestamps from the conditions of a query. The result can
+//! include too many records but never too few, and the conditions are applied to the rows again.
 
 use super::layout::{OFFSET, PARTITION, TIMESTAMP};
 use arrow::datatypes::{DataType, TimeUnit};
@@ -23,22 +23,35 @@ const NOTHING: (i64, i64) = (i64::MAX, i64::MIN);
 
 impl Scope {
     /// Scope of all records.
-    pub(crate) const ALL: Self = Self { partitions: None, offsets: ALL, times: ALL };
+    pub(crate) const ALL: Self = Self {
+        partitions: None,
+        offsets: ALL,
+        times: ALL,
+    };
 
     /// Returns the scope of conditions that must all be true.
     pub(crate) fn of<'a>(filters: impl IntoIterator<Item = &'a Expr>) -> Self {
-        filters.into_iter().fold(Self::ALL, |scope, filter| scope.and(&scope_of(filter)))
+        filters
+            .into_iter()
+            .fold(Self::ALL, |scope, filter| scope.and(&scope_of(filter)))
     }
 
     /// Returns whether the query may need a record.
     pub(crate) const fn has(&self, offset: i64, time: i64) -> bool {
-        self.offsets.0 <= offset && offset <= self.offsets.1 && self.times.0 <= time && time <= self.times.1
+        self.offsets.0 <= offset
+            && offset <= self.offsets.1
+            && self.times.0 <= time
+            && time <= self.times.1
     }
 
     /// Returns whether the query may need records of a partition.
     pub(crate) fn has_partition(&self, partition: i32) -> bool {
         let has_ranges = self.offsets.0 <= self.offsets.1 && self.times.0 <= self.times.1;
-        has_ranges && self.partitions.as_ref().is_none_or(|partitions| partitions.contains(&partition))
+        has_ranges
+            && self
+                .partitions
+                .as_ref()
+                .is_none_or(|partitions| partitions.contains(&partition))
     }
 
     pub(super) fn and(&self, other: &Self) -> Self {
@@ -47,7 +60,11 @@ impl Scope {
             (a, b) => a.clone().or_else(|| b.clone()),
         };
         let both = |a: (i64, i64), b: (i64, i64)| (a.0.max(b.0), a.1.min(b.1));
-        Self { partitions, offsets: both(self.offsets, other.offsets), times: both(self.times, other.times) }
+        Self {
+            partitions,
+            offsets: both(self.offsets, other.offsets),
+            times: both(self.times, other.times),
+        }
     }
 
     fn or(&self, other: &Self) -> Self {
@@ -56,7 +73,11 @@ impl Scope {
             _ => None,
         };
         let span = |a: (i64, i64), b: (i64, i64)| (a.0.min(b.0), a.1.max(b.1));
-        Self { partitions, offsets: span(self.offsets, other.offsets), times: span(self.times, other.times) }
+        Self {
+            partitions,
+            offsets: span(self.offsets, other.offsets),
+            times: span(self.times, other.times),
+        }
     }
 }
 
@@ -67,28 +88,56 @@ pub(crate) fn narrows(filter: &Expr) -> bool {
 
 fn scope_of(filter: &Expr) -> Scope {
     match filter {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => scope_of(left).and(&scope_of(right)),
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => scope_of(left).or(&scope_of(right)),
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::And,
+            right,
+        }) => scope_of(left).and(&scope_of(right)),
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Or,
+            right,
+        }) => scope_of(left).or(&scope_of(right)),
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             match (position(left), value(right), position(right), value(left)) {
                 (Some(position), Some(value), ..) => comparison_scope(position, *op, value),
-                (_, _, Some(position), Some(value)) => {
-                    op.swap().map_or(Scope::ALL, |op| comparison_scope(position, op, value))
-                }
+                (_, _, Some(position), Some(value)) => op
+                    .swap()
+                    .map_or(Scope::ALL, |op| comparison_scope(position, op, value)),
                 _ => Scope::ALL,
             }
         }
-        Expr::Between(Between { expr, negated: false, low, high }) => match (position(expr), value(low), value(high)) {
-            (Some(position), Some(low), Some(high)) => {
-                comparison_scope(position, Operator::GtEq, low).and(&comparison_scope(position, Operator::LtEq, high))
-            }
+        Expr::Between(Between {
+            expr,
+            negated: false,
+            low,
+            high,
+        }) => match (position(expr), value(low), value(high)) {
+            (Some(position), Some(low), Some(high)) => comparison_scope(
+                position,
+                Operator::GtEq,
+                low,
+            )
+            .and(&comparison_scope(position, Operator::LtEq, high)),
             _ => Scope::ALL,
         },
-        Expr::InList(InList { expr, list, negated: false }) => {
-            let Some(position) = position(expr) else { return Scope::ALL };
-            let one =
-                |item: &Expr| value(item).map_or(Scope::ALL, |value| comparison_scope(position, Operator::Eq, value));
-            list.iter().map(one).reduce(|a, b| a.or(&b)).unwrap_or(Scope::ALL)
+        Expr::InList(InList {
+            expr,
+            list,
+            negated: false,
+        }) => {
+            let Some(position) = position(expr) else {
+                return Scope::ALL;
+            };
+            let one = |item: &Expr| {
+                value(item).map_or(Scope::ALL, |value| {
+                    comparison_scope(position, Operator::Eq, value)
+                })
+            };
+            list.iter()
+                .map(one)
+                .reduce(|a, b| a.or(&b))
+                .unwrap_or(Scope::ALL)
         }
         _ => Scope::ALL,
     }
@@ -116,7 +165,9 @@ fn position(expr: &Expr) -> Option<Position> {
     match expr {
         Expr::Column(column) => position_named(&column.name),
         // A cast to a wider type preserves values and order, so it does not affect the comparison.
-        Expr::Cast(Cast { expr, field }) => position(expr).filter(|position| widens(*position, field.data_type())),
+        Expr::Cast(Cast { expr, field }) => {
+            position(expr).filter(|position| widens(*position, field.data_type()))
+        }
         _ => None,
     }
 }
@@ -126,12 +177,19 @@ const fn widens(position: Position, to: &DataType) -> bool {
         Position::Partition => matches!(to, DataType::Int64),
         Position::Offset => false,
         Position::Timestamp => {
-            matches!(to, DataType::Timestamp(TimeUnit::Microsecond | TimeUnit::Nanosecond | TimeUnit::Millisecond, _))
+            matches!(
+                to,
+                DataType::Timestamp(
+                    TimeUnit::Microsecond | TimeUnit::Nanosecond | TimeUnit::Millisecond,
+                    _
+                )
+            )
         }
     }
 }
 
-/// A bound of a comparison. It is exact, or lies between two numbers, like a time with microseconds.
+/// A bound of a comparison. It is exact, or lies between two numbers, like a time with
+/// microseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bound {
     floor: i64,
@@ -139,14 +197,30 @@ pub(super) struct Bound {
 }
 
 fn value(expr: &Expr) -> Option<Bound> {
-    if let Expr::Literal(value, _) = expr { bound(value) } else { None }
+    if let Expr::Literal(value, _) = expr {
+        bound(value)
+    } else {
+        None
+    }
 }
 
 pub(super) fn bound(value: &ScalarValue) -> Option<Bound> {
-    let exact = |value: i64| Some(Bound { floor: value, ceiling: value });
+    let exact = |value: i64| {
+        Some(Bound {
+            floor: value,
+            ceiling: value,
+        })
+    };
     let scaled = |value: i64, per_ms: i64| {
         let floor = value.div_euclid(per_ms);
-        Some(Bound { floor, ceiling: if value.rem_euclid(per_ms) == 0 { floor } else { floor + 1 } })
+        Some(Bound {
+            floor,
+            ceiling: if value.rem_euclid(per_ms) == 0 {
+                floor
+            } else {
+                floor + 1
+            },
+        })
     };
     match value {
         ScalarValue::Int8(Some(value)) => exact((*value).into()),
@@ -176,11 +250,18 @@ pub(super) fn comparison_scope(position: Position, op: Operator, value: Bound) -
         _ => return Scope::ALL,
     };
     match position {
-        Position::Offset => Scope { offsets: range, ..Scope::ALL },
-        Position::Timestamp => Scope { times: range, ..Scope::ALL },
-        Position::Partition if op == Operator::Eq => {
-            Scope { partitions: Some(i32::try_from(value.floor).into_iter().collect()), ..Scope::ALL }
-        }
+        Position::Offset => Scope {
+            offsets: range,
+            ..Scope::ALL
+        },
+        Position::Timestamp => Scope {
+            times: range,
+            ..Scope::ALL
+        },
+        Position::Partition if op == Operator::Eq => Scope {
+            partitions: Some(i32::try_from(value.floor).into_iter().collect()),
+            ..Scope::ALL
+        },
         Position::Partition => Scope::ALL,
     }
 }
@@ -191,7 +272,10 @@ mod tests {
     use datafusion::prelude::{col, lit};
 
     fn ms(value: i64) -> Expr {
-        lit(ScalarValue::TimestampMillisecond(Some(value), Some("UTC".into())))
+        lit(ScalarValue::TimestampMillisecond(
+            Some(value),
+            Some("UTC".into()),
+        ))
     }
 
     fn us(value: i64) -> Expr {
@@ -199,30 +283,58 @@ mod tests {
     }
 
     fn offsets(from: i64, to: i64) -> Scope {
-        Scope { offsets: (from, to), ..Scope::ALL }
+        Scope {
+            offsets: (from, to),
+            ..Scope::ALL
+        }
     }
 
     fn times(from: i64, to: i64) -> Scope {
-        Scope { times: (from, to), ..Scope::ALL }
+        Scope {
+            times: (from, to),
+            ..Scope::ALL
+        }
     }
 
     fn partitions(list: &[i32]) -> Scope {
-        Scope { partitions: Some(list.iter().copied().collect()), ..Scope::ALL }
+        Scope {
+            partitions: Some(list.iter().copied().collect()),
+            ..Scope::ALL
+        }
     }
 
     #[test]
     fn offset_conditions_become_scopes() {
         check([
             (col("_offset").gt(lit(5i64)), offsets(6, i64::MAX)),
-            (col("_offset").gt_eq(lit(5i64)).and(col("_offset").lt(lit(9i64))), offsets(5, 8)),
+            (
+                col("_offset")
+                    .gt_eq(lit(5i64))
+                    .and(col("_offset").lt(lit(9i64))),
+                offsets(5, 8),
+            ),
             (lit(5i64).gt(col("_offset")), offsets(i64::MIN, 4)),
             (col("_offset").between(lit(1i64), lit(3i64)), offsets(1, 3)),
             (col("_offset").not_between(lit(1i64), lit(3i64)), Scope::ALL),
-            (col("_offset").in_list(vec![lit(7i64), lit(2i64)], false), offsets(2, 7)),
+            (
+                col("_offset").in_list(vec![lit(7i64), lit(2i64)], false),
+                offsets(2, 7),
+            ),
             (col("_offset").in_list(vec![lit(7i64)], true), Scope::ALL),
-            (col("_offset").eq(lit(4i64)).or(col("_offset").eq(lit(8i64))), offsets(4, 8)),
-            (col("_offset").eq(lit(4i64)).or(col("a").eq(lit(8i64))), Scope::ALL),
-            (col("_offset").eq(lit(4i64)).and(col("a").eq(lit(8i64))), offsets(4, 4)),
+            (
+                col("_offset")
+                    .eq(lit(4i64))
+                    .or(col("_offset").eq(lit(8i64))),
+                offsets(4, 8),
+            ),
+            (
+                col("_offset").eq(lit(4i64)).or(col("a").eq(lit(8i64))),
+                Scope::ALL,
+            ),
+            (
+                col("_offset").eq(lit(4i64)).and(col("a").eq(lit(8i64))),
+                offsets(4, 4),
+            ),
             (col("_offset").not_eq(lit(4i64)), Scope::ALL),
         ]);
     }
@@ -232,10 +344,26 @@ mod tests {
         let cast = datafusion::logical_expr::cast;
         check([
             (col("_partition").eq(lit(1i32)), partitions(&[1])),
-            (cast(col("_partition"), DataType::Int64).eq(lit(1i64)), partitions(&[1])),
-            (col("_partition").in_list(vec![lit(1i32), lit(3i32)], false), partitions(&[1, 3])),
-            (col("_partition").eq(lit(1i32)).or(col("_partition").eq(lit(2i32))), partitions(&[1, 2])),
-            (col("_partition").eq(lit(1i32)).and(col("_partition").eq(lit(2i32))), partitions(&[])),
+            (
+                cast(col("_partition"), DataType::Int64).eq(lit(1i64)),
+                partitions(&[1]),
+            ),
+            (
+                col("_partition").in_list(vec![lit(1i32), lit(3i32)], false),
+                partitions(&[1, 3]),
+            ),
+            (
+                col("_partition")
+                    .eq(lit(1i32))
+                    .or(col("_partition").eq(lit(2i32))),
+                partitions(&[1, 2]),
+            ),
+            (
+                col("_partition")
+                    .eq(lit(1i32))
+                    .and(col("_partition").eq(lit(2i32))),
+                partitions(&[]),
+            ),
             (col("_partition").gt(lit(1i32)), Scope::ALL),
             (col("_timestamp").gt_eq(ms(100)), times(100, i64::MAX)),
             (col("_timestamp").gt(us(100_500)), times(101, i64::MAX)),
@@ -244,8 +372,18 @@ mod tests {
             (col("_timestamp").lt(us(100_500)), times(i64::MIN, 100)),
             (col("_timestamp").lt_eq(us(100_500)), times(i64::MIN, 100)),
             (col("_timestamp").eq(us(100_500)), times(i64::MAX, i64::MIN)),
-            (cast(col("_timestamp"), DataType::Timestamp(TimeUnit::Microsecond, None)).lt(us(-1)), times(i64::MIN, -1)),
-            (cast(col("_timestamp"), DataType::Date32).eq(ms(0)), Scope::ALL),
+            (
+                cast(
+                    col("_timestamp"),
+                    DataType::Timestamp(TimeUnit::Microsecond, None),
+                )
+                .lt(us(-1)),
+                times(i64::MIN, -1),
+            ),
+            (
+                cast(col("_timestamp"), DataType::Date32).eq(ms(0)),
+                Scope::ALL,
+            ),
             (col("other").gt(lit(5i64)), Scope::ALL),
             (col("_offset").gt(col("other")), Scope::ALL),
         ]);

@@ -5,8 +5,8 @@ use super::prune::Scope;
 use super::typed_key::KeyDecoder;
 use crate::Error;
 use arrow::array::{
-    ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions, StringArray,
-    StringBuilder, StructArray, TimestampMillisecondArray,
+    ArrayRef, BooleanArray, Int32Array, Int64Array, ListArray, RecordBatch, RecordBatchOptions,
+    StringArray, StringBuilder, StructArray, TimestampMillisecondArray,
 };
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Schema, SchemaRef};
@@ -46,15 +46,46 @@ struct Selection<'a> {
 
 impl RowBuilder {
     /// Creates a converter for the columns `projection` of `layout`.
-    pub(crate) fn new(layout: &Layout, projection: &[usize], schemas: Arc<dyn SchemaLookup>) -> Self {
-        let parts: Vec<Part> = projection.iter().filter_map(|index| layout.parts.get(*index).copied()).collect();
-        let fields: Vec<usize> =
-            parts.iter().filter_map(|part| if let Part::Field(index) = part { Some(*index) } else { None }).collect();
-        let schema =
-            Schema::new(projection.iter().map(|index| layout.schema.fields()[*index].clone()).collect::<Vec<_>>());
-        let keys = layout.keys.clone().map(|table| KeyDecoder { table, schemas: schemas.clone() });
-        let decoder = layout.values.clone().map(|table| Decoder::new(table, &fields, schemas));
-        Self { rows: layout.rows, parts, schema: Arc::new(schema), decoder, keys }
+    pub(crate) fn new(
+        layout: &Layout,
+        projection: &[usize],
+        schemas: Arc<dyn SchemaLookup>,
+    ) -> Self {
+        let parts: Vec<Part> = projection
+            .iter()
+            .filter_map(|index| layout.parts.get(*index).copied())
+            .collect();
+        let fields: Vec<usize> = parts
+            .iter()
+            .filter_map(|part| {
+                if let Part::Field(index) = part {
+                    Some(*index)
+                } else {
+                    None
+                }
+            })
+            .collect();
+        let schema = Schema::new(
+            projection
+                .iter()
+                .map(|index| layout.schema.fields()[*index].clone())
+                .collect::<Vec<_>>(),
+        );
+        let keys = layout.keys.clone().map(|table| KeyDecoder {
+            table,
+            schemas: schemas.clone(),
+        });
+        let decoder = layout
+            .values
+            .clone()
+            .map(|table| Decoder::new(table, &fields, schemas));
+        Self {
+            rows: layout.rows,
+            parts,
+            schema: Arc::new(schema),
+            decoder,
+            keys,
+        }
     }
 
     /// Returns whether every record is a row without columns, which is sufficient for `count(*)`.
@@ -67,73 +98,128 @@ impl RowBuilder {
     }
 
     /// Converts those `records` of `partition` that are in `scope`.
-    pub(crate) fn build(&mut self, records: &Columns, partition: i32, scope: &Scope) -> Result<ConvertedRows, Error> {
+    pub(crate) fn build(
+        &mut self,
+        records: &Columns,
+        partition: i32,
+        scope: &Scope,
+    ) -> Result<ConvertedRows, Error> {
         let within = |index: usize| scope.has(records.offsets[index], records.timestamps[index]);
         let (values, selection, bad) = match &mut self.decoder {
             Some(decoder) => {
                 let decoded = decoder
                     .decode_where(&records.values, within)
-                    .map_err(|error| Error::Internal { reason: error.to_string() })?;
+                    .map_err(|error| Error::Internal {
+                        reason: error.to_string(),
+                    })?;
                 (Some(decoded.batch), decoded.rows, decoded.bad)
             }
             None => {
-                let selection: Vec<u32> = (0..records.len()).filter(|index| within(*index)).map(to_u32).collect();
-                (None, (selection.len() < records.len()).then_some(selection), Vec::new())
+                let selection: Vec<u32> = (0..records.len())
+                    .filter(|index| within(*index))
+                    .map(to_u32)
+                    .collect();
+                (
+                    None,
+                    (selection.len() < records.len()).then_some(selection),
+                    Vec::new(),
+                )
             }
         };
         if self.rows == Rows::Quarantined {
             let selection: Vec<u32> = bad.iter().map(|row| row.index).collect();
-            let batch =
-                self.batch(records, partition, &Selection { rows: Some(&selection), values: None, bad: &bad })?;
-            return Ok(ConvertedRows { batch, records: Some(selection), bad });
+            let batch = self.batch(
+                records,
+                partition,
+                &Selection {
+                    rows: Some(&selection),
+                    values: None,
+                    bad: &bad,
+                },
+            )?;
+            return Ok(ConvertedRows {
+                batch,
+                records: Some(selection),
+                bad,
+            });
         }
         let batch = self.batch(
             records,
             partition,
-            &Selection { rows: selection.as_deref(), values: values.as_ref(), bad: &bad },
+            &Selection {
+                rows: selection.as_deref(),
+                values: values.as_ref(),
+                bad: &bad,
+            },
         )?;
-        Ok(ConvertedRows { batch, records: selection, bad })
+        Ok(ConvertedRows {
+            batch,
+            records: selection,
+            bad,
+        })
     }
 
-    fn batch(&self, records: &Columns, partition: i32, selection: &Selection<'_>) -> Result<RecordBatch, Error> {
-        let Selection { rows: selection, values, bad } = *selection;
+    fn batch(
+        &self,
+        records: &Columns,
+        partition: i32,
+        selection: &Selection<'_>,
+    ) -> Result<RecordBatch, Error> {
+        let Selection {
+            rows: selection,
+            values,
+            bad,
+        } = *selection;
         let count = selection.map_or(records.len(), <[u32]>::len);
         let mut fields = values.map_or(&[][..], RecordBatch::columns).iter();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(self.parts.len());
         for part in &self.parts {
             arrays.push(match part {
-                Part::Field(_) => fields
-                    .next()
-                    .cloned()
-                    .ok_or_else(|| Error::Internal { reason: "a decoded column is missing".to_owned() })?,
+                Part::Field(_) => fields.next().cloned().ok_or_else(|| Error::Internal {
+                    reason: "a decoded column is missing".to_owned(),
+                })?,
                 Part::Partition => Arc::new(Int32Array::from_value(partition, count)),
                 Part::Offset => Arc::new(Int64Array::from_iter_values(
                     selected_indexes(selection, count).map(|index| records.offsets[index]),
                 )),
                 Part::Timestamp => {
-                    let times = selected_indexes(selection, count).map(|index| records.timestamps[index]);
+                    let times =
+                        selected_indexes(selection, count).map(|index| records.timestamps[index]);
                     Arc::new(TimestampMillisecondArray::from_iter_values(times).with_timezone(UTC))
                 }
-                Part::Key => Arc::new(texts(selected_indexes(selection, count).map(|index| records.keys.get(index)))),
-                Part::Value => {
-                    Arc::new(texts(selected_indexes(selection, count).map(|index| records.values.get(index))))
-                }
+                Part::Key => Arc::new(texts(
+                    selected_indexes(selection, count).map(|index| records.keys.get(index)),
+                )),
+                Part::Value => Arc::new(texts(
+                    selected_indexes(selection, count).map(|index| records.values.get(index)),
+                )),
                 Part::TypedKey => match &self.keys {
-                    Some(decoder) => decoder.decode(&records.keys, selected_indexes(selection, count))?,
-                    None => return Err(Error::Internal { reason: "a typed key has no schema".to_owned() }),
+                    Some(decoder) => {
+                        decoder.decode(&records.keys, selected_indexes(selection, count))?
+                    }
+                    None => {
+                        return Err(Error::Internal {
+                            reason: "a typed key has no schema".to_owned(),
+                        });
+                    }
                 },
                 Part::Headers => Arc::new(headers(records, selected_indexes(selection, count))?),
                 Part::Tombstone => {
-                    let tombstones =
-                        selected_indexes(selection, count).map(|index| Some(records.values.get(index).is_none()));
+                    let tombstones = selected_indexes(selection, count)
+                        .map(|index| Some(records.values.get(index).is_none()));
                     Arc::new(tombstones.collect::<BooleanArray>())
                 }
-                Part::Reason => Arc::new(StringArray::from_iter_values(bad.iter().map(|row| row.reason.as_str()))),
+                Part::Reason => Arc::new(StringArray::from_iter_values(
+                    bad.iter().map(|row| row.reason.as_str()),
+                )),
             });
         }
         let options = RecordBatchOptions::new().with_row_count(Some(count));
-        RecordBatch::try_new_with_options(self.schema(), arrays, &options)
-            .map_err(|error| Error::Internal { reason: error.to_string() })
+        RecordBatch::try_new_with_options(self.schema(), arrays, &options).map_err(|error| {
+            Error::Internal {
+                reason: error.to_string(),
+            }
+        })
     }
 }
 
@@ -142,7 +228,11 @@ fn to_u32(index: usize) -> u32 {
 }
 
 fn selected_indexes(selection: Option<&[u32]>, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |row| selection.and_then(|selection| selection.get(row)).map_or(row, |index| *index as usize))
+    (0..count).map(move |row| {
+        selection
+            .and_then(|selection| selection.get(row))
+            .map_or(row, |index| *index as usize)
+    })
 }
 
 fn texts<'a>(values: impl Iterator<Item = Option<&'a [u8]>>) -> StringArray {
@@ -168,7 +258,9 @@ fn push(column: &mut StringBuilder, value: Option<&[u8]>) {
 }
 
 fn headers(records: &Columns, rows: impl Iterator<Item = usize>) -> Result<ListArray, Error> {
-    let (mut names, mut values, mut lengths) = (StringBuilder::new(), StringBuilder::new(), Vec::new());
+    let mut names = StringBuilder::new();
+    let mut values = StringBuilder::new();
+    let mut lengths = Vec::new();
     for index in rows {
         let mut count = 0;
         for (name, value) in records.headers.get(index) {
@@ -178,8 +270,16 @@ fn headers(records: &Columns, rows: impl Iterator<Item = usize>) -> Result<ListA
         }
         lengths.push(count);
     }
-    let internal = |error: arrow::error::ArrowError| Error::Internal { reason: error.to_string() };
+    let internal = |error: arrow::error::ArrowError| Error::Internal {
+        reason: error.to_string(),
+    };
     let pairs: Vec<ArrayRef> = vec![Arc::new(names.finish()), Arc::new(values.finish())];
     let items = StructArray::try_new(header_fields(), pairs, None).map_err(internal)?;
-    ListArray::try_new(header_item(), OffsetBuffer::from_lengths(lengths), Arc::new(items), None).map_err(internal)
+    ListArray::try_new(
+        header_item(),
+        OffsetBuffer::from_lengths(lengths),
+        Arc::new(items),
+        None,
+    )
+    .map_err(internal)
 }

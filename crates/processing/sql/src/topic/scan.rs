@@ -1,5 +1,5 @@
-//! Scan of one partition. It reads local and remote records in ranges, up to the high watermark at the time of
-//! planning.
+//! Scan of one partition. It reads local and remote records in ranges, up to the high watermark at
+//! the time of planning.
 
 use super::dynamic_filter::current_scopes;
 use super::prune::Scope;
@@ -22,12 +22,13 @@ use millstream_schema::SchemaLookup;
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
 
-/// Number of offsets in the first range that the scan reads from each end of a partition. Each following pair of ranges
-/// is four times as large.
+/// Number of offsets in the first range that the scan reads from each end of a partition. Each
+/// following pair of ranges is four times as large.
 const CHUNK_OFFSETS: i64 = 64;
 /// Maximum number of offsets in such a range.
 const CHUNK_OFFSETS_MAX: i64 = 1 << 18;
-/// The scan decodes no further batch of a read beyond this size. A small read of compressed batches can hold gigabytes.
+/// The scan decodes no further batch of a read beyond this size. A small read of compressed batches
+/// can hold gigabytes.
 const DECODED_BYTES_MAX: usize = 16 << 20;
 
 /// Scan of one partition by one query.
@@ -50,19 +51,24 @@ pub(crate) struct Scan {
 impl std::fmt::Debug for Scan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (from, to) = self.range;
-        write!(f, "{}-{} from {from} to {to}", self.layout.topic, self.partition.partition)
+        write!(
+            f,
+            "{}-{} from {from} to {to}",
+            self.layout.topic, self.partition.partition
+        )
     }
 }
 
 impl Scan {
-    /// Returns the rows. With `dynamic_filters`, the scan alternates between both ends of the partition until
-    /// no remaining record matches.
+    /// Returns the rows. With `dynamic_filters`, the scan alternates between both ends of the
+    /// partition until no remaining record matches.
     pub(super) fn execute(
         &self,
         context: &TaskContext,
         dynamic_filters: Vec<Arc<dyn PhysicalExpr>>,
     ) -> SendableRecordBatchStream {
-        let reservation = MemoryConsumer::new(format!("reading {}", self.layout.topic)).register(context.memory_pool());
+        let reservation = MemoryConsumer::new(format!("reading {}", self.layout.topic))
+            .register(context.memory_pool());
         let row_builder = RowBuilder::new(&self.layout, &self.projection, self.schemas.clone());
         let state = ScanState {
             only_counts: row_builder.only_counts() && self.scope == Scope::ALL,
@@ -70,7 +76,11 @@ impl Scan {
             scan: self.clone(),
             dynamic_filters,
             rest: self.range,
-            chunk: Chunk { next: self.range.0, end: self.range.0, from_end: false },
+            chunk: Chunk {
+                next: self.range.0,
+                end: self.range.0,
+                from_end: false,
+            },
             offsets: CHUNK_OFFSETS,
             rows: 0,
             left_out: 0,
@@ -116,7 +126,10 @@ struct ScanState {
 }
 
 /// Result of a read.
-#[expect(clippy::large_enum_variant, reason = "returned once per read and never stored")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "returned once per read and never stored"
+)]
 enum ReadResult {
     Records(Columns),
     /// Number of records.
@@ -140,7 +153,8 @@ impl ScanState {
             if self.chunk.next >= self.chunk.end && !self.next_chunk().await? {
                 return Ok(None);
             }
-            (self.chunk.next, self.chunk.end) = self.still_needed((self.chunk.next, self.chunk.end)).await?;
+            (self.chunk.next, self.chunk.end) =
+                self.still_needed((self.chunk.next, self.chunk.end)).await?;
             if self.chunk.next >= self.chunk.end {
                 continue;
             }
@@ -154,12 +168,14 @@ impl ScanState {
         }
     }
 
-    /// Returns the maximum rows of the next batch. A scan from the ends begins with small batches, so that it can stop early, and continues
-    /// with larger ones, which are faster.
+    /// Returns the maximum rows of the next batch. A scan from the ends begins with small batches,
+    /// so that it can stop early, and continues with larger ones, which are faster.
     fn next_batch_rows(&self) -> usize {
         match self.batch_rows_max {
             TWO_ENDED_BATCH_ROWS if !self.dynamic_filters.is_empty() => {
-                usize::try_from(self.offsets).unwrap_or(BATCH_ROWS_MAX).min(BATCH_ROWS_MAX)
+                usize::try_from(self.offsets)
+                    .unwrap_or(BATCH_ROWS_MAX)
+                    .min(BATCH_ROWS_MAX)
             }
             most => most,
         }
@@ -167,28 +183,50 @@ impl ScanState {
 
     fn build(&mut self, records: &Columns) -> Result<RecordBatch, Error> {
         // The last batch can contain records beyond the end of the range.
-        let within = Scope { offsets: (i64::MIN, self.chunk.end.0 - 1), ..Scope::ALL };
-        let converted =
-            self.row_builder.build(records, self.scan.partition.partition.0, &self.scan.scope.and(&within))?;
+        let within = Scope {
+            offsets: (i64::MIN, self.chunk.end.0 - 1),
+            ..Scope::ALL
+        };
+        let converted = self.row_builder.build(
+            records,
+            self.scan.partition.partition.0,
+            &self.scan.scope.and(&within),
+        )?;
         // In a quarantine table the records that do not match the schema are the rows.
-        let left_out = if self.scan.layout.rows == Rows::Valid { converted.bad.len() } else { 0 };
+        let left_out = if self.scan.layout.rows == Rows::Valid {
+            converted.bad.len()
+        } else {
+            0
+        };
         self.left_out += left_out;
-        self.scan.counters.add_rows(converted.batch.num_rows(), left_out);
+        self.scan
+            .counters
+            .add_rows(converted.batch.num_rows(), left_out);
         let partition = self.scan.partition.partition.0;
-        self.scan.counters.set_left_out(&self.scan.layout.topic, partition, self.left_out as u64);
+        self.scan
+            .counters
+            .set_left_out(&self.scan.layout.topic, partition, self.left_out as u64);
         Ok(converted.batch)
     }
 
     fn count(&self, count: usize) -> Result<RecordBatch, DataFusionError> {
         self.scan.counters.add_rows(count, 0);
         let options = RecordBatchOptions::new().with_row_count(Some(count));
-        Ok(RecordBatch::try_new_with_options(self.scan.schema.clone(), Vec::new(), &options)?)
+        Ok(RecordBatch::try_new_with_options(
+            self.scan.schema.clone(),
+            Vec::new(),
+            &options,
+        )?)
     }
 
     /// Chooses the next range. Returns false if no needed record is left.
     async fn next_chunk(&mut self) -> Result<bool, DataFusionError> {
         if self.dynamic_filters.is_empty() {
-            self.chunk = Chunk { next: self.rest.0, end: self.rest.1, from_end: false };
+            self.chunk = Chunk {
+                next: self.rest.0,
+                end: self.rest.1,
+                from_end: false,
+            };
             self.rest.0 = self.rest.1;
             return Ok(self.chunk.next < self.chunk.end);
         }
@@ -197,8 +235,16 @@ impl ScanState {
         // Most queries for a few records need the newest ones, so the scan begins at the end.
         let from_end = !self.chunk.from_end;
         self.chunk = match from_end {
-            true => Chunk { next: from.max(Offset(to.0 - self.offsets)), end: to, from_end },
-            false => Chunk { next: from, end: to.min(Offset(from.0 + self.offsets)), from_end },
+            true => Chunk {
+                next: from.max(Offset(to.0 - self.offsets)),
+                end: to,
+                from_end,
+            },
+            false => Chunk {
+                next: from,
+                end: to.min(Offset(from.0 + self.offsets)),
+                from_end,
+            },
         };
         if from_end {
             self.rest.1 = self.chunk.next;
@@ -210,7 +256,10 @@ impl ScanState {
     }
 
     /// Returns the part of `range` that can contain needed records.
-    async fn still_needed(&self, mut range: (Offset, Offset)) -> Result<(Offset, Offset), DataFusionError> {
+    async fn still_needed(
+        &self,
+        mut range: (Offset, Offset),
+    ) -> Result<(Offset, Offset), DataFusionError> {
         for filter in &self.dynamic_filters {
             range = self.narrow(range, &current_scopes(filter)?).await?;
         }
@@ -218,13 +267,25 @@ impl ScanState {
     }
 
     /// Returns the smallest part of `range` that contains all its records in `scopes`.
-    async fn narrow(&self, range: (Offset, Offset), scopes: &[Scope]) -> Result<(Offset, Offset), Error> {
+    async fn narrow(
+        &self,
+        range: (Offset, Offset),
+        scopes: &[Scope],
+    ) -> Result<(Offset, Offset), Error> {
         let mut hull: Option<(Offset, Offset)> = None;
-        for scope in scopes.iter().filter(|scope| scope.has_partition(self.scan.partition.partition.0)) {
+        for scope in scopes
+            .iter()
+            .filter(|scope| scope.has_partition(self.scan.partition.partition.0))
+        {
             let mut from = range.0.max(Offset(scope.offsets.0));
             let to = range.1.min(Offset(scope.offsets.1.saturating_add(1)));
             if from < to && scope.times.0 > i64::MIN {
-                match self.scan.log.offset_for_time(self.scan.partition, TimestampMs(scope.times.0)).await? {
+                match self
+                    .scan
+                    .log
+                    .offset_for_time(self.scan.partition, TimestampMs(scope.times.0))
+                    .await?
+                {
                     Some(first) => from = from.max(first),
                     None => continue,
                 }
@@ -238,16 +299,24 @@ impl ScanState {
 
     /// Returns the next records, possibly an empty list.
     async fn fetch(&mut self) -> Result<ReadResult, DataFusionError> {
-        let (batches, start) = (self.fetch_batches().await?, self.chunk.next);
+        let batches = self.fetch_batches().await?;
+        let start = self.chunk.next;
         let bytes: usize = batches.iter().map(Batch::size).sum();
-        let (mut records, mut counted, is_empty) = (Columns::default(), 0, batches.is_empty());
+        let mut records = Columns::default();
+        let mut counted = 0;
+        let is_empty = batches.is_empty();
         for batch in batches {
-            if self.chunk.from_end && self.chunk.next == self.rest.1 && batch.base_offset() < self.chunk.next {
-                // The range begins inside of a batch. Include the whole batch, because it was read completely.
+            if self.chunk.from_end
+                && self.chunk.next == self.rest.1
+                && batch.base_offset() < self.chunk.next
+            {
+                // The range begins inside of a batch. Include the whole batch, because it was read
+                // completely.
                 self.chunk.next = batch.base_offset().max(self.rest.0);
                 self.rest.1 = self.chunk.next;
             }
-            let (from, next) = (self.chunk.next, batch.next_offset());
+            let from = self.chunk.next;
+            let next = batch.next_offset();
             if batch.base_offset() >= self.chunk.end {
                 self.chunk.next = self.chunk.end;
                 break;
@@ -258,7 +327,9 @@ impl ScanState {
             } else if self.only_counts && batch.base_offset() >= from && next <= self.chunk.end {
                 counted += usize::try_from(batch.record_count()).unwrap_or(0);
             } else {
-                records.append_batch(&batch, from, &Limits::default()).map_err(corrupt)?;
+                records
+                    .append_batch(&batch, from, &Limits::default())
+                    .map_err(corrupt)?;
             }
             if records.payload_bytes() >= DECODED_BYTES_MAX {
                 break;
@@ -268,10 +339,18 @@ impl ScanState {
             let reason = format!("the log answered offset {start} with batches before it");
             return Err(Error::Internal { reason }.into());
         }
-        self.reservation.try_resize(bytes.max(records.payload_bytes()))?;
+        self.reservation
+            .try_resize(bytes.max(records.payload_bytes()))?;
         if self.only_counts {
             let end = self.chunk.end.0;
-            return Ok(ReadResult::Count(counted + records.offsets.iter().filter(|offset| **offset < end).count()));
+            return Ok(ReadResult::Count(
+                counted
+                    + records
+                        .offsets
+                        .iter()
+                        .filter(|offset| **offset < end)
+                        .count(),
+            ));
         }
         Ok(ReadResult::Records(records))
     }
@@ -279,8 +358,12 @@ impl ScanState {
     /// Reads batches starting at the next offset.
     async fn fetch_batches(&mut self) -> Result<Vec<Batch>, DataFusionError> {
         let scan = &self.scan;
-        let fetched = scan.log.read(scan.partition, self.chunk.next, scan.read_bytes_max).await?;
-        // Retention can delete records during the query. The scan then continues at the new log start offset.
+        let fetched = scan
+            .log
+            .read(scan.partition, self.chunk.next, scan.read_bytes_max)
+            .await?;
+        // Retention can delete records during the query. The scan then continues at the new log
+        // start offset.
         self.chunk.next = self.chunk.next.max(fetched.bounds.log_start);
         if self.chunk.next >= self.chunk.end {
             return Ok(Vec::new());
@@ -292,7 +375,12 @@ impl ScanState {
             // Nothing is left below the planned high watermark, because the log was truncated.
             self.chunk.next = self.chunk.end;
         }
-        let batches = fetched.batches.into_iter().map(split).collect::<Result<Vec<_>, _>>().map_err(corrupt)?;
+        let batches = fetched
+            .batches
+            .into_iter()
+            .map(split)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(corrupt)?;
         Ok(batches.into_iter().flatten().collect())
     }
 }
@@ -301,9 +389,14 @@ impl ScanState {
 fn may_contain(batch: &Batch, scope: &Scope) -> bool {
     let newest = batch.max_timestamp().0;
     // With LogAppendTime, all records of a batch have the timestamp of the batch.
-    newest >= scope.times.0 && (batch.timestamp_type() != TimestampType::LogAppendTime || newest <= scope.times.1)
+    newest >= scope.times.0
+        && (batch.timestamp_type() != TimestampType::LogAppendTime || newest <= scope.times.1)
 }
 
 fn corrupt(error: millstream_record::Error) -> DataFusionError {
-    Error::Service { kind: error.kind(), message: error.to_string() }.into()
+    Error::Service {
+        kind: error.kind(),
+        message: error.to_string(),
+    }
+    .into()
 }

@@ -53,13 +53,24 @@ impl TableProvider for TopicTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let projection = projection.cloned().unwrap_or_else(|| (0..self.layout.parts.len()).collect());
-        let fields: Vec<_> = projection.iter().map(|index| self.layout.schema.fields()[*index].clone()).collect();
+        let projection = projection
+            .cloned()
+            .unwrap_or_else(|| (0..self.layout.parts.len()).collect());
+        let fields: Vec<_> = projection
+            .iter()
+            .map(|index| self.layout.schema.fields()[*index].clone())
+            .collect();
         let schema = Arc::new(Schema::new(fields));
         let scope = Scope::of(filters);
         let mut scans = Vec::new();
-        for partition in self.topic.topic_partitions().filter(|one| scope.has_partition(one.partition.0)) {
-            let Some(range) = self.range(partition, &scope).await? else { continue };
+        for partition in self
+            .topic
+            .topic_partitions()
+            .filter(|one| scope.has_partition(one.partition.0))
+        {
+            let Some(range) = self.range(partition, &scope).await? else {
+                continue;
+            };
             scans.push(Scan {
                 log: self.context.log.clone(),
                 schemas: self.context.schemas.clone(),
@@ -70,7 +81,8 @@ impl TableProvider for TopicTable {
                 scope: scope.clone(),
                 partition,
                 range,
-                // With filters the scan cannot stop at the limit, because some of its rows are removed afterwards.
+                // With filters the scan cannot stop at the limit, because some of its rows are
+                // removed afterwards.
                 rows_max: limit.filter(|_| filters.is_empty()),
                 read_bytes_max: self.context.limits.read_bytes_max,
             });
@@ -83,14 +95,27 @@ impl TableProvider for TopicTable {
 }
 
 impl TopicTable {
-    /// Returns the range of offsets to read from a partition, with an exclusive end, or `None` if it is empty.
-    async fn range(&self, partition: TopicPartition, scope: &Scope) -> Result<Option<(Offset, Offset)>, Error> {
+    /// Returns the range of offsets to read from a partition, with an exclusive end, or `None` if
+    /// it is empty.
+    async fn range(
+        &self,
+        partition: TopicPartition,
+        scope: &Scope,
+    ) -> Result<Option<(Offset, Offset)>, Error> {
         let bounds = self.context.log.bounds(partition).await?;
         let mut from = bounds.log_start.max(Offset(scope.offsets.0));
-        let to = bounds.high_watermark.min(Offset(scope.offsets.1.saturating_add(1)));
+        let to = bounds
+            .high_watermark
+            .min(Offset(scope.offsets.1.saturating_add(1)));
         if from < to && scope.times.0 > i64::MIN {
-            // All records before that offset are older. There is no such upper bound, because timestamps may decrease.
-            match self.context.log.offset_for_time(partition, TimestampMs(scope.times.0)).await? {
+            // All records before that offset are older. There is no such upper bound, because
+            // timestamps may decrease.
+            match self
+                .context
+                .log
+                .offset_for_time(partition, TimestampMs(scope.times.0))
+                .await?
+            {
                 Some(first) => from = from.max(first),
                 None => return Ok(None),
             }

@@ -1,5 +1,6 @@
-//! The column `_typed_key`: the record key, decoded with the schema of `<topic>-key`. A key with fields is a struct. A
-//! key that is missing or does not match the schema is null, and `_key` still has its bytes.
+//! The column `_typed_key`: the record key, decoded with the schema of `<topic>-key`. A key with
+//! fields is a struct. A key that is missing or does not match the schema is null, and `_key` still
+//! has its bytes.
 
 use crate::Error;
 use arrow::array::{ArrayRef, StructArray, UInt32Array};
@@ -11,7 +12,11 @@ use std::sync::Arc;
 
 pub(super) fn data_type(table: &TableSchema) -> DataType {
     let fields = table.arrow().fields().clone();
-    if table.is_record() { DataType::Struct(fields) } else { fields[0].data_type().clone() }
+    if table.is_record() {
+        DataType::Struct(fields)
+    } else {
+        fields[0].data_type().clone()
+    }
 }
 
 pub(super) struct KeyDecoder {
@@ -21,20 +26,30 @@ pub(super) struct KeyDecoder {
 
 impl KeyDecoder {
     /// Returns the keys with these indexes.
-    pub(super) fn decode(&self, keys: &BinaryColumn, indexes: impl Iterator<Item = usize>) -> Result<ArrayRef, Error> {
+    pub(super) fn decode(
+        &self,
+        keys: &BinaryColumn,
+        indexes: impl Iterator<Item = usize>,
+    ) -> Result<ArrayRef, Error> {
         let fields = Vec::from_iter(0..self.table.fields().len());
         let mut decoder = Decoder::new(self.table.clone(), &fields, self.schemas.clone());
         let decoded = decoder.decode_where(keys, |index| keys.get(index).is_some());
-        let decoded = decoded.map_err(|error| Error::Internal { reason: error.to_string() })?;
+        let decoded = decoded.map_err(|error| Error::Internal {
+            reason: error.to_string(),
+        })?;
         let row = |index: usize| match &decoded.rows {
             Some(rows) => rows.binary_search_by_key(&index, |row| *row as usize).ok(),
             None => Some(index),
         };
-        let rows: UInt32Array = indexes.map(|index| u32::try_from(row(index)?).ok()).collect();
+        let rows: UInt32Array = indexes
+            .map(|index| u32::try_from(row(index)?).ok())
+            .collect();
         let all: ArrayRef = match self.table.is_record() {
             true => Arc::new(StructArray::from(decoded.batch)),
             false => decoded.batch.column(0).clone(),
         };
-        take(&all, &rows, None).map_err(|error| Error::Internal { reason: error.to_string() })
+        take(&all, &rows, None).map_err(|error| Error::Internal {
+            reason: error.to_string(),
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! Compiles a continuous query with state: to the spec that is stored, and from that spec to the plan of its task.
+//! Compiles a continuous query with state: to the spec that is stored, and from that spec to the
+//! plan of its task.
 
 use super::encoding::{key_rows, schema_text};
 use super::operator::DataflowOperator;
@@ -42,12 +43,19 @@ impl PlanCounts {
             if let LogicalPlan::TableScan(scan) = node {
                 let provider = source_as_provider(&scan.source)?;
                 let provider: &dyn Any = provider.as_ref();
-                let is_table = provider.is::<LatestTable>() || provider.downcast_ref().is_some_and(ViewTable::has_key);
-                *(if is_table { &mut counts.tables } else { &mut counts.topics }) += 1;
+                let is_table = provider.is::<LatestTable>()
+                    || provider.downcast_ref().is_some_and(ViewTable::has_key);
+                *(if is_table {
+                    &mut counts.tables
+                } else {
+                    &mut counts.topics
+                }) += 1;
             }
             Ok(TreeNodeRecursion::Continue)
         });
-        visited.map(|_| counts).map_err(|error| Error::Internal { reason: error.strip_backtrace() })
+        visited.map(|_| counts).map_err(|error| Error::Internal {
+            reason: error.strip_backtrace(),
+        })
     }
 
     pub(crate) const fn needs_state(&self) -> bool {
@@ -62,18 +70,50 @@ pub(crate) fn spec(
     header: &Header,
     context: &Context,
 ) -> Result<StreamSpec, Error> {
-    let program = program(state, plan, header.state.dataflow_options(&header.name), header.is_view, context)?;
-    let inputs: BTreeSet<String> = program.sources.iter().map(|source| source.topic.clone()).collect();
+    let program = program(
+        state,
+        plan,
+        header.state.dataflow_options(&header.name),
+        header.is_view,
+        context,
+    )?;
+    let inputs: BTreeSet<String> = program
+        .sources
+        .iter()
+        .map(|source| source.topic.clone())
+        .collect();
     let first = program.sources.iter().min_by_key(|source| source.is_latest);
-    let first = first.ok_or_else(|| unsupported("a continuous query without a topic", "name a topic after FROM"))?;
-    let subjects = inputs.iter().flat_map(|topic| [key_subject(topic), value_subject(topic)]);
-    let schema_ids = subjects.map(|subject| (subject.clone(), context.schemas.latest(&subject).map(|one| one.id)));
+    let first = first.ok_or_else(|| {
+        unsupported(
+            "a continuous query without a topic",
+            "name a topic after FROM",
+        )
+    })?;
+    let subjects = inputs
+        .iter()
+        .flat_map(|topic| [key_subject(topic), value_subject(topic)]);
+    let schema_ids = subjects.map(|subject| {
+        (
+            subject.clone(),
+            context.schemas.latest(&subject).map(|one| one.id),
+        )
+    });
     let mut spec = header.spec(&first.topic, &program.schema)?;
-    spec.state = Some(StateSpec { options: header.state.clone(), schema_ids: schema_ids.collect() });
-    spec.late_topic = header.state.lateness_ms.map(|_| format!("{}-late", spec.name));
+    spec.state = Some(StateSpec {
+        options: header.state.clone(),
+        schema_ids: schema_ids.collect(),
+    });
+    spec.late_topic = header
+        .state
+        .lateness_ms
+        .map(|_| format!("{}-late", spec.name));
     spec.inputs = inputs.into_iter().collect();
     if header.is_view {
-        spec.schema = schema_text(header.format, "Row", &RecordBatch::new_empty(program.schema.clone()))?;
+        spec.schema = schema_text(
+            header.format,
+            "Row",
+            &RecordBatch::new_empty(program.schema.clone()),
+        )?;
         spec.view = Some(view_spec(&program, header.format)?);
     } else if spec.partitions.is_none() {
         spec.partitions = context.log.topic(&spec.input).map(|topic| topic.partitions);
@@ -83,10 +123,28 @@ pub(crate) fn spec(
 
 fn view_spec(program: &Program, format: RecordFormat) -> Result<ViewSpec, Error> {
     let rows = RecordBatch::new_empty(program.schema.clone());
-    let key = key_rows(&program.key, &Changes { rows, deleted: Vec::new(), copies: Vec::new() })?;
-    let key_columns = key.iter().flat_map(|key| key.schema_ref().fields()).map(|field| field.name().clone()).collect();
-    let key_schema = key.map(|key| schema_text(format, "Key", &key)).transpose()?;
-    Ok(ViewSpec { format, key_columns, key_schema, schema_ids: BTreeMap::new() })
+    let key = key_rows(
+        &program.key,
+        &Changes {
+            rows,
+            deleted: Vec::new(),
+            copies: Vec::new(),
+        },
+    )?;
+    let key_columns = key
+        .iter()
+        .flat_map(|key| key.schema_ref().fields())
+        .map(|field| field.name().clone())
+        .collect();
+    let key_schema = key
+        .map(|key| schema_text(format, "Key", &key))
+        .transpose()?;
+    Ok(ViewSpec {
+        format,
+        key_columns,
+        key_schema,
+        schema_ids: BTreeMap::new(),
+    })
 }
 
 fn program(
@@ -99,13 +157,25 @@ fn program(
     if !is_view && PlanCounts::of(plan)?.topics == 1 {
         options.emit = Emit::Stream;
     }
-    let program = dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
+    let program =
+        dataflow::compile(state, plan, options).map_err(|error| context.explain(error))?;
     if !is_view && !matches!(program.key, Key::Append) {
-        return Err(unsupported("a stream whose rows can change", "use CREATE MATERIALIZED VIEW"));
+        return Err(unsupported(
+            "a stream whose rows can change",
+            "use CREATE MATERIALIZED VIEW",
+        ));
     }
     let mut names = BTreeSet::new();
-    if let Some(field) = program.schema.fields().iter().find(|field| !names.insert(field.name())) {
-        let reason = format!("the result has two columns named {:?}; rename one with AS", field.name());
+    if let Some(field) = program
+        .schema
+        .fields()
+        .iter()
+        .find(|field| !names.insert(field.name()))
+    {
+        let reason = format!(
+            "the result has two columns named {:?}; rename one with AS",
+            field.name()
+        );
         return Err(Error::Invalid { reason });
     }
     Ok(program)
@@ -113,29 +183,60 @@ fn program(
 
 impl Engine {
     /// Compiles a stored query with the schemas that its inputs had when its statement ran.
-    pub(crate) async fn stateful_plan(&self, spec: &StreamSpec, stored: &StateSpec) -> Result<StatefulPlan, Error> {
+    pub(crate) async fn stateful_plan(
+        &self,
+        spec: &StreamSpec,
+        stored: &StateSpec,
+    ) -> Result<StatefulPlan, Error> {
         let mut context = self.context();
         if let Some(context) = Arc::get_mut(&mut context) {
-            context.schemas = Arc::new(PinnedSchemas { registry: self.schemas(), ids: stored.schema_ids.clone() });
+            context.schemas = Arc::new(PinnedSchemas {
+                registry: self.schemas(),
+                ids: stored.schema_ids.clone(),
+            });
         }
-        let (state, query, is_view) = (self.session(&context)?, spec.query.clone(), spec.view.is_some());
+        let state = self.session(&context)?;
+        let query = spec.query.clone();
+        let is_view = spec.view.is_some();
         let options = stored.options.dataflow_options(&spec.name);
         let compiled = self.runtime().compute.run(async move {
-            program(&state, &logical(&state, &query, &context, is_view).await?, options, is_view, &context)
+            program(
+                &state,
+                &logical(&state, &query, &context, is_view).await?,
+                options,
+                is_view,
+                &context,
+            )
         });
-        let program = Arc::new(compiled.await.map_err(|error| Error::Aborted { reason: error.to_string() })??);
-        let input =
-            |source: &dataflow::Source| StatefulInput { topic: source.topic.clone(), is_table: source.is_latest };
-        let late =
-            spec.late_topic.clone().map(|topic| StatefulOutput { topic, partitions: 1, configs: BTreeMap::new() });
+        let program = Arc::new(compiled.await.map_err(|error| Error::Aborted {
+            reason: error.to_string(),
+        })??);
+        let input = |source: &dataflow::Source| StatefulInput {
+            topic: source.topic.clone(),
+            is_table: source.is_latest,
+        };
+        let late = spec.late_topic.clone().map(|topic| StatefulOutput {
+            topic,
+            partitions: 1,
+            configs: BTreeMap::new(),
+        });
         let options = &stored.options;
-        let definition =
-            serde_json::json!([spec.query, options.lateness_ms, options.retention_ms, options.emits_final]);
-        let (owned, schemas) = (spec.clone(), self.schemas());
+        let definition = serde_json::json!([
+            spec.query,
+            options.lateness_ms,
+            options.retention_ms,
+            options.emits_final
+        ]);
+        let owned = spec.clone();
+        let schemas = self.schemas();
         Ok(StatefulPlan {
             inputs: program.sources.iter().map(input).collect(),
             outputs: std::iter::once(spec.output_topic()).chain(late).collect(),
-            mode: if is_view { StatefulMode::View } else { StatefulMode::Stream(spec.start_at) },
+            mode: if is_view {
+                StatefulMode::View
+            } else {
+                StatefulMode::Stream(spec.start_at)
+            },
             policy: spec.on_error,
             dead_letter_topic: spec.dead_letter_topic(),
             commit_interval: spec.commit_interval_ms.map(Duration::from_millis),
@@ -143,7 +244,11 @@ impl Engine {
             fingerprint: serde_json::json!([definition, program.fingerprint()]).to_string(),
             definition: serde_json::json!([definition, stored.schema_ids]).to_string(),
             operator: Box::new(move || {
-                Ok(Box::new(DataflowOperator::new(owned.clone(), program.clone(), schemas.clone())?))
+                Ok(Box::new(DataflowOperator::new(
+                    owned.clone(),
+                    program.clone(),
+                    schemas.clone(),
+                )?))
             }),
         })
     }

@@ -23,20 +23,30 @@ pub(super) enum RowEncoder {
 
 impl RowEncoder {
     pub(super) fn of(spec: &StreamSpec, subject: &str) -> Self {
-        let avro = spec.view.as_ref().filter(|view| view.format == RecordFormat::Avro);
-        avro.and_then(|view| view.schema_ids.get(subject)).map_or(Self::Json, |id| Self::Avro { schema_id: *id })
+        let avro = spec
+            .view
+            .as_ref()
+            .filter(|view| view.format == RecordFormat::Avro);
+        avro.and_then(|view| view.schema_ids.get(subject))
+            .map_or(Self::Json, |id| Self::Avro { schema_id: *id })
     }
 
     pub(super) fn encode(self, rows: &RecordBatch) -> Result<BinaryColumn, Error> {
-        let (rows, mut values) = (to_stored_types(rows).map_err(encoding_error)?, BinaryColumn::new());
+        let rows = to_stored_types(rows).map_err(encoding_error)?;
+        let mut values = BinaryColumn::new();
         match self {
-            Self::Json => Encoder::new().encode(&rows, &mut values).map_err(encoding_error)?,
-            Self::Avro { schema_id } => encode_avro(schema_id, &rows, &mut values).map_err(encoding_error)?,
+            Self::Json => Encoder::new()
+                .encode(&rows, &mut values)
+                .map_err(encoding_error)?,
+            Self::Avro { schema_id } => {
+                encode_avro(schema_id, &rows, &mut values).map_err(encoding_error)?
+            }
         }
         Ok(values)
     }
 
-    /// Encodes keys. JSON writes NaN and infinities as null, so their rows would overwrite each other.
+    /// Encodes keys. JSON writes NaN and infinities as null, so their rows would overwrite each
+    /// other.
     pub(super) fn encode_keys(self, keys: &RecordBatch) -> Result<BinaryColumn, Error> {
         if matches!(self, Self::Json)
             && let Some(at) = keys.columns().iter().position(has_non_finite)
@@ -61,17 +71,31 @@ impl RowEncoder {
 
 fn has_non_finite(column: &ArrayRef) -> bool {
     match column.data_type() {
-        DataType::Float32 => column.as_primitive::<Float32Type>().iter().flatten().any(|value| !value.is_finite()),
-        DataType::Float64 => column.as_primitive::<Float64Type>().iter().flatten().any(|value| !value.is_finite()),
+        DataType::Float32 => column
+            .as_primitive::<Float32Type>()
+            .iter()
+            .flatten()
+            .any(|value| !value.is_finite()),
+        DataType::Float64 => column
+            .as_primitive::<Float64Type>()
+            .iter()
+            .flatten()
+            .any(|value| !value.is_finite()),
         _ => false,
     }
 }
 
 /// Returns the schema of rows like these. Fails if they cannot be encoded.
-pub(super) fn schema_text(format: RecordFormat, name: &str, rows: &RecordBatch) -> Result<String, Error> {
+pub(super) fn schema_text(
+    format: RecordFormat,
+    name: &str,
+    rows: &RecordBatch,
+) -> Result<String, Error> {
     let schema = to_stored_types(rows).map_err(encoding_error)?.schema();
     match format {
-        RecordFormat::Json => RowEncoder::Json.encode(rows).map(|_| json_schema(name, &schema)),
+        RecordFormat::Json => RowEncoder::Json
+            .encode(rows)
+            .map(|_| json_schema(name, &schema)),
         RecordFormat::Avro => avro_schema(name, &schema).map_err(|error| Error::Invalid {
             reason: format!("{error}; rename it with AS, cast it, or use WITH (format = 'json')"),
         }),
@@ -84,26 +108,40 @@ pub(super) fn key_rows(key: &Key, changes: &Changes) -> Result<Option<RecordBatc
         Key::Append => return Ok(None),
         Key::Columns(columns) => changes.rows.project(columns),
         Key::Row => {
-            let (mut fields, mut columns) = (changes.rows.schema().fields().to_vec(), changes.rows.columns().to_vec());
+            let mut fields = changes.rows.schema().fields().to_vec();
+            let mut columns = changes.rows.columns().to_vec();
             fields.push(Arc::new(Field::new(COPY, DataType::Int64, true)));
-            columns.push(Arc::new(Int64Array::from_iter_values(changes.copies.iter().map(|copy| i64::from(*copy)))));
+            columns.push(Arc::new(Int64Array::from_iter_values(
+                changes.copies.iter().map(|copy| i64::from(*copy)),
+            )));
             RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
         }
     };
     rows.map(Some).map_err(encoding_error)
 }
 
-/// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same key as the writer.
+/// Casts columns to the types that a reader of the topic gets, so that a lookup encodes the same
+/// key as the writer.
 fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
-    let (mut fields, mut columns) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut columns = Vec::new();
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         let data_type = match field.data_type() {
-            DataType::Timestamp(unit, _) => DataType::Timestamp((*unit).max(TimeUnit::Millisecond), Some(UTC.into())),
+            DataType::Timestamp(unit, _) => {
+                DataType::Timestamp((*unit).max(TimeUnit::Millisecond), Some(UTC.into()))
+            }
             DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
             integer if integer.is_integer() => DataType::Int64,
             other => other.clone(),
         };
-        columns.push(cast_with_options(column, &data_type, &CastOptions { safe: false, ..CastOptions::default() })?);
+        columns.push(cast_with_options(
+            column,
+            &data_type,
+            &CastOptions {
+                safe: false,
+                ..CastOptions::default()
+            },
+        )?);
         fields.push(field.as_ref().clone().with_data_type(data_type));
     }
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
@@ -111,5 +149,7 @@ fn to_stored_types(rows: &RecordBatch) -> Result<RecordBatch, ArrowError> {
 }
 
 pub(super) fn encoding_error(error: impl std::fmt::Display) -> Error {
-    Error::Invalid { reason: format!("the result can't be written as records: {error}") }
+    Error::Invalid {
+        reason: format!("the result can't be written as records: {error}"),
+    }
 }

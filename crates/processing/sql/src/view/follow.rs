@@ -1,4 +1,5 @@
-//! Follows a filter and projection of one view or topic: its current rows, then every committed change, as JSON lines.
+//! Follows a filter and projection of one view or topic: its current rows, then every committed
+//! change, as JSON lines.
 //!
 //! ```text
 //! {"op":"upsert","key":{"user":"ada"},"row":{"user":"ada","total":7}}
@@ -37,7 +38,8 @@ pub struct Follower {
     runtime: Runtime,
     program: Program,
     row_builder: RowBuilder,
-    /// Keys of the rows that the client currently has, bounded by the size of the view; `None` if rows have no key.
+    /// Keys of the rows that the client currently has, bounded by the size of the view; `None` if
+    /// rows have no key.
     delivered: Option<HashSet<Vec<u8>>>,
     /// Rows of the first snapshot that are not delivered yet.
     current: std::vec::IntoIter<Entry>,
@@ -50,24 +52,35 @@ impl Engine {
     /// Compiles a query to follow. Nothing is read until [`Follower::lines`] is polled.
     ///
     /// # Errors
-    /// The query is more than a filter and projection of one view or topic, or too many clients follow changes.
+    /// The query is more than a filter and projection of one view or topic, or too many clients
+    /// follow changes.
     pub async fn follow(&self, query: &str) -> Result<Follower, Error> {
         self.follow_in(self.context(), query).await
     }
 
-    pub(crate) async fn follow_in(&self, context: Arc<Context>, query: &str) -> Result<Follower, Error> {
+    pub(crate) async fn follow_in(
+        &self,
+        context: Arc<Context>,
+        query: &str,
+    ) -> Result<Follower, Error> {
         let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Service {
             kind: ErrorKind::Throttled,
             message: format!("{FOLLOWERS_MAX} clients follow changes, which is the limit; consume the topic instead"),
         })?;
-        let program = self.compile_in(context.clone(), query).await.map_err(|error| match error {
-            Error::Unsupported { .. } => unsupported(
-                "following more than SELECT columns FROM name WHERE condition",
-                "create a materialized view of the query, and follow that",
-            ),
-            other => other,
-        })?;
-        let key = context.materialized.spec(&program.input).and_then(|spec| spec.view?.key_schema);
+        let program =
+            self.compile_in(context.clone(), query)
+                .await
+                .map_err(|error| match error {
+                    Error::Unsupported { .. } => unsupported(
+                        "following more than SELECT columns FROM name WHERE condition",
+                        "create a materialized view of the query, and follow that",
+                    ),
+                    other => other,
+                })?;
+        let key = context
+            .materialized
+            .spec(&program.input)
+            .and_then(|spec| spec.view?.key_schema);
         Ok(Follower {
             topic_id: context.log.topic(&program.input).map(|topic| topic.id),
             row_builder: RowBuilder::new(&program.layout, &program.projection, self.schemas()),
@@ -93,8 +106,14 @@ impl Follower {
     /// Returns chunks of whole lines. The stream ends only with an error.
     pub fn lines(self) -> impl Stream<Item = Result<Bytes, Error>> + Send {
         stream::try_unfold(self, |mut follower| async move {
-            let (compute, shutdown) = (follower.runtime.compute.clone(), follower.runtime.tasks.shutdown());
-            let next = compute.run(async move { follower.next_lines().await.map(|lines| Some((lines, follower))) });
+            let compute = follower.runtime.compute.clone();
+            let shutdown = follower.runtime.tasks.shutdown();
+            let next = compute.run(async move {
+                follower
+                    .next_lines()
+                    .await
+                    .map(|lines| Some((lines, follower)))
+            });
             tokio::select! {
                 biased;
                 () = shutdown.requested() => Err(Error::Stopping),
@@ -109,13 +128,18 @@ impl Follower {
             let (partition, records) = match next_records(&mut self.current) {
                 Some(records) => (0, records),
                 // The partitions of a deleted topic report only that they are closed.
-                None => self.read().await.map_err(|error| self.current_topic().err().unwrap_or(error))?,
+                None => self
+                    .read()
+                    .await
+                    .map_err(|error| self.current_topic().err().unwrap_or(error))?,
             };
             if records.is_empty() {
                 self.context.materialized.check_current(self.topic())?;
             }
             let outcome = self.program.run(&mut self.row_builder, &records, partition);
-            let mut outcome = outcome.map_err(|error| Error::Invalid { reason: error.message })?;
+            let mut outcome = outcome.map_err(|error| Error::Invalid {
+                reason: error.message,
+            })?;
             let lines = self.render(&records, &outcome.outputs.pop().unwrap_or_default())?;
             if !lines.is_empty() {
                 return Ok(lines.into());
@@ -125,37 +149,65 @@ impl Follower {
     }
 
     fn current_topic(&self) -> Result<TopicView, Error> {
-        let deleted =
-            || Error::Service { kind: ErrorKind::NotFound, message: format!("{:?} was deleted", self.topic()) };
-        self.topics.topic(self.topic()).filter(|topic| Some(topic.id) == self.topic_id).ok_or_else(deleted)
+        let deleted = || Error::Service {
+            kind: ErrorKind::NotFound,
+            message: format!("{:?} was deleted", self.topic()),
+        };
+        self.topics
+            .topic(self.topic())
+            .filter(|topic| Some(topic.id) == self.topic_id)
+            .ok_or_else(deleted)
     }
 
     /// Starts a view with its snapshot, and any other partition at its first record.
     async fn add_partitions(&mut self) -> Result<(), Error> {
         let topic = self.current_topic()?;
         if self.positions.is_empty() && self.delivered.is_some() {
-            let Snapshot { entries, next } =
-                self.context.materialized.read(&self.context, &topic, &[], usize::MAX).await?;
-            (self.current, self.positions) = (entries.into_iter(), topic.topic_partitions().zip(next).collect());
+            let Snapshot { entries, next } = self
+                .context
+                .materialized
+                .read(&self.context, &topic, &[], usize::MAX)
+                .await?;
+            (self.current, self.positions) = (
+                entries.into_iter(),
+                topic.topic_partitions().zip(next).collect(),
+            );
         }
-        self.positions.extend(topic.topic_partitions().skip(self.positions.len()).map(|one| (one, Offset::ZERO)));
+        self.positions.extend(
+            topic
+                .topic_partitions()
+                .skip(self.positions.len())
+                .map(|one| (one, Offset::ZERO)),
+        );
         Ok(())
     }
 
     /// Returns the next records of any partition with its index, or no records after some time.
     async fn read(&mut self) -> Result<(i32, Columns), Error> {
-        let waits: Vec<_> = self.positions.iter().map(|(one, next)| self.topics.readable(*one, *next)).collect();
+        let waits: Vec<_> = self
+            .positions
+            .iter()
+            .map(|(one, next)| self.topics.readable(*one, *next))
+            .collect();
         let at = tokio::select! {
             biased;
             (readable, at, _) = select_all(waits) => readable.map(|()| at)?,
             () = self.runtime.clock.sleep(TOPOLOGY_INTERVAL) => return Ok((0, Columns::default())),
         };
         let (partition, from) = self.positions[at];
-        let fetched = self.topics.read(partition, from, self.context.limits.read_bytes_max).await?;
+        let fetched = self
+            .topics
+            .read(partition, from, self.context.limits.read_bytes_max)
+            .await?;
         if self.delivered.is_some() && fetched.gaps_end(from).is_some() {
-            let message =
-                format!("changes of {:?} were compacted before this client read them; follow it again", self.topic());
-            return Err(Error::Service { kind: ErrorKind::Unavailable, message });
+            let message = format!(
+                "changes of {:?} were compacted before this client read them; follow it again",
+                self.topic()
+            );
+            return Err(Error::Service {
+                kind: ErrorKind::Unavailable,
+                message,
+            });
         }
         let (records, next) = decode(fetched, from)?;
         self.positions.remove(at);
@@ -163,16 +215,29 @@ impl Follower {
         Ok((partition.partition.0, records))
     }
 
-    /// Returns the JSON lines for `records`; `selected` lists those that passed the filter. A row that no longer passes becomes a delete.
+    /// Returns the JSON lines for `records`; `selected` lists those that passed the filter. A row
+    /// that no longer passes becomes a delete.
     fn render(&mut self, records: &Columns, selected: &Output) -> Result<Vec<u8>, Error> {
-        let keys = if self.delivered.is_some() { self.json_keys(&records.keys)? } else { BinaryColumn::new() };
-        let mut rows = selected.inputs.iter().zip(selected.records.values.iter()).peekable();
+        let keys = if self.delivered.is_some() {
+            self.json_keys(&records.keys)?
+        } else {
+            BinaryColumn::new()
+        };
+        let mut rows = selected
+            .inputs
+            .iter()
+            .zip(selected.records.values.iter())
+            .peekable();
         let mut lines = Vec::new();
-        let mut line = |parts: &[&[u8]]| parts.iter().for_each(|part| lines.extend_from_slice(part));
+        let mut line =
+            |parts: &[&[u8]]| parts.iter().for_each(|part| lines.extend_from_slice(part));
         for at in 0..records.len() {
-            let row = rows.next_if(|(input, _)| **input as usize == at).and_then(|(_, row)| row);
+            let row = rows
+                .next_if(|(input, _)| **input as usize == at)
+                .and_then(|(_, row)| row);
             let Some(delivered) = &mut self.delivered else {
-                row.into_iter().for_each(|row| line(&[br#"{"op":"insert","row":"#, row, b"}\n"]));
+                row.into_iter()
+                    .for_each(|row| line(&[br#"{"op":"insert","row":"#, row, b"}\n"]));
                 continue;
             };
             let Some(key) = keys.get(at) else { continue };
@@ -187,13 +252,30 @@ impl Follower {
     }
 
     fn json_keys(&self, keys: &BinaryColumn) -> Result<BinaryColumn, Error> {
-        let avro = self.program.layout.keys.clone().filter(|table| table.schema_type() == SchemaType::Avro);
-        let Some(table) = avro else { return Ok(keys.clone()) };
-        let fields = Vec::from_iter(0..if table.is_record() { table.fields().len() } else { 0 });
-        let decoded =
-            Decoder::new(table, &fields, self.context.schemas.clone()).decode(keys).map_err(encoding_error)?;
+        let avro = self
+            .program
+            .layout
+            .keys
+            .clone()
+            .filter(|table| table.schema_type() == SchemaType::Avro);
+        let Some(table) = avro else {
+            return Ok(keys.clone());
+        };
+        let fields = Vec::from_iter(
+            0..if table.is_record() {
+                table.fields().len()
+            } else {
+                0
+            },
+        );
+        let decoded = Decoder::new(table, &fields, self.context.schemas.clone())
+            .decode(keys)
+            .map_err(encoding_error)?;
         match decoded.bad.first() {
-            Some(bad) => Err(Error::Schema { topic: self.topic().to_owned(), reason: bad.reason.clone() }),
+            Some(bad) => Err(Error::Schema {
+                topic: self.topic().to_owned(),
+                reason: bad.reason.clone(),
+            }),
             None => RowEncoder::Json.encode(&decoded.batch),
         }
     }

@@ -6,10 +6,17 @@ use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState
 use std::collections::BTreeSet;
 
 impl MaterializedViews {
-    /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is out of date on purpose.
+    /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
+    /// out of date on purpose.
     pub(super) fn check_current(&self, name: &str) -> Result<(), Error> {
-        let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else { return Ok(()) };
-        let cause = if failed == name { "it".to_owned() } else { format!("its input {failed:?}") };
+        let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else {
+            return Ok(());
+        };
+        let cause = if failed == name {
+            "it".to_owned()
+        } else {
+            format!("its input {failed:?}")
+        };
         // The error itself can quote records that the reader of the view may not read.
         let reason = format!(
             "the materialized view {name:?} is out of date, because {cause} has failed; system.materialized_views has the error. \
@@ -20,10 +27,14 @@ impl MaterializedViews {
 }
 
 fn find_failed(host: &Host, name: &str) -> Option<String> {
-    let (mut seen, mut open) = (BTreeSet::new(), vec![name.to_owned()]);
+    let mut seen = BTreeSet::new();
+    let mut open = vec![name.to_owned()];
     while let Some(name) = open.pop() {
         if seen.insert(name.clone())
-            && let Some(stored) = host.deployment(&DeploymentKey { kind: DeploymentKind::Stream, name })
+            && let Some(stored) = host.deployment(&DeploymentKey {
+                kind: DeploymentKind::Stream,
+                name,
+            })
             && stored.state == DeploymentState::Running
             && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
         {
@@ -38,5 +49,7 @@ fn find_failed(host: &Host, name: &str) -> Option<String> {
 
 fn has_failed(host: &Host, stored: &Deployment) -> bool {
     let status = host.deployment_status(&stored.key);
-    status.is_some_and(|status| status.generation == stored.generation && status.state == State::Failed)
+    status.is_some_and(|status| {
+        status.generation == stored.generation && status.state == State::Failed
+    })
 }

@@ -1,7 +1,7 @@
 //! The stored views, and an index of the current rows of each view that queries read.
 //!
-//! An index has the newest committed record of each key of the view's topic. The first query builds it, and later ones
-//! apply only the records that were committed since.
+//! An index has the newest committed record of each key of the view's topic. The first query builds
+//! it, and later ones apply only the records that were committed since.
 
 use crate::query::Context;
 use crate::{Error, StreamSpec};
@@ -52,7 +52,13 @@ pub(super) struct Snapshot {
 impl MaterializedViews {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let followers = Arc::new(Semaphore::new(FOLLOWERS_MAX));
-        Self { deployments: OnceLock::new(), host: OnceLock::new(), followers, indexes: Mutex::default(), clock }
+        Self {
+            deployments: OnceLock::new(),
+            host: OnceLock::new(),
+            followers,
+            indexes: Mutex::default(),
+            clock,
+        }
     }
 
     /// Returns the spec of the view with this name.
@@ -73,29 +79,55 @@ impl MaterializedViews {
         prefix: &[u8],
         limit: usize,
     ) -> Result<Snapshot, Error> {
-        let options = self.spec(&topic.name).and_then(|spec| spec.state).map(|state| state.options);
-        let bytes_max = options.unwrap_or_default().state_bytes.max(context.limits.memory_bytes_max);
+        let options = self
+            .spec(&topic.name)
+            .and_then(|spec| spec.state)
+            .map(|state| state.options);
+        let bytes_max = options
+            .unwrap_or_default()
+            .state_bytes
+            .max(context.limits.memory_bytes_max);
         let mut index = self.index(topic).lock_owned().await;
         index.catch_up(context, topic, bytes_max).await?;
-        let rows = index.rows.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        let rows = rows.take_while(|(key, _)| key.starts_with(prefix)).take(limit);
-        let entries = rows.map(|(key, value)| (key.clone(), value.clone())).collect();
-        Ok(Snapshot { entries, next: index.unread.iter().map(|unread| unread.end).collect() })
+        let rows = index
+            .rows
+            .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let rows = rows
+            .take_while(|(key, _)| key.starts_with(prefix))
+            .take(limit);
+        let entries = rows
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        Ok(Snapshot {
+            entries,
+            next: index.unread.iter().map(|unread| unread.end).collect(),
+        })
     }
 
     /// Drops the indexes that have expired or whose topic was deleted.
     pub(crate) fn evict(&self, topic_id: impl Fn(&str) -> Option<TopicId>) {
         let now = self.clock.elapsed();
-        self.indexes.lock().retain(|id, cached| now < cached.expires_at && topic_id(&cached.topic) == Some(*id));
+        self.indexes
+            .lock()
+            .retain(|id, cached| now < cached.expires_at && topic_id(&cached.topic) == Some(*id));
     }
 
     fn index(&self, topic: &TopicView) -> Arc<AsyncMutex<Index>> {
         // An index that is older than the retention of tombstones could miss a deletion.
-        let retention = topic.configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok());
-        let expires_at =
-            self.clock.elapsed() + retention.map_or(IDLE_TIME_MAX, Duration::from_millis).min(IDLE_TIME_MAX);
+        let retention = topic
+            .configs
+            .get("delete.retention.ms")
+            .and_then(|ms| ms.parse().ok());
+        let expires_at = self.clock.elapsed()
+            + retention
+                .map_or(IDLE_TIME_MAX, Duration::from_millis)
+                .min(IDLE_TIME_MAX);
         let mut indexes = self.indexes.lock();
-        let new = || CachedIndex { topic: topic.name.clone(), expires_at, index: Arc::default() };
+        let new = || CachedIndex {
+            topic: topic.name.clone(),
+            expires_at,
+            index: Arc::default(),
+        };
         let cached = indexes.entry(topic.id).or_insert_with(new);
         cached.expires_at = expires_at;
         cached.index.clone()
@@ -106,13 +138,18 @@ impl MaterializedViews {
 struct Index {
     rows: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
     bytes: usize,
-    /// Offsets of each partition that must be applied before the next read. They end at a commit, so the next query
-    /// completes a transaction that a cancelled query applied only in part.
+    /// Offsets of each partition that must be applied before the next read. They end at a commit,
+    /// so the next query completes a transaction that a cancelled query applied only in part.
     unread: Vec<std::ops::Range<Offset>>,
 }
 
 impl Index {
-    async fn catch_up(&mut self, context: &Context, topic: &TopicView, bytes_max: usize) -> Result<(), Error> {
+    async fn catch_up(
+        &mut self,
+        context: &Context,
+        topic: &TopicView,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
         for (at, partition) in topic.topic_partitions().enumerate() {
             let bounds = context.log.bounds(partition).await?;
             match self.unread.get_mut(at) {
@@ -123,8 +160,13 @@ impl Index {
         for (at, partition) in topic.topic_partitions().enumerate() {
             while !self.unread[at].is_empty() {
                 let std::ops::Range { start, end } = self.unread[at];
-                let fetched = context.log.read(partition, start, context.limits.read_bytes_max).await?;
-                context.counters.add_read(fetched.batches.iter().map(bytes::Bytes::len).sum());
+                let fetched = context
+                    .log
+                    .read(partition, start, context.limits.read_bytes_max)
+                    .await?;
+                context
+                    .counters
+                    .add_read(fetched.batches.iter().map(bytes::Bytes::len).sum());
                 let (records, next) = decode(fetched, start)?;
                 self.apply(&records, end);
                 self.unread[at].start = next.min(end);
@@ -139,7 +181,9 @@ impl Index {
 
     fn apply(&mut self, records: &Columns, end: Offset) {
         for at in (0..records.len()).take_while(|at| records.offsets[*at] < end.0) {
-            let (Some(key), value) = (records.keys.get(at), records.values.get(at)) else { continue };
+            let (Some(key), value) = (records.keys.get(at), records.values.get(at)) else {
+                continue;
+            };
             let old = match value {
                 Some(value) => self.rows.insert(key.into(), value.into()),
                 None => self.rows.remove(key),
@@ -154,24 +198,37 @@ fn too_large(view: &str, limit: usize) -> Error {
     let message = format!(
         "the rows of the view {view:?} need more than {limit} bytes of memory; raise its option state_bytes, or consume its topic"
     );
-    Error::Service { kind: ErrorKind::Exhausted, message }
+    Error::Service {
+        kind: ErrorKind::Exhausted,
+        message,
+    }
 }
 
-/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and the next offset.
+/// Decodes a fetch that started at `from`, below the end of the partition. Returns the records and
+/// the next offset.
 pub(super) fn decode(fetched: Fetched, from: Offset) -> Result<(Columns, Offset), Error> {
-    let corrupt = |error: millstream_record::Error| Error::Service { kind: error.kind(), message: error.to_string() };
-    let (mut records, mut next) = (Columns::default(), from.max(fetched.bounds.log_start));
+    let corrupt = |error: millstream_record::Error| Error::Service {
+        kind: error.kind(),
+        message: error.to_string(),
+    };
+    let mut records = Columns::default();
+    let mut next = from.max(fetched.bounds.log_start);
     for bytes in fetched.batches {
         for batch in split(bytes).map_err(corrupt)? {
             if !batch.is_control() {
-                records.append_batch(&batch, from, &Limits::default()).map_err(corrupt)?;
+                records
+                    .append_batch(&batch, from, &Limits::default())
+                    .map_err(corrupt)?;
             }
             next = next.max(batch.next_offset());
         }
     }
     if next == from {
         let message = format!("offset {from} is not readable at the moment; run the query again");
-        return Err(Error::Service { kind: ErrorKind::Unavailable, message });
+        return Err(Error::Service {
+            kind: ErrorKind::Unavailable,
+            message,
+        });
     }
     Ok((records, next))
 }

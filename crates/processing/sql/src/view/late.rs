@@ -1,4 +1,5 @@
-//! Records of the topic for late rows. They have the same columns for every input, so that SQL can query them.
+//! Records of the topic for late rows. They have the same columns for every input, so that SQL can
+//! query them.
 
 use super::encoding::RowEncoder;
 use crate::Error;
@@ -24,11 +25,18 @@ pub(super) fn schema() -> String {
         ("reason", DataType::Utf8),
         ("record", DataType::Utf8),
     ];
-    json_schema("late row", &Schema::new(columns.map(|(name, kind)| Field::new(name, kind, true)).to_vec()))
+    json_schema(
+        "late row",
+        &Schema::new(
+            columns
+                .map(|(name, kind)| Field::new(name, kind, true))
+                .to_vec(),
+        ),
+    )
 }
 
-/// Returns one record for each late row of `input`. Its timestamp is the current time, because retention could delete a
-/// record with its original timestamp at once.
+/// Returns one record for each late row of `input`. Its timestamp is the current time, because
+/// retention could delete a record with its original timestamp at once.
 pub(super) fn output(
     layout: &Layout,
     (partition, input): (i32, &Columns),
@@ -37,10 +45,16 @@ pub(super) fn output(
     now_ms: i64,
 ) -> Result<Output, Error> {
     let mut originals = Columns::default();
-    late.iter().for_each(|late| originals.push_from(input, late.row as usize));
+    late.iter()
+        .for_each(|late| originals.push_from(input, late.row as usize));
     if let Some(table) = &layout.values {
-        let mut row_builder = RowBuilder::new(layout, &Vec::from_iter(0..table.fields().len()), schemas.clone());
-        originals.values = RowEncoder::Json.encode(&row_builder.build(&originals, partition, &Scope::ALL)?.batch)?;
+        let mut row_builder = RowBuilder::new(
+            layout,
+            &Vec::from_iter(0..table.fields().len()),
+            schemas.clone(),
+        );
+        originals.values = RowEncoder::Json
+            .encode(&row_builder.build(&originals, partition, &Scope::ALL)?.batch)?;
     }
     let mut records = Columns::default();
     for (at, late) in late.iter().enumerate() {
@@ -51,7 +65,16 @@ pub(super) fn output(
             "reason": late.reason,
             "record": originals.values.get(at).map(String::from_utf8_lossy),
         });
-        records.push(now_ms, originals.keys.get(at), Some(value.to_string().as_bytes()), originals.headers.get(at));
+        records.push(
+            now_ms,
+            originals.keys.get(at),
+            Some(value.to_string().as_bytes()),
+            originals.headers.get(at),
+        );
     }
-    Ok(Output { topic: OUTPUT, records, inputs: late.iter().map(|late| late.row).collect() })
+    Ok(Output {
+        topic: OUTPUT,
+        records,
+        inputs: late.iter().map(|late| late.row).collect(),
+    })
 }

@@ -10,7 +10,9 @@ use crate::{Error, StreamSpec};
 use arrow::array::RecordBatch;
 use millstream_record::Columns;
 use millstream_schema::{SchemaLookup, key_subject};
-use millstream_task::{Error as TaskError, Failure, InputPartition, Output, Rejection, StateSink, StatefulOperator};
+use millstream_task::{
+    Error as TaskError, Failure, InputPartition, Output, Rejection, StateSink, StatefulOperator,
+};
 use millstream_types::TimestampMs;
 use std::sync::Arc;
 
@@ -21,28 +23,53 @@ pub(super) struct DataflowOperator {
     /// Converter for each source of the program.
     row_builders: Vec<RowBuilder>,
     schemas: Arc<dyn SchemaLookup>,
-    /// Error after a successful push. The state contains records without their output, so it must not be committed.
+    /// Error after a successful push. The state contains records without their output, so it must
+    /// not be committed.
     fatal_error: Option<Error>,
 }
 
 impl DataflowOperator {
-    pub(super) fn new(spec: StreamSpec, program: Arc<Program>, schemas: Arc<dyn SchemaLookup>) -> Result<Self, Error> {
+    pub(super) fn new(
+        spec: StreamSpec,
+        program: Arc<Program>,
+        schemas: Arc<dyn SchemaLookup>,
+    ) -> Result<Self, Error> {
         let sources = program.sources.iter();
-        let row_builders =
-            sources.map(|source| RowBuilder::new(&source.layout, &source.projection, schemas.clone())).collect();
-        Ok(Self { dataflow: Dataflow::new(program.clone())?, spec, program, row_builders, schemas, fatal_error: None })
+        let row_builders = sources
+            .map(|source| RowBuilder::new(&source.layout, &source.projection, schemas.clone()))
+            .collect();
+        Ok(Self {
+            dataflow: Dataflow::new(program.clone())?,
+            spec,
+            program,
+            row_builders,
+            schemas,
+            fatal_error: None,
+        })
     }
 
     /// Converts the rows of a stream. `inputs` has the index of each row's record.
-    fn stream_output(&self, input: &Columns, rows: &RecordBatch, inputs: &[u32]) -> Result<Output, Error> {
+    fn stream_output(
+        &self,
+        input: &Columns,
+        rows: &RecordBatch,
+        inputs: &[u32],
+    ) -> Result<Output, Error> {
         let keys = rekey::keys(&self.spec.partition_by, rows)?;
-        Ok(rekey::output(input, inputs, keys.as_ref(), &RowEncoder::Json.encode(rows)?))
+        Ok(rekey::output(
+            input,
+            inputs,
+            keys.as_ref(),
+            &RowEncoder::Json.encode(rows)?,
+        ))
     }
 
     fn change_records(&self, changes: &Changes, now: TimestampMs) -> Result<Columns, Error> {
         let values = RowEncoder::of(&self.spec, &self.spec.subject()).encode(&changes.rows)?;
         let keys = match key_rows(&self.program.key, changes)? {
-            Some(rows) => Some(RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?),
+            Some(rows) => Some(
+                RowEncoder::of(&self.spec, &key_subject(&self.spec.output)).encode_keys(&rows)?,
+            ),
             None => rekey::keys(&self.spec.partition_by, &changes.rows)?,
         };
         let mut records = Columns::default();
@@ -60,34 +87,68 @@ impl StatefulOperator for DataflowOperator {
     }
 
     fn set_idle(&mut self, partition: InputPartition, is_idle: bool) {
-        self.dataflow.set_idle(partition.input, partition.partition, is_idle);
+        self.dataflow
+            .set_idle(partition.input, partition.partition, is_idle);
     }
 
     fn event_time(&self, partition: InputPartition) -> Option<i64> {
-        self.dataflow.event_time_ms(partition.input, partition.partition)
+        self.dataflow
+            .event_time_ms(partition.input, partition.partition)
     }
 
-    fn process(&mut self, from: InputPartition, records: &Columns, now: TimestampMs) -> Result<Vec<Output>, Rejection> {
-        let InputPartition { input: source, partition } = from;
-        let converted = self.row_builders[source].build(records, partition, &Scope::ALL).map_err(rejection)?;
+    fn process(
+        &mut self,
+        from: InputPartition,
+        records: &Columns,
+        now: TimestampMs,
+    ) -> Result<Vec<Output>, Rejection> {
+        let InputPartition {
+            input: source,
+            partition,
+        } = from;
+        let converted = self.row_builders[source]
+            .build(records, partition, &Scope::ALL)
+            .map_err(rejection)?;
         if !converted.bad.is_empty() {
-            let failures = converted.bad.into_iter().map(|bad| Failure { input: bad.index, message: bad.reason });
+            let failures = converted.bad.into_iter().map(|bad| Failure {
+                input: bad.index,
+                message: bad.reason,
+            });
             return Err(Rejection::Records(failures.collect()));
         }
         let tombstones: Vec<bool> = records.values.iter().map(|value| value.is_none()).collect();
-        let input = Input { source, partition, rows: &converted.batch, tombstones: &tombstones, now_ms: now.0 };
+        let input = Input {
+            source,
+            partition,
+            rows: &converted.batch,
+            tombstones: &tombstones,
+            now_ms: now.0,
+        };
         let pushed = self.dataflow.push(input).map_err(rejection)?;
-        let appended = pushed.appended.map(|(rows, inputs)| self.stream_output(records, &rows, &inputs));
+        let appended = pushed
+            .appended
+            .map(|(rows, inputs)| self.stream_output(records, &rows, &inputs));
         let layout = &self.program.sources[source].layout;
-        let late = (!pushed.late.is_empty())
-            .then(|| late::output(layout, (partition, records), &pushed.late, &self.schemas, now.0));
+        let late = (!pushed.late.is_empty()).then(|| {
+            late::output(
+                layout,
+                (partition, records),
+                &pushed.late,
+                &self.schemas,
+                now.0,
+            )
+        });
         let outputs: Result<_, Error> = appended.into_iter().chain(late).collect();
         outputs.map_err(|error| Rejection::Fatal(self.fatal_error.insert(error).clone().into()))
     }
 
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, TaskError> {
         self.fatal_error.clone().map_or(Ok(()), Err)?;
-        let follows_clock = self.spec.state.as_ref().is_some_and(|state| state.options.follows_clock);
+        let follows_clock = self
+            .spec
+            .state
+            .as_ref()
+            .is_some_and(|state| state.options.follows_clock);
         self.dataflow.advance(follows_clock.then_some(now.0))?;
         let changes = self.dataflow.take_changes()?;
         self.dataflow.take_state(state);

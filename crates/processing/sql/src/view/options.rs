@@ -58,18 +58,25 @@ impl Default for StateOptions {
 impl StateOptions {
     /// Sets an option. Returns false if it is not one of these.
     pub(crate) fn set(&mut self, option: &str, value: &str) -> Result<bool, Error> {
-        let invalid =
-            |expected: &str| Error::Invalid { reason: format!("the option {option} = {value:?} is not {expected}") };
-        let duration =
-            || duration_ms(value).ok_or_else(|| invalid("a duration such as '500 ms', '10 seconds' or '1 day'"));
+        let invalid = |expected: &str| Error::Invalid {
+            reason: format!("the option {option} = {value:?} is not {expected}"),
+        };
+        let duration = || {
+            duration_ms(value)
+                .ok_or_else(|| invalid("a duration such as '500 ms', '10 seconds' or '1 day'"))
+        };
         match option {
             "lateness" => self.lateness_ms = Some(duration()?),
             "retention" => self.retention_ms = Some(duration()?),
             "idle_timeout" => self.idle_timeout_ms = duration()?,
             "emit" if matches!(value, "changes" | "final") => self.emits_final = value == "final",
             "emit" => return Err(invalid("'changes' or 'final'")),
-            "follow_clock" => self.follows_clock = value.parse().map_err(|_| invalid("true or false"))?,
-            "state_bytes" => self.state_bytes = value.parse().map_err(|_| invalid("a number of bytes"))?,
+            "follow_clock" => {
+                self.follows_clock = value.parse().map_err(|_| invalid("true or false"))?
+            }
+            "state_bytes" => {
+                self.state_bytes = value.parse().map_err(|_| invalid("a number of bytes"))?
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -78,7 +85,11 @@ impl StateOptions {
     pub(crate) fn dataflow_options(&self, name: &str) -> Options {
         Options {
             name: name.to_owned(),
-            emit: if self.emits_final { Emit::Final } else { Emit::Changes },
+            emit: if self.emits_final {
+                Emit::Final
+            } else {
+                Emit::Changes
+            },
             lateness_ms: self.lateness_ms,
             retention_ms: self.retention_ms,
             state_bytes_max: self.state_bytes,
@@ -97,5 +108,9 @@ fn duration_ms(text: &str) -> Option<i64> {
         "d" | "day" | "days" => 86_400_000,
         _ => return None,
     };
-    count.parse::<i64>().ok()?.checked_mul(unit_ms).filter(|total| *total <= DURATION_MS_MAX)
+    count
+        .parse::<i64>()
+        .ok()?
+        .checked_mul(unit_ms)
+        .filter(|total| *total <= DURATION_MS_MAX)
 }

@@ -1,4 +1,5 @@
-//! Decides the effect of `CREATE MATERIALIZED VIEW`. A view never shares its topic, because its records are the rows.
+//! Decides the effect of `CREATE MATERIALIZED VIEW`. A view never shares its topic, because its
+//! records are the rows.
 
 use crate::stream::header::{Existing, Header};
 use crate::stream::ownership::in_use;
@@ -32,7 +33,11 @@ pub fn decide(
     let name = &spec.name;
     let taken = |reason: String| Err(Error::AlreadyExists { reason });
     let Some(old) = &found.stream else {
-        return match found.topic.as_ref().and_then(|topic| in_use(topic, schemas.latest(&spec.subject()).is_some())) {
+        return match found
+            .topic
+            .as_ref()
+            .and_then(|topic| in_use(topic, schemas.latest(&spec.subject()).is_some()))
+        {
             Some(reason) => taken(format!(
                 "the topic {name:?} already exists and {reason}, and the view would write into it; choose another name, or delete the topic"
             )),
@@ -40,20 +45,29 @@ pub fn decide(
         };
     };
     let form = |spec: &StreamSpec| {
-        (spec.schema.clone(), spec.output_topic().partitions, spec.view.clone().map(|view| view.key_schema))
+        (
+            spec.schema.clone(),
+            spec.output_topic().partitions,
+            spec.view.clone().map(|view| view.key_schema),
+        )
     };
     match Header::parse(&spec.sql)?.existing {
-        _ if old.view.is_none() => taken(format!("{name:?} is a stream; choose another name, or DROP STREAM first")),
+        _ if old.view.is_none() => taken(format!(
+            "{name:?} is a stream; choose another name, or DROP STREAM first"
+        )),
         Existing::Keep => Ok(ViewCreation::Exists),
         Existing::Refuse => taken(format!(
             "the materialized view {name:?} already exists; write CREATE OR REPLACE MATERIALIZED VIEW to give it this query"
         )),
-        Existing::Replace if form(old) == form(spec) => check_acyclic(spec, all).map(|()| ViewCreation::Replace),
+        Existing::Replace if form(old) == form(spec) => {
+            check_acyclic(spec, all).map(|()| ViewCreation::Replace)
+        }
         Existing::Replace => check_acyclic(spec, all).map(|()| ViewCreation::Recreate),
     }
 }
 
-/// Refuses to delete the topics of a view that other deployments read. `readers` contains names such as `function "enrich"`.
+/// Refuses to delete the topics of a view that other deployments read. `readers` contains names
+/// such as `function "enrich"`.
 ///
 /// # Errors
 /// There is a reader.
@@ -69,14 +83,21 @@ pub fn refuse_if_read(view: &str, readers: &[String]) -> Result<(), Error> {
 }
 
 fn check_acyclic(spec: &StreamSpec, all: &[StreamSpec]) -> Result<(), Error> {
-    let (mut seen, mut open) = (BTreeSet::new(), Vec::from_iter(spec.inputs()));
+    let mut seen = BTreeSet::new();
+    let mut open = Vec::from_iter(spec.inputs());
     while let Some(topic) = open.pop() {
         if *topic == spec.output {
-            let reason = format!("the view {topic:?} would read its own results through other views or streams");
+            let reason = format!(
+                "the view {topic:?} would read its own results through other views or streams"
+            );
             return Err(Error::Invalid { reason });
         }
         if seen.insert(topic) {
-            open.extend(all.iter().filter(|writer| writer.output == *topic).flat_map(StreamSpec::inputs));
+            open.extend(
+                all.iter()
+                    .filter(|writer| writer.output == *topic)
+                    .flat_map(StreamSpec::inputs),
+            );
         }
     }
     Ok(())

@@ -13,7 +13,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSpec {
     pub(crate) options: StateOptions,
-    /// Schema id of each subject of the inputs when the statement ran; `None` if the subject had no schema.
+    /// Schema id of each subject of the inputs when the statement ran; `None` if the subject had no
+    /// schema.
     pub(crate) schema_ids: BTreeMap<String, Option<i32>>,
 }
 
@@ -25,7 +26,8 @@ pub struct ViewSpec {
     pub key_columns: Vec<String>,
     /// Schema of the record key; `None` if rows have no key and are only added.
     pub(crate) key_schema: Option<String>,
-    /// Ids of [`StreamSpec::owned_schemas`] by subject, which the caller adds when it has registered them.
+    /// Ids of [`StreamSpec::owned_schemas`] by subject, which the caller adds when it has
+    /// registered them.
     pub schema_ids: BTreeMap<String, i32>,
 }
 
@@ -41,31 +43,56 @@ impl StreamSpec {
     /// Returns the spec of a deployment that is a stream or a view.
     #[must_use]
     pub fn of(deployment: &Deployment) -> Option<Self> {
-        (deployment.key.kind == DeploymentKind::Stream).then(|| Self::from_value(&deployment.spec).ok())?
+        (deployment.key.kind == DeploymentKind::Stream)
+            .then(|| Self::from_value(&deployment.spec).ok())?
     }
 
     /// Returns "stream" or "materialized view".
     #[must_use]
     pub const fn noun(&self) -> &'static str {
-        if self.view.is_some() { "materialized view" } else { "stream" }
+        if self.view.is_some() {
+            "materialized view"
+        } else {
+            "stream"
+        }
     }
 
     /// Returns all topics that the query reads.
     #[must_use]
     pub fn inputs(&self) -> &[String] {
-        if self.inputs.is_empty() { std::slice::from_ref(&self.input) } else { &self.inputs }
+        if self.inputs.is_empty() {
+            std::slice::from_ref(&self.input)
+        } else {
+            &self.inputs
+        }
     }
 
-    /// Returns the schemas of the output topic, unless it is shared, and of the topic for late rows.
+    /// Returns the schemas of the output topic, unless it is shared, and of the topic for late
+    /// rows.
     #[must_use]
     pub fn owned_schemas(&self) -> Vec<OwnedSchema> {
-        let is_avro = self.view.as_ref().is_some_and(|view| view.format == RecordFormat::Avro);
-        let schema_type = if is_avro { SchemaType::Avro } else { SchemaType::Json };
-        let owned = |subject, schema_type, text| OwnedSchema { subject, schema_type, text };
-        let value = (!self.shares_topic).then(|| owned(self.subject(), schema_type, self.schema.clone()));
+        let is_avro = self
+            .view
+            .as_ref()
+            .is_some_and(|view| view.format == RecordFormat::Avro);
+        let schema_type = if is_avro {
+            SchemaType::Avro
+        } else {
+            SchemaType::Json
+        };
+        let owned = |subject, schema_type, text| OwnedSchema {
+            subject,
+            schema_type,
+            text,
+        };
+        let value =
+            (!self.shares_topic).then(|| owned(self.subject(), schema_type, self.schema.clone()));
         let key = self.view.as_ref().and_then(|view| view.key_schema.clone());
         let key = key.map(|text| owned(key_subject(&self.output), schema_type, text));
-        let late = self.late_topic.as_ref().map(|topic| owned(value_subject(topic), SchemaType::Json, late::schema()));
+        let late = self
+            .late_topic
+            .as_ref()
+            .map(|topic| owned(value_subject(topic), SchemaType::Json, late::schema()));
         [value, key, late].into_iter().flatten().collect()
     }
 
@@ -74,16 +101,26 @@ impl StreamSpec {
     pub fn output_topic(&self) -> StatefulOutput {
         let configs: &[(&str, &str)] = match &self.view {
             // Only sealed segments are compacted, so small ones shorten the first read of a view.
-            Some(view) if view.key_schema.is_some() => &[("cleanup.policy", "compact"), ("segment.bytes", "67108864")],
+            Some(view) if view.key_schema.is_some() => {
+                &[("cleanup.policy", "compact"), ("segment.bytes", "67108864")]
+            }
             Some(_) => &[("cleanup.policy", "delete"), ("retention.ms", "-1")],
             None => &[],
         };
-        let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        StatefulOutput { topic: self.output.clone(), partitions: self.partitions.unwrap_or(1), configs }
+        let configs = configs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        StatefulOutput {
+            topic: self.output.clone(),
+            partitions: self.partitions.unwrap_or(1),
+            configs,
+        }
     }
 }
 
-/// A registry in which some subjects stay at one version, so that later versions do not change the plan of a query.
+/// A registry in which some subjects stay at one version, so that later versions do not change the
+/// plan of a query.
 pub(super) struct PinnedSchemas {
     pub(super) registry: Arc<dyn SchemaLookup>,
     pub(super) ids: BTreeMap<String, Option<i32>>,
@@ -92,7 +129,10 @@ pub(super) struct PinnedSchemas {
 impl SchemaLookup for PinnedSchemas {
     fn latest(&self, subject: &str) -> Option<Registered> {
         match self.ids.get(subject) {
-            Some(id) => self.registry.by_id((*id)?).or_else(|| self.registry.latest(subject)),
+            Some(id) => self
+                .registry
+                .by_id((*id)?)
+                .or_else(|| self.registry.latest(subject)),
             None => self.registry.latest(subject),
         }
     }

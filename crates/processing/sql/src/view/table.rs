@@ -1,4 +1,5 @@
-//! A materialized view as a table of its current rows. Equalities on the first key columns become a lookup.
+//! A materialized view as a table of its current rows. Equalities on the first key columns become a
+//! lookup.
 
 use super::encoding::RowEncoder;
 use super::index::next_records;
@@ -16,7 +17,9 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::DataFusionError;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown, TableType};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, Operator, TableProviderFilterPushDown, TableType,
+};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
@@ -34,34 +37,74 @@ pub(crate) struct ViewTable {
 }
 
 impl ViewTable {
-    pub(crate) fn new(context: Arc<Context>, topic: TopicView, spec: StreamSpec) -> Result<Self, Error> {
-        let ids = spec.view.iter().flat_map(|view| &view.schema_ids).map(|(subject, id)| (subject.clone(), Some(*id)));
-        let schemas = PinnedSchemas { registry: context.schemas.clone(), ids: ids.collect() };
+    pub(crate) fn new(
+        context: Arc<Context>,
+        topic: TopicView,
+        spec: StreamSpec,
+    ) -> Result<Self, Error> {
+        let ids = spec
+            .view
+            .iter()
+            .flat_map(|view| &view.schema_ids)
+            .map(|(subject, id)| (subject.clone(), Some(*id)));
+        let schemas = PinnedSchemas {
+            registry: context.schemas.clone(),
+            ids: ids.collect(),
+        };
         let mut layout = Layout::of(&topic.name, Rows::Valid, &schemas)?;
         let Some(schema) = layout.values.as_ref().map(|table| table.arrow()) else {
-            let reason = "it was deleted; repeat the view's statement with CREATE OR REPLACE".to_owned();
-            return Err(Error::Schema { topic: topic.name, reason });
+            let reason =
+                "it was deleted; repeat the view's statement with CREATE OR REPLACE".to_owned();
+            return Err(Error::Schema {
+                topic: topic.name,
+                reason,
+            });
         };
-        // A view can have a column such as `_key`. It keeps its name, and the hidden metadata column gets another.
+        // A view can have a column such as `_key`. It keeps its name, and the hidden metadata
+        // column gets another.
         let mut fields = schema.fields().to_vec();
         for field in &layout.schema.fields()[schema.fields().len()..] {
-            let suffix = if schema.index_of(field.name()).is_ok() { "$record" } else { "" };
-            fields.push(Arc::new(field.as_ref().clone().with_name(format!("{}{suffix}", field.name()))));
+            let suffix = if schema.index_of(field.name()).is_ok() {
+                "$record"
+            } else {
+                ""
+            };
+            fields.push(Arc::new(
+                field
+                    .as_ref()
+                    .clone()
+                    .with_name(format!("{}{suffix}", field.name())),
+            ));
         }
         layout.schema = Arc::new(Schema::new(fields));
-        Ok(Self { table: Arc::new(TopicTable { context, topic, layout: Arc::new(layout) }), schema, spec })
+        Ok(Self {
+            table: Arc::new(TopicTable {
+                context,
+                topic,
+                layout: Arc::new(layout),
+            }),
+            schema,
+            spec,
+        })
     }
 
     /// Returns whether rows can change. Otherwise every record of the topic is a row.
     pub(crate) fn has_key(&self) -> bool {
-        self.spec.view.as_ref().is_some_and(|view| view.key_schema.is_some())
+        self.spec
+            .view
+            .as_ref()
+            .is_some_and(|view| view.key_schema.is_some())
     }
 
     pub(crate) fn key_columns(&self) -> &[String] {
-        self.spec.view.as_ref().map_or(&[], |view| &view.key_columns)
+        self.spec
+            .view
+            .as_ref()
+            .map_or(&[], |view| &view.key_columns)
     }
 
-    /// Checks that retention has deleted no rows. The view's task does so too, but not while it is paused.
+    /// Checks that retention has deleted no rows. The view's task does so too, but not while it is
+    /// paused.
     async fn check_complete(&self) -> Result<(), Error> {
         for partition in self.table.topic.topic_partitions() {
             if self.table.context.log.bounds(partition).await?.log_start.0 > 0 {
@@ -75,23 +118,51 @@ impl ViewTable {
         Ok(())
     }
 
-    /// Returns the value that `filter` requires of a column, if equal values of its type have equal encodings.
+    /// Returns the value that `filter` requires of a column, if equal values of its type have equal
+    /// encodings.
     fn required_value(&self, column: &str, filter: &Expr) -> Option<ArrayRef> {
-        let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else { return None };
-        let (Expr::Column(named), Expr::Literal(value, _)) = (left.as_ref(), right.as_ref()) else { return None };
-        let field = self.schema.field_with_name(column).ok().filter(|_| named.name == column)?;
+        let Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Eq,
+            right,
+        }) = filter
+        else {
+            return None;
+        };
+        let (Expr::Column(named), Expr::Literal(value, _)) = (left.as_ref(), right.as_ref()) else {
+            return None;
+        };
+        let field = self
+            .schema
+            .field_with_name(column)
+            .ok()
+            .filter(|_| named.name == column)?;
         let is_exact = match field.data_type() {
             DataType::Utf8 => !field.metadata().contains_key(JSON_TEXT),
-            DataType::Int64 | DataType::Date32 | DataType::Timestamp(..) | DataType::Decimal128(..) => true,
+            DataType::Int64
+            | DataType::Date32
+            | DataType::Timestamp(..)
+            | DataType::Decimal128(..) => true,
             _ => false,
         };
-        value.to_array().ok().filter(|value| is_exact && value.data_type() == field.data_type())
+        value
+            .to_array()
+            .ok()
+            .filter(|value| is_exact && value.data_type() == field.data_type())
     }
 
     /// Returns the start of the keys of all rows that can match the filters.
     fn key_prefix(&self, filters: &[Expr]) -> Result<Vec<u8>, DataFusionError> {
-        let value = |name: &str| filters.iter().find_map(|filter| self.required_value(name, filter));
-        let known: Vec<_> = self.key_columns().iter().map_while(|name| Some((name, value(name)?))).collect();
+        let value = |name: &str| {
+            filters
+                .iter()
+                .find_map(|filter| self.required_value(name, filter))
+        };
+        let known: Vec<_> = self
+            .key_columns()
+            .iter()
+            .map_while(|name| Some((name, value(name)?)))
+            .collect();
         if known.is_empty() {
             return Ok(Vec::new());
         }
@@ -115,11 +186,14 @@ impl TableProvider for ViewTable {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>, DataFusionError> {
-        let answer =
-            |filter: &&Expr| match self.key_columns().iter().any(|name| self.required_value(name, filter).is_some()) {
-                true => TableProviderFilterPushDown::Inexact,
-                false => TableProviderFilterPushDown::Unsupported,
-            };
+        let answer = |filter: &&Expr| match self
+            .key_columns()
+            .iter()
+            .any(|name| self.required_value(name, filter).is_some())
+        {
+            true => TableProviderFilterPushDown::Inexact,
+            false => TableProviderFilterPushDown::Unsupported,
+        };
         Ok(filters.iter().map(answer).collect())
     }
 
@@ -130,16 +204,35 @@ impl TableProvider for ViewTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        self.table.context.materialized.check_current(&self.spec.name)?;
+        self.table
+            .context
+            .materialized
+            .check_current(&self.spec.name)?;
         self.check_complete().await?;
-        let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        let projection = projection
+            .cloned()
+            .unwrap_or_else(|| (0..self.schema.fields().len()).collect());
         if !self.has_key() {
             return self.table.scan(state, Some(&projection), &[], limit).await;
         }
         let schema = Arc::new(self.schema.project(&projection)?);
-        let (prefix, limit) = (self.key_prefix(filters)?, limit.filter(|_| filters.is_empty()).unwrap_or(usize::MAX));
-        let scan = ViewScan { table: self.table.clone(), schema: schema.clone(), projection, prefix, limit };
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, None)?))
+        let prefix = self.key_prefix(filters)?;
+        let limit = limit.filter(|_| filters.is_empty()).unwrap_or(usize::MAX);
+        let scan = ViewScan {
+            table: self.table.clone(),
+            schema: schema.clone(),
+            projection,
+            prefix,
+            limit,
+        };
+        Ok(Arc::new(StreamingTableExec::try_new(
+            schema,
+            vec![Arc::new(scan)],
+            None,
+            [],
+            false,
+            None,
+        )?))
     }
 }
 
@@ -158,25 +251,45 @@ impl PartitionStream for ViewScan {
     }
 
     fn execute(&self, task: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let Self { table, schema, projection, prefix, limit } = self.clone();
+        let Self {
+            table,
+            schema,
+            projection,
+            prefix,
+            limit,
+        } = self.clone();
         let rows = async move {
             let context = table.context.clone();
-            let mut entries =
-                context.materialized.read(&context, &table.topic, &prefix, limit).await?.entries.into_iter();
-            let reservation = MemoryConsumer::new(format!("reading {}", table.topic.name)).register(task.memory_pool());
-            let (mut row_builder, mut left_out) =
-                (RowBuilder::new(&table.layout, &projection, context.schemas.clone()), 0);
+            let mut entries = context
+                .materialized
+                .read(&context, &table.topic, &prefix, limit)
+                .await?
+                .entries
+                .into_iter();
+            let reservation = MemoryConsumer::new(format!("reading {}", table.topic.name))
+                .register(task.memory_pool());
+            let mut row_builder =
+                RowBuilder::new(&table.layout, &projection, context.schemas.clone());
+            let mut left_out = 0;
             let bytes = size_of_val(entries.as_slice());
-            let batches = std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
-                reservation.try_resize(bytes + records.payload_bytes())?;
-                let converted = row_builder.build(&records, 0, &Scope::ALL)?;
-                left_out += converted.bad.len() as u64;
-                context.counters.add_rows(converted.batch.num_rows(), converted.bad.len());
-                context.counters.set_left_out(&table.topic.name, 0, left_out);
-                Ok(converted.batch)
-            });
+            let batches =
+                std::iter::from_fn(move || next_records(&mut entries)).map(move |records| {
+                    reservation.try_resize(bytes + records.payload_bytes())?;
+                    let converted = row_builder.build(&records, 0, &Scope::ALL)?;
+                    left_out += converted.bad.len() as u64;
+                    context
+                        .counters
+                        .add_rows(converted.batch.num_rows(), converted.bad.len());
+                    context
+                        .counters
+                        .set_left_out(&table.topic.name, 0, left_out);
+                    Ok(converted.batch)
+                });
             Ok::<_, DataFusionError>(stream::iter(batches))
         };
-        Box::pin(RecordBatchStreamAdapter::new(schema, rows.try_flatten_stream()))
+        Box::pin(RecordBatchStreamAdapter::new(
+            schema,
+            rows.try_flatten_stream(),
+        ))
     }
 }

@@ -8,8 +8,8 @@ use arrow::datatypes::{DataType, Field};
 use datafusion::common::utils::take_function_args;
 use datafusion::common::{Result, ScalarValue, UnnestOptions};
 use datafusion::logical_expr::{
-    ColumnarValue, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, col, lit,
+    ColumnarValue, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature, Volatility, col, lit,
 };
 use std::sync::Arc;
 
@@ -17,16 +17,27 @@ use std::sync::Arc;
 const OVERLAP_MAX: i64 = 1440;
 
 pub(super) fn plan(call: Call) -> Result<LogicalPlan> {
-    let (slide_ms, size_ms) = (call.length_ms(0, "slide")?, call.length_ms(1, "size")?);
+    let slide_ms = call.length_ms(0, "slide")?;
+    let size_ms = call.length_ms(1, "size")?;
     if call.rest.len() > 2 {
-        return Err(usage_error(call.usage, "there are more than four arguments"));
+        return Err(usage_error(
+            call.usage,
+            "there are more than four arguments",
+        ));
     }
     if size_ms < slide_ms || size_ms > slide_ms * OVERLAP_MAX {
-        let problem = format!("the size is {size_ms} ms, expected 1 to {OVERLAP_MAX} times the slide of {slide_ms} ms");
+        let problem = format!(
+            "the size is {size_ms} ms, expected 1 to {OVERLAP_MAX} times the slide of {slide_ms} ms"
+        );
         return Err(usage_error(call.usage, &problem));
     }
-    let function = HopStarts { slide_ms, size_ms, signature: Signature::any(1, Volatility::Immutable) };
-    let (columns, starts) = (call.columns(), ScalarUDF::new_from_impl(function).call(vec![call.time]));
+    let function = HopStarts {
+        slide_ms,
+        size_ms,
+        signature: Signature::any(1, Volatility::Immutable),
+    };
+    let columns = call.columns();
+    let starts = ScalarUDF::new_from_impl(function).call(vec![call.time]);
     let end = col(START) + lit(ScalarValue::new_interval_mdn(0, 0, size_ms * 1_000_000));
     LogicalPlanBuilder::from(call.table)
         .project(columns.iter().cloned().chain([starts.alias(START)]))?
@@ -58,14 +69,19 @@ impl ScalarUDFImpl for HopStarts {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [times] = take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
-        let [slide, size] = [self.slide_ms, self.size_ms].map(|length| length_in(times.data_type(), length));
-        let (mut starts, mut lengths) = (Vec::new(), Vec::with_capacity(times.len()));
+        let [times] =
+            take_function_args(self.name(), ColumnarValue::values_to_arrays(&args.args)?)?;
+        let [slide, size] =
+            [self.slide_ms, self.size_ms].map(|length| length_in(times.data_type(), length));
+        let mut starts = Vec::new();
+        let mut lengths = Vec::with_capacity(times.len());
         for time in &ticks(&times)? {
             let before = starts.len();
             if let Some(time) = time {
                 starts.extend(
-                    (time.rem_euclid(slide)..size).step_by(slide as usize).filter_map(|age| time.checked_sub(age)),
+                    (time.rem_euclid(slide)..size)
+                        .step_by(slide as usize)
+                        .filter_map(|age| time.checked_sub(age)),
                 );
             }
             lengths.push(starts.len() - before);

@@ -7,7 +7,9 @@ use millstream_runtime::Runtime;
 use millstream_schema::{Encoder, MemorySchemas, SchemaType, value_subject};
 use millstream_sql::{Engine, EngineConfig, Error, Limits, NoSystem, Stats, SystemTables};
 use millstream_task::memory::MemoryTopics;
-use millstream_task::{Bounds, CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics};
+use millstream_task::{
+    Bounds, CommittedOffset, Error as TaskError, Fetched, Producer, TopicView, Topics,
+};
 use millstream_types::{Offset, TimestampMs, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -55,16 +57,35 @@ impl Topics for RecordingTopics {
         Ok(bounds)
     }
 
-    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, TaskError> {
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Fetched, TaskError> {
         self.reads.lock().push((partition.partition.0, from.0));
         let mut from = from;
         loop {
             let mut fetched = self.inner.read(partition, from, max_bytes).await?;
-            let batches: Vec<_> = fetched.batches.iter().flat_map(|one| split(one.clone()).expect("batches")).collect();
-            let Some(last) = batches.last() else { return Ok(fetched) };
+            let batches: Vec<_> = fetched
+                .batches
+                .iter()
+                .flat_map(|one| split(one.clone()).expect("batches"))
+                .collect();
+            let Some(last) = batches.last() else {
+                return Ok(fetched);
+            };
             from = last.next_offset();
-            let gone = |batch: &Batch| self.compacted.lock().contains(&(partition.partition.0, batch.base_offset().0));
-            fetched.batches = batches.into_iter().filter(|batch| !gone(batch)).map(Batch::into_bytes).collect();
+            let gone = |batch: &Batch| {
+                self.compacted
+                    .lock()
+                    .contains(&(partition.partition.0, batch.base_offset().0))
+            };
+            fetched.batches = batches
+                .into_iter()
+                .filter(|batch| !gone(batch))
+                .map(Batch::into_bytes)
+                .collect();
             if !fetched.batches.is_empty() {
                 return Ok(fetched);
             }
@@ -75,7 +96,11 @@ impl Topics for RecordingTopics {
         self.inner.readable(partition, from).await
     }
 
-    async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, TaskError> {
+    async fn append(
+        &self,
+        partition: TopicPartition,
+        records: &Columns,
+    ) -> Result<Offset, TaskError> {
         self.inner.append(partition, records).await
     }
 
@@ -87,7 +112,11 @@ impl Topics for RecordingTopics {
         self.inner.abort(id).await
     }
 
-    async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, TaskError> {
+    async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<Offset>, TaskError> {
         self.inner.offset_for_time(partition, time).await
     }
 
@@ -95,7 +124,11 @@ impl Topics for RecordingTopics {
         self.inner.commit(group, offsets).await
     }
 
-    async fn committed(&self, group: &str, partitions: &[TopicPartition]) -> Result<Vec<Option<Offset>>, TaskError> {
+    async fn committed(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<Offset>>, TaskError> {
         self.inner.committed(group, partitions).await
     }
 
@@ -127,33 +160,63 @@ impl Harness {
             grows: AtomicBool::default(),
         });
         let schemas = Arc::new(MemorySchemas::new());
-        let config =
-            EngineConfig { topics: topics.clone(), schemas: schemas.clone(), system, runtime: Runtime::real(), limits };
-        Self { topics, schemas, engine: Arc::new(Engine::new(config).expect("an engine")) }
+        let config = EngineConfig {
+            topics: topics.clone(),
+            schemas: schemas.clone(),
+            system,
+            runtime: Runtime::real(),
+            limits,
+        };
+        Self {
+            topics,
+            schemas,
+            engine: Arc::new(Engine::new(config).expect("an engine")),
+        }
     }
 
     /// Creates a topic, optionally with a schema.
     pub async fn topic(&self, name: &str, partitions: i32, schema: Option<&str>) {
-        self.topics.create(name, partitions, &BTreeMap::new()).await.expect("a topic");
+        self.topics
+            .create(name, partitions, &BTreeMap::new())
+            .await
+            .expect("a topic");
         if let Some(text) = schema {
-            self.schemas.register(&value_subject(name), SchemaType::Json, text, &[]).expect("a schema");
+            self.schemas
+                .register(&value_subject(name), SchemaType::Json, text, &[])
+                .expect("a schema");
         }
     }
 
     /// Appends one batch of records (time, key, value).
-    pub async fn append(&self, name: &str, partition: i32, records: &[(i64, Option<&str>, Option<&[u8]>)]) {
+    pub async fn append(
+        &self,
+        name: &str,
+        partition: i32,
+        records: &[(i64, Option<&str>, Option<&[u8]>)],
+    ) {
         let mut columns = Columns::default();
         for (time, key, value) in records {
-            columns.push(*time, key.map(str::as_bytes), *value, [("h", Some(&b"v"[..]))]);
+            columns.push(
+                *time,
+                key.map(str::as_bytes),
+                *value,
+                [("h", Some(&b"v"[..]))],
+            );
         }
         let view = self.topics.topic(name).expect("the topic");
-        let one = view.topic_partitions().nth(usize::try_from(partition).expect("small")).expect("the partition");
+        let one = view
+            .topic_partitions()
+            .nth(usize::try_from(partition).expect("small"))
+            .expect("the partition");
         self.topics.append(one, &columns).await.expect("appended");
     }
 
     /// Runs a query and returns its rows as JSON objects.
     pub async fn rows(&self, sql: &str) -> Vec<Value> {
-        self.run(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}")).0
+        self.run(sql)
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"))
+            .0
     }
 
     pub async fn fails(&self, sql: &str) -> Error {
@@ -173,14 +236,20 @@ impl Harness {
 pub fn json(batch: &RecordBatch) -> Vec<Value> {
     let mut lines = Vec::new();
     Encoder::new().lines(batch, &mut lines).expect("json");
-    String::from_utf8(lines).expect("text").lines().map(|line| serde_json::from_str(line).expect("json")).collect()
+    String::from_utf8(lines)
+        .expect("text")
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("json"))
+        .collect()
 }
 
 pub const FLIGHTS: &str = r#"{"type":"object","required":["carrier","flight"],"properties":{"carrier":{"type":"string"},"flight":{"type":"integer"},
     "depDelay":{"type":["number","null"]},"at":{"type":"string","format":"date-time"}}}"#;
-pub const AIRLINES: &str = r#"{"type":"object","properties":{"carrier":{"type":"string"},"name":{"type":"string"}}}"#;
+pub const AIRLINES: &str =
+    r#"{"type":"object","properties":{"carrier":{"type":"string"},"name":{"type":"string"}}}"#;
 
-/// Creates the topics `flights`, with two batches in each of two partitions and one invalid record, and `airlines`.
+/// Creates the topics `flights`, with two batches in each of two partitions and one invalid record,
+/// and `airlines`.
 pub async fn flights() -> Harness {
     let harness = Harness::new();
     fill(&harness).await;
@@ -196,8 +265,18 @@ pub async fn fill(harness: &Harness) {
             "flights",
             0,
             &[
-                (1000, Some("UA"), one(r#"{"carrier":"UA","flight":1,"depDelay":2.5,"at":"2013-01-01T05:00:00Z"}"#)),
-                (2000, Some("UA"), one(r#"{"carrier":"UA","flight":2,"depDelay":null}"#)),
+                (
+                    1000,
+                    Some("UA"),
+                    one(
+                        r#"{"carrier":"UA","flight":1,"depDelay":2.5,"at":"2013-01-01T05:00:00Z"}"#,
+                    ),
+                ),
+                (
+                    2000,
+                    Some("UA"),
+                    one(r#"{"carrier":"UA","flight":2,"depDelay":null}"#),
+                ),
             ],
         )
         .await;
@@ -207,12 +286,36 @@ pub async fn fill(harness: &Harness) {
             0,
             &[
                 (3000, None, one(r#"{"carrier":"AA","flight":"three"}"#)),
-                (4000, Some("AA"), one(r#"{"carrier":"AA","flight":4,"depDelay":90}"#)),
+                (
+                    4000,
+                    Some("AA"),
+                    one(r#"{"carrier":"AA","flight":4,"depDelay":90}"#),
+                ),
             ],
         )
         .await;
-    harness.append("flights", 1, &[(1500, Some("B6"), one(r#"{"carrier":"B6","flight":5,"depDelay":-3}"#))]).await;
-    harness.append("flights", 1, &[(9000, Some("B6"), one(r#"{"carrier":"B6","flight":6,"depDelay":40.25}"#))]).await;
+    harness
+        .append(
+            "flights",
+            1,
+            &[(
+                1500,
+                Some("B6"),
+                one(r#"{"carrier":"B6","flight":5,"depDelay":-3}"#),
+            )],
+        )
+        .await;
+    harness
+        .append(
+            "flights",
+            1,
+            &[(
+                9000,
+                Some("B6"),
+                one(r#"{"carrier":"B6","flight":6,"depDelay":40.25}"#),
+            )],
+        )
+        .await;
     harness
         .append(
             "airlines",

@@ -11,11 +11,27 @@ async fn an_unknown_column_error_lists_the_available_columns() {
     let error = harness.fails("SELECT flite FROM flights").await;
     assert_eq!(error.kind(), ErrorKind::Invalid);
     let text = error.to_string();
-    assert!(text.contains("column \"flite\" does not exist in \"flights\"") && text.contains("\"flight\""), "{text}");
-    let text = harness.fails("SELECT f.nothing FROM flights f WHERE f.carrier = 'UA'").await.to_string();
-    assert!(text.contains("column \"nothing\" does not exist in \"f\""), "{text}");
-    let text = harness.fails("SELECT depDelay FROM flights").await.to_string();
-    assert!(text.contains("\"depDelay\"") && text.contains("double quotes"), "{text}");
+    assert!(
+        text.contains("column \"flite\" does not exist in \"flights\"")
+            && text.contains("\"flight\""),
+        "{text}"
+    );
+    let text = harness
+        .fails("SELECT f.nothing FROM flights f WHERE f.carrier = 'UA'")
+        .await
+        .to_string();
+    assert!(
+        text.contains("column \"nothing\" does not exist in \"f\""),
+        "{text}"
+    );
+    let text = harness
+        .fails("SELECT depDelay FROM flights")
+        .await
+        .to_string();
+    assert!(
+        text.contains("\"depDelay\"") && text.contains("double quotes"),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,16 +48,29 @@ async fn an_unknown_topic_error_lists_the_available_topics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_syntax_error_has_its_position() {
     let harness = flights().await;
-    let text = harness.fails("SELECT * FORM flights WHERE (").await.to_string();
-    assert!(text.starts_with("the statement can't be parsed: ") && text.contains("Line: 1"), "{text}");
-    assert!(matches!(harness.fails("SELECT 'abc").await, Error::Syntax { .. }));
+    let text = harness
+        .fails("SELECT * FORM flights WHERE (")
+        .await
+        .to_string();
+    assert!(
+        text.starts_with("the statement can't be parsed: ") && text.contains("Line: 1"),
+        "{text}"
+    );
+    assert!(matches!(
+        harness.fails("SELECT 'abc").await,
+        Error::Syntax { .. }
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deep_nesting_is_an_error_and_not_a_crash() {
     let harness = flights().await;
     let deep = |open: &str, middle: &str, close: &str| {
-        format!("SELECT {}{middle}{}", open.repeat(10_000), close.repeat(10_000))
+        format!(
+            "SELECT {}{middle}{}",
+            open.repeat(10_000),
+            close.repeat(10_000)
+        )
     };
     for sql in [
         deep("(", "1", ")"),
@@ -56,7 +85,11 @@ async fn deep_nesting_is_an_error_and_not_a_crash() {
         deep("", "1", "::int"),
     ] {
         let error = harness.fails(&sql).await;
-        assert!(matches!(error, Error::TooComplex { .. }), "{}...: {error}", &sql[..40]);
+        assert!(
+            matches!(error, Error::TooComplex { .. }),
+            "{}...: {error}",
+            &sql[..40]
+        );
         assert!(error.to_string().contains("simplify it"), "{error}");
     }
     assert_eq!(harness.rows("SELECT 1 AS one").await.len(), 1);
@@ -64,25 +97,65 @@ async fn deep_nesting_is_an_error_and_not_a_crash() {
 
 /// Returns `WITH` queries from `c0` to `c<count>`. In `link`, `@` stands for the previous one.
 fn chain(link: &str, count: usize) -> String {
-    let next = |index: usize| format!(", c{} AS ({})", index + 1, link.replace('@', &format!("c{index}")));
-    format!("WITH c0 AS (SELECT 1 AS a){} SELECT * FROM c{count}", (0..count).map(next).collect::<String>())
+    let next = |index: usize| {
+        format!(
+            ", c{} AS ({})",
+            index + 1,
+            link.replace('@', &format!("c{index}"))
+        )
+    };
+    format!(
+        "WITH c0 AS (SELECT 1 AS a){} SELECT * FROM c{count}",
+        (0..count).map(next).collect::<String>()
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flat_statements_with_deep_plans_are_refused() {
     let harness = flights().await;
     for (sql, words) in [
-        (format!("SELECT 1 FROM flights a JOIN flights b USING (flight{})", ",flight".repeat(11_000)), "symbols"),
-        (format!("SELECT 1{}", ", (SELECT 1)".repeat(4_000)), "symbols"),
-        (format!("SELECT 1 IN (1{})", ", (SELECT 1)".repeat(5_000)), "operations"),
-        (chain("SELECT * FROM @ UNION ALL SELECT * FROM @", 100), "each use of a WITH query"),
-        (chain("SELECT a + 1 + 1 + 1 + 1 + 1 AS a FROM @ UNION ALL SELECT * FROM @", 10), "operations"),
-        (format!("SELECT 'a'{}", " #> '{1,1,1,1,1,1}'".repeat(10)), "operations"),
-        (format!("SELECT 'a' #> '{{a{}}}'", ",a".repeat(1_000)), "JSON path"),
+        (
+            format!(
+                "SELECT 1 FROM flights a JOIN flights b USING (flight{})",
+                ",flight".repeat(11_000)
+            ),
+            "symbols",
+        ),
+        (
+            format!("SELECT 1{}", ", (SELECT 1)".repeat(4_000)),
+            "symbols",
+        ),
+        (
+            format!("SELECT 1 IN (1{})", ", (SELECT 1)".repeat(5_000)),
+            "operations",
+        ),
+        (
+            chain("SELECT * FROM @ UNION ALL SELECT * FROM @", 100),
+            "each use of a WITH query",
+        ),
+        (
+            chain(
+                "SELECT a + 1 + 1 + 1 + 1 + 1 AS a FROM @ UNION ALL SELECT * FROM @",
+                10,
+            ),
+            "operations",
+        ),
+        (
+            format!("SELECT 'a'{}", " #> '{1,1,1,1,1,1}'".repeat(10)),
+            "operations",
+        ),
+        (
+            format!("SELECT 'a' #> '{{a{}}}'", ",a".repeat(1_000)),
+            "JSON path",
+        ),
         (chain("SELECT struct(a) AS a FROM @", 130), "depth of types"),
     ] {
         let error = harness.fails(&sql).await.to_string();
-        assert!(error.contains(words) && error.contains("simplify it"), "{}...: {error}", &sql[..40]);
+        assert!(
+            error.contains(words) && error.contains("simplify it"),
+            "{}...: {error}",
+            &sql[..40]
+        );
     }
 }
 
@@ -93,13 +166,27 @@ async fn statements_at_the_limits_run() {
         format!("SELECT {}1{}", "(".repeat(60), ")".repeat(60)),
         format!("SELECT {}1{}", "abs(".repeat(60), ")".repeat(60)),
         format!("SELECT {}1{}", "(SELECT ".repeat(8), ")".repeat(8)),
-        format!("SELECT count(*) FROM {}flights{}", "(SELECT * FROM ".repeat(8), ") AS t".repeat(8)),
+        format!(
+            "SELECT count(*) FROM {}flights{}",
+            "(SELECT * FROM ".repeat(8),
+            ") AS t".repeat(8)
+        ),
         format!("SELECT 1{}", "+1".repeat(900)),
-        format!("SELECT count(*) FROM flights WHERE flight = 1{}", " OR flight = 2".repeat(400)),
-        format!("SELECT {}1{}", "CASE WHEN true THEN ".repeat(30), " END".repeat(30)),
+        format!(
+            "SELECT count(*) FROM flights WHERE flight = 1{}",
+            " OR flight = 2".repeat(400)
+        ),
+        format!(
+            "SELECT {}1{}",
+            "CASE WHEN true THEN ".repeat(30),
+            " END".repeat(30)
+        ),
         format!("SELECT 1 IN (1{})", ",2".repeat(20_000)),
         format!("SELECT 1 IN (1{})", ",-2".repeat(2_000)),
-        format!("SELECT count(*) FROM (VALUES (1, 'a'){})", ", (2, NULL)".repeat(4_000)),
+        format!(
+            "SELECT count(*) FROM (VALUES (1, 'a'){})",
+            ", (2, NULL)".repeat(4_000)
+        ),
     ] {
         let rows = tokio::time::timeout(Duration::from_secs(60), harness.rows(&sql)).await;
         assert_eq!(rows.map(|rows| rows.len()), Ok(1), "{}...", &sql[..30]);
@@ -108,16 +195,27 @@ async fn statements_at_the_limits_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_is_bounded_per_query() {
-    let harness = Harness::limited(Limits { memory_bytes_max: 8 << 20, ..Limits::default() });
+    let harness = Harness::limited(Limits {
+        memory_bytes_max: 8 << 20,
+        ..Limits::default()
+    });
     let error = harness.fails("SELECT sum(length(b)) FROM (SELECT a % 99991 AS k, max(repeat('y', 100 + a % 2)) AS b FROM generate_series(1, 100000) AS t(a) GROUP BY k)").await;
     assert_eq!(error.kind(), ErrorKind::Exhausted, "{error}");
-    assert!(error.to_string().contains("more than its 8388608 bytes of memory"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("more than its 8388608 bytes of memory"),
+        "{error}"
+    );
     assert_eq!(harness.rows("SELECT 1").await.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn time_is_bounded_per_query() {
-    let harness = Harness::limited(Limits { time_max: Duration::from_millis(3_000), ..Limits::default() });
+    let harness = Harness::limited(Limits {
+        time_max: Duration::from_millis(3_000),
+        ..Limits::default()
+    });
     let sql = "SELECT count(*) FROM generate_series(1, 1000000000000) a WHERE a.value % 7 = 3";
     let error = harness.fails(sql).await;
     assert_eq!(error, Error::TimeLimit { limit_ms: 3_000 });
@@ -127,11 +225,18 @@ async fn time_is_bounded_per_query() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_queries_are_bounded() {
-    let harness = Harness::limited(Limits { queries_max: 2, idle_max: Duration::MAX, ..Limits::default() });
+    let harness = Harness::limited(Limits {
+        queries_max: 2,
+        idle_max: Duration::MAX,
+        ..Limits::default()
+    });
     let first = harness.engine.query("SELECT 1").await.expect("the first");
     let _second = harness.engine.query("SELECT 1").await.expect("the second");
     let error = harness.fails("SELECT 1").await;
-    assert_eq!((error.kind(), &error), (ErrorKind::Throttled, &Error::TooManyQueries { limit: 2 }));
+    assert_eq!(
+        (error.kind(), &error),
+        (ErrorKind::Throttled, &Error::TooManyQueries { limit: 2 })
+    );
     drop(first);
     assert_eq!(harness.rows("SELECT 1").await.len(), 1);
 }
@@ -139,8 +244,15 @@ async fn concurrent_queries_are_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_read_keeps_its_kind() {
     let harness = flights().await;
-    harness.topics.inner.fail_next(millstream_task::memory::Operation::Read, 8, ErrorKind::Unavailable);
-    assert_eq!(harness.fails("SELECT * FROM flights").await.kind(), ErrorKind::Unavailable);
+    harness.topics.inner.fail_next(
+        millstream_task::memory::Operation::Read,
+        8,
+        ErrorKind::Unavailable,
+    );
+    assert_eq!(
+        harness.fails("SELECT * FROM flights").await.kind(),
+        ErrorKind::Unavailable
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,15 +261,31 @@ async fn failing_expression_gives_a_clear_error() {
     let error = harness.fails("SELECT carrier::int FROM flights").await;
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert!(
-        error.to_string().contains("UA") || error.to_string().contains("AA") || error.to_string().contains("B6"),
+        error.to_string().contains("UA")
+            || error.to_string().contains("AA")
+            || error.to_string().contains("B6"),
         "{error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_does_not_read_loses_its_slot() {
-    let harness = Harness::limited(Limits { queries_max: 1, idle_max: Duration::ZERO, ..Limits::default() });
-    let mut idle = harness.engine.query("SELECT * FROM generate_series(1, 100000000)").await.expect("a query");
+    let harness = Harness::limited(Limits {
+        queries_max: 1,
+        idle_max: Duration::ZERO,
+        ..Limits::default()
+    });
+    let mut idle = harness
+        .engine
+        .query("SELECT * FROM generate_series(1, 100000000)")
+        .await
+        .expect("a query");
     assert_eq!(harness.rows("SELECT 1").await.len(), 1);
-    assert!(idle.collect_all().await.expect_err("evicted").to_string().contains("stopped reading"));
+    assert!(
+        idle.collect_all()
+            .await
+            .expect_err("evicted")
+            .to_string()
+            .contains("stopped reading")
+    );
 }

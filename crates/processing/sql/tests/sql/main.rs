@@ -1,4 +1,5 @@
-//! Tests SQL over in-memory topics. This is a single test binary, so that DataFusion is linked only once.
+//! Tests SQL over in-memory topics. This is a single test binary, so that DataFusion is linked only
+//! once.
 
 #![expect(
     clippy::panic,

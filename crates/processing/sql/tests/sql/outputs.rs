@@ -31,7 +31,10 @@ async fn every_format_contains_the_rows() {
         "carrier,depDelay,_headers\nUA,2.5,\"[{\"\"name\"\":\"\"h\"\",\"\"value\"\":\"\"v\"\"}]\"\nUA,,\"[{\"\"name\"\":\"\"h\"\",\"\"value\"\":\"\"v\"\"}]\"\n"
     );
     let table = text(encoded(&harness, SQL, Format::Table).await);
-    assert!(table.contains("| carrier | depDelay |") && table.lines().count() == 6, "{table}");
+    assert!(
+        table.contains("| carrier | depDelay |") && table.lines().count() == 6,
+        "{table}"
+    );
     let arrow = encoded(&harness, SQL, Format::Arrow).await;
     let rows: usize = StreamReader::try_new(&arrow[..], None)
         .expect("a stream")
@@ -44,13 +47,25 @@ async fn every_format_contains_the_rows() {
 async fn no_rows_still_have_columns() {
     let harness = flights().await;
     let sql = "SELECT carrier, flight FROM flights WHERE flight = 0";
-    assert_eq!(encoded(&harness, sql, Format::Csv).await, b"carrier,flight\n");
+    assert_eq!(
+        encoded(&harness, sql, Format::Csv).await,
+        b"carrier,flight\n"
+    );
     assert_eq!(encoded(&harness, sql, Format::Json).await, b"");
     assert!(
-        String::from_utf8(encoded(&harness, sql, Format::Table).await).expect("text").contains("| carrier | flight |")
+        String::from_utf8(encoded(&harness, sql, Format::Table).await)
+            .expect("text")
+            .contains("| carrier | flight |")
     );
     let arrow = encoded(&harness, sql, Format::Arrow).await;
-    assert_eq!(StreamReader::try_new(&arrow[..], None).expect("a stream").schema().fields().len(), 2);
+    assert_eq!(
+        StreamReader::try_new(&arrow[..], None)
+            .expect("a stream")
+            .schema()
+            .fields()
+            .len(),
+        2
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,21 +74,37 @@ async fn join_columns_have_unique_names() {
     let sql = r#"SELECT a.carrier, b.carrier, b.name AS carrier_2 FROM flights a JOIN airlines b ON a.carrier = b.carrier WHERE flight = 1"#;
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
     let json = text(encoded(&harness, sql, Format::Json).await);
-    assert_eq!(json, "{\"carrier\":\"UA\",\"carrier_3\":\"UA\",\"carrier_2\":\"United\"}\n");
-    assert_eq!(text(encoded(&harness, sql, Format::Csv).await), "carrier,carrier_3,carrier_2\nUA,UA,United\n");
+    assert_eq!(
+        json,
+        "{\"carrier\":\"UA\",\"carrier_3\":\"UA\",\"carrier_2\":\"United\"}\n"
+    );
+    assert_eq!(
+        text(encoded(&harness, sql, Format::Csv).await),
+        "carrier,carrier_3,carrier_2\nUA,UA,United\n"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_without_columns_are_written() {
     let harness = flights().await;
-    for (sql, rows) in [("SELECT FROM airlines", 2), ("SELECT FROM airlines WHERE name = 'none'", 0)] {
+    for (sql, rows) in [
+        ("SELECT FROM airlines", 2),
+        ("SELECT FROM airlines WHERE name = 'none'", 0),
+    ] {
         let json = encoded(&harness, sql, Format::Json).await;
         assert_eq!(json, b"{}\n".repeat(rows));
         for format in [Format::Csv, Format::Table] {
             encoded(&harness, sql, format).await;
         }
         let arrow = encoded(&harness, sql, Format::Arrow).await;
-        assert_eq!(StreamReader::try_new(&arrow[..], None).expect("a stream").schema().fields().len(), 0);
+        assert_eq!(
+            StreamReader::try_new(&arrow[..], None)
+                .expect("a stream")
+                .schema()
+                .fields()
+                .len(),
+            0
+        );
     }
 }
 
@@ -83,13 +114,20 @@ async fn json_values_of_the_arrow_operator_are_written() {
     let sql = r#"SELECT '{"a":[1,{"b":null}],"c":"x","d":2}'->'a' AS a, '{"c":"x"}'->'c' AS c, '{"d":2}'->'d' AS d, '{}'->'e' AS e"#;
     let line = encoded(&harness, sql, Format::Json).await;
     let row: serde_json::Value = serde_json::from_slice(&line).expect("json");
-    assert_eq!(row, serde_json::json!({"a": [1, {"b": null}], "c": "x", "d": 2, "e": null}));
+    assert_eq!(
+        row,
+        serde_json::json!({"a": [1, {"b": null}], "c": "x", "d": 2, "e": null})
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_that_fails_midway_ends_in_its_error() {
     let harness = flights().await;
-    let query = harness.engine.query("SELECT carrier::int FROM flights").await.expect("a plan");
+    let query = harness
+        .engine
+        .query("SELECT carrier::int FROM flights")
+        .await
+        .expect("a plan");
     let pieces: Vec<_> = encode(query, Format::Json).collect().await;
     assert!(pieces.last().expect("a piece").is_err());
 }
@@ -97,5 +135,8 @@ async fn a_query_that_fails_midway_ends_in_its_error() {
 #[tokio::test(flavor = "multi_thread")]
 async fn json_names_floats_that_are_not_finite() {
     let sql = "SELECT ARRAY['NaN', '-inf', '0.5', NULL]::float8[] AS v";
-    assert_eq!(encoded(&Harness::new(), sql, Format::Json).await, b"{\"v\":[\"NaN\",\"-Infinity\",0.5,null]}\n");
+    assert_eq!(
+        encoded(&Harness::new(), sql, Format::Json).await,
+        b"{\"v\":[\"NaN\",\"-Infinity\",0.5,null]}\n"
+    );
 }

@@ -34,12 +34,21 @@ pub(super) struct Run {
 impl Entry {
     pub fn new(deployment: &Deployment) -> Self {
         let errors = Arc::new(ErrorLog::default());
-        let board = Arc::new(StatusBoard::new(deployment, State::Starting, errors.clone()));
-        Self { key: deployment.key.clone(), slot: tokio::sync::Mutex::new(None), board: Mutex::new(board), errors }
+        let board = Arc::new(StatusBoard::new(
+            deployment,
+            State::Starting,
+            errors.clone(),
+        ));
+        Self {
+            key: deployment.key.clone(),
+            slot: tokio::sync::Mutex::new(None),
+            board: Mutex::new(board),
+            errors,
+        }
     }
 
-    /// Returns the status of the last run. The previous generation's status is shown until a new generation has
-    /// started.
+    /// Returns the status of the last run. The previous generation's status is shown until a new
+    /// generation has started.
     pub fn board(&self) -> Arc<StatusBoard> {
         self.board.lock().clone()
     }
@@ -51,17 +60,25 @@ impl Entry {
 
 impl Inner {
     pub(super) fn stored(&self, key: &DeploymentKey) -> Option<Deployment> {
-        self.store.watch().borrow().iter().find(|stored| stored.key == *key).cloned()
+        self.store
+            .watch()
+            .borrow()
+            .iter()
+            .find(|stored| stored.key == *key)
+            .cloned()
     }
 
     /// Starts, stops or restarts a deployment to match the store.
     pub(super) async fn reconcile(&self, entry: &Entry) {
         let mut slot = entry.slot.lock().await;
-        // Read after the slot is locked, because the previous owner of the lock may have changed the deployment.
-        let Some(deployment) = self.stored(&entry.key) else { return };
-        let runs = slot
-            .as_ref()
-            .is_some_and(|run| run.generation == deployment.generation && run.restarts == deployment.restarts);
+        // Read after the slot is locked, because the previous owner of the lock may have changed
+        // the deployment.
+        let Some(deployment) = self.stored(&entry.key) else {
+            return;
+        };
+        let runs = slot.as_ref().is_some_and(|run| {
+            run.generation == deployment.generation && run.restarts == deployment.restarts
+        });
         match deployment.state {
             DeploymentState::Running if runs => {}
             DeploymentState::Running => {
@@ -78,18 +95,30 @@ impl Inner {
     }
 
     fn start_run(&self, entry: &Entry, deployment: Deployment) -> Option<Run> {
-        let board = Arc::new(StatusBoard::new(&deployment, State::Starting, entry.errors.clone()));
+        let board = Arc::new(StatusBoard::new(
+            &deployment,
+            State::Starting,
+            entry.errors.clone(),
+        ));
         entry.set_board(board.clone());
         let Some(kind) = self.kinds.lock().get(&deployment.key.kind).cloned() else {
             let message = format!(
                 "this node was built without {}s: use a binary that includes them",
                 deployment.key.kind.as_str()
             );
-            board.error(State::Failed, &Error::new(ErrorKind::Unavailable, message), self.context.runtime.clock.now());
+            board.error(
+                State::Failed,
+                &Error::new(ErrorKind::Unavailable, message),
+                self.context.runtime.clock.now(),
+            );
             return None;
         };
         let tasks = self.tasks.child();
-        let run = Run { generation: deployment.generation, restarts: deployment.restarts, tasks: tasks.clone() };
+        let run = Run {
+            generation: deployment.generation,
+            restarts: deployment.restarts,
+            tasks: tasks.clone(),
+        };
         let runner = Runner {
             context: self.context.clone(),
             positions: self.positions.clone(),
@@ -104,7 +133,9 @@ impl Inner {
 
     async fn stop_run(&self, run: Option<Run>) {
         let Some(run) = run else { return };
-        run.tasks.stop_and_wait(self.context.config.stop_grace + STOP_SLACK).await;
+        run.tasks
+            .stop_and_wait(self.context.config.stop_grace + STOP_SLACK)
+            .await;
     }
 
     /// Stops the current run.
@@ -132,15 +163,17 @@ impl Inner {
         self.entries.lock().remove(&entry.key);
     }
 
-    /// Deletes the group's offsets and the sources' positions. An open transaction is aborted first: otherwise its
-    /// offsets could be committed after the deletion.
+    /// Deletes the group's offsets and the sources' positions. An open transaction is aborted
+    /// first: otherwise its offsets could be committed after the deletion.
     pub(super) async fn forget_progress(&self, key: &DeploymentKey) -> Result<(), Error> {
         self.context.topics.abort(&key.group()).await?;
         self.context.topics.delete_group(&key.group()).await?;
         let ports = (self.context.topics.as_ref(), self.positions.as_ref());
         latest::forget(ports, key, self.context.runtime.clock.now()).await?;
         if key.kind == crate::DeploymentKind::Connector {
-            self.positions.forget(key, self.context.runtime.clock.now()).await?;
+            self.positions
+                .forget(key, self.context.runtime.clock.now())
+                .await?;
         }
         self.forget_state(key).await
     }

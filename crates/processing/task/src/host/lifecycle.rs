@@ -1,11 +1,11 @@
-//! Lifecycle operations: each validates, decides without I/O, and stores the result. The running deployments then
-//! follow the store.
+//! Lifecycle operations: each validates, decides without I/O, and stores the result. The running
+//! deployments then follow the store.
 
 use super::Host;
 use super::entry::Entry;
 use crate::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State, StatefulMode, Work,
-    lifecycle, secret, start,
+    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State,
+    StatefulMode, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -30,8 +30,8 @@ impl Host {
         self.check(&next).await
     }
 
-    /// Stores a spec as the next generation of `key`, which continues from the last committed offset. A `***`, as shown
-    /// in place of a secret, keeps the stored secret.
+    /// Stores a spec as the next generation of `key`, which continues from the last committed
+    /// offset. A `***`, as shown in place of a secret, keeps the stored secret.
     ///
     /// # Errors
     /// `Invalid` for an invalid spec, `Conflict` if there was a concurrent deploy.
@@ -48,7 +48,11 @@ impl Host {
     ///
     /// # Errors
     /// `NotFound` if that generation is not stored; `Invalid` if its spec is no longer valid.
-    pub async fn rollback(&self, key: &DeploymentKey, to: Option<u32>) -> Result<Deployment, Error> {
+    pub async fn rollback(
+        &self,
+        key: &DeploymentKey,
+        to: Option<u32>,
+    ) -> Result<Deployment, Error> {
         let next = lifecycle::rollback(&self.existing(key)?, to)?;
         self.check(&next).await?;
         self.put(next).await
@@ -67,11 +71,18 @@ impl Host {
     /// # Errors
     /// `NotFound`, or an error of the store.
     pub async fn resume(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
-        let failed = self.deployment_status(key).is_some_and(|status| status.state == State::Failed);
+        let failed = self
+            .deployment_status(key)
+            .is_some_and(|status| status.state == State::Failed);
         if failed {
             let current = self.existing(key)?;
             let restarted = lifecycle::restart(&current);
-            return self.put(Deployment { state: DeploymentState::Running, ..restarted }).await;
+            return self
+                .put(Deployment {
+                    state: DeploymentState::Running,
+                    ..restarted
+                })
+                .await;
         }
         self.set_state(key, DeploymentState::Running).await
     }
@@ -84,8 +95,8 @@ impl Host {
         self.put(lifecycle::restart(&self.existing(key)?)).await
     }
 
-    /// Restarts the tasks that have failed, while the others keep running, and returns their names. A deployment that
-    /// has failed as a whole is restarted as a whole.
+    /// Restarts the tasks that have failed, while the others keep running, and returns their names.
+    /// A deployment that has failed as a whole is restarted as a whole.
     ///
     /// # Errors
     /// `NotFound`, `Conflict` if nothing has failed, or an error of the store.
@@ -93,7 +104,9 @@ impl Host {
         let board = self.entry(&self.existing(key)?).board();
         let status = board.status();
         if status.state != State::Failed {
-            let (kind, name, state) = (key.kind.as_str(), &key.name, status.state.as_str());
+            let kind = key.kind.as_str();
+            let name = &key.name;
+            let state = status.state.as_str();
             let message = format!(
                 "{kind} {name:?} is {state} and has no failed task: `millstream {kind} restart {name}` restarts all tasks"
             );
@@ -110,7 +123,8 @@ impl Host {
     /// Resets the deployment's progress, and restarts its tasks unless it is paused.
     ///
     /// # Errors
-    /// `NotFound`; `Invalid` for an offset out of range, or for a source that does not support this position.
+    /// `NotFound`; `Invalid` for an offset out of range, or for a source that does not support this
+    /// position.
     pub async fn reset(&self, key: &DeploymentKey, to: ResetTo) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let topics = self.inner.context.topics.as_ref();
@@ -120,12 +134,15 @@ impl Host {
                 Some(start::reset(topics, &inputs, to).await?)
             }
             Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
-                let message =
-                    format!("{:?} is a view: it can only be reset to earliest, which computes it again", key.name);
+                let message = format!(
+                    "{:?} is a view: it can only be reset to earliest, which computes it again",
+                    key.name
+                );
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
             Work::Stateful(mut plan) => {
-                plan.inputs.retain(|input| plan.mode == StatefulMode::View || !input.is_table);
+                plan.inputs
+                    .retain(|input| plan.mode == StatefulMode::View || !input.is_table);
                 Some(start::reset(topics, &start::inputs(topics, &plan.input_topics())?, to).await?)
             }
             Work::Source(_) if to == ResetTo::Earliest => None,
@@ -141,7 +158,8 @@ impl Host {
         let mut slot = entry.slot.lock().await;
         self.inner.stop_locked(&mut slot).await;
         let moved = match offsets {
-            // An open transaction is aborted first: otherwise its offsets could be committed after the reset.
+            // An open transaction is aborted first: otherwise its offsets could be committed after
+            // the reset.
             Some(offsets) => match topics.abort(&key.group()).await {
                 Ok(()) => match self.inner.forget_state(key).await {
                     Ok(()) => topics.commit(&key.group(), &offsets).await,
@@ -149,7 +167,12 @@ impl Host {
                 },
                 Err(error) => Err(error),
             },
-            None => self.inner.positions.forget(key, self.inner.context.runtime.clock.now()).await,
+            None => {
+                self.inner
+                    .positions
+                    .forget(key, self.inner.context.runtime.clock.now())
+                    .await
+            }
         };
         let stored = match moved {
             // Read again, because there may have been a concurrent deploy.
@@ -161,17 +184,19 @@ impl Host {
         stored
     }
 
-    /// Stops the deployment's tasks, and deletes the deployment and its progress. Its topics remain.
+    /// Stops the deployment's tasks, and deletes the deployment and its progress. Its topics
+    /// remain.
     ///
     /// # Errors
-    /// `NotFound`, or an error of the log or the store. After an error, the deployment still exists.
+    /// `NotFound`, or an error of the log or the store. After an error, the deployment still
+    /// exists.
     pub async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
         self.inner.stop_locked(&mut slot).await;
-        // A new deployment with this name can take over the entry, and must not appear to have caught up. Its owner
-        // may lack the right to read the records that the errors quote.
+        // A new deployment with this name can take over the entry, and must not appear to have
+        // caught up. Its owner may lack the right to read the records that the errors quote.
         entry.board().state(State::Starting);
         entry.errors.clear();
         let deleted = match self.inner.forget_progress(key).await {
@@ -184,29 +209,51 @@ impl Host {
     }
 
     fn secret_fields(&self, kind: DeploymentKind, spec: &Value) -> &'static [&'static str] {
-        self.inner.kinds.lock().get(&kind).map_or(&[], |kind| kind.secret_fields(spec))
+        self.inner
+            .kinds
+            .lock()
+            .get(&kind)
+            .map_or(&[], |kind| kind.secret_fields(spec))
     }
 
-    fn restore_secrets(&self, kind: DeploymentKind, spec: Value, stored: Option<&Deployment>) -> Result<Value, Error> {
+    fn restore_secrets(
+        &self,
+        kind: DeploymentKind,
+        spec: Value,
+        stored: Option<&Deployment>,
+    ) -> Result<Value, Error> {
         let declared = self.secret_fields(kind, &spec);
         secret::restore(spec, stored.map(|stored| &stored.spec), declared)
     }
 
-    /// Validates a generation, and refuses it if it needs a resource of another deployment. Otherwise either of them
-    /// could get that resource at the next start of the node.
+    /// Validates a generation, and refuses it if it needs a resource of another deployment.
+    /// Otherwise either of them could get that resource at the next start of the node.
     async fn check(&self, next: &Deployment) -> Result<(), Error> {
         let kind = self.kind(next.key.kind)?;
         kind.validate(next).await?;
-        let Some(claim) = kind.claim(next) else { return Ok(()) };
-        let mut others =
-            self.deployments().into_iter().filter(|one| one.key.kind == next.key.kind && one.key != next.key);
-        let Some(owner) = others.find(|one| kind.claim(one).as_ref() == Some(&claim)) else { return Ok(()) };
-        let message =
-            format!("{} {:?} already has {claim}: choose another one", owner.key.kind.as_str(), owner.key.name);
+        let Some(claim) = kind.claim(next) else {
+            return Ok(());
+        };
+        let mut others = self
+            .deployments()
+            .into_iter()
+            .filter(|one| one.key.kind == next.key.kind && one.key != next.key);
+        let Some(owner) = others.find(|one| kind.claim(one).as_ref() == Some(&claim)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "{} {:?} already has {claim}: choose another one",
+            owner.key.kind.as_str(),
+            owner.key.name
+        );
         Err(Error::new(ErrorKind::Conflict, message))
     }
 
-    async fn set_state(&self, key: &DeploymentKey, state: DeploymentState) -> Result<Deployment, Error> {
+    async fn set_state(
+        &self,
+        key: &DeploymentKey,
+        state: DeploymentState,
+    ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         match lifecycle::with_state(&current, state) {
             Some(changed) => self.put(changed).await,
@@ -224,7 +271,10 @@ impl Host {
         let missing = || {
             Error::new(
                 ErrorKind::NotFound,
-                format!("{word} {:?} does not exist: `millstream {word} list` shows all", key.name),
+                format!(
+                    "{word} {:?} does not exist: `millstream {word} list` shows all",
+                    key.name
+                ),
             )
         };
         self.deployment(key).ok_or_else(missing)
@@ -234,14 +284,25 @@ impl Host {
         let missing = || {
             Error::new(
                 ErrorKind::Unavailable,
-                format!("this node was built without {}s: use a binary that includes them", kind.as_str()),
+                format!(
+                    "this node was built without {}s: use a binary that includes them",
+                    kind.as_str()
+                ),
             )
         };
-        self.inner.kinds.lock().get(&kind).cloned().ok_or_else(missing)
+        self.inner
+            .kinds
+            .lock()
+            .get(&kind)
+            .cloned()
+            .ok_or_else(missing)
     }
 
     pub(super) fn entry(&self, deployment: &Deployment) -> Arc<Entry> {
         let mut entries = self.inner.entries.lock();
-        entries.entry(deployment.key.clone()).or_insert_with(|| Arc::new(Entry::new(deployment))).clone()
+        entries
+            .entry(deployment.key.clone())
+            .or_insert_with(|| Arc::new(Entry::new(deployment)))
+            .clone()
     }
 }

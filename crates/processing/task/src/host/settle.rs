@@ -10,9 +10,9 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Host {
-    /// Waits at most `limit` until the running deployments that write to `topic`, directly or through other
-    /// deployments, have committed all current records of their inputs. A client that wrote a record can then read the
-    /// results from `topic`.
+    /// Waits at most `limit` until the running deployments that write to `topic`, directly or
+    /// through other deployments, have committed all current records of their inputs. A client that
+    /// wrote a record can then read the results from `topic`.
     pub async fn settle(&self, topic: &str, limit: Duration) {
         let settled = async {
             for status in self.upstream(topic) {
@@ -26,16 +26,24 @@ impl Host {
         }
     }
 
-    /// Returns the running deployments that write to a topic, directly or indirectly, in upstream order.
+    /// Returns the running deployments that write to a topic, directly or indirectly, in upstream
+    /// order.
     fn upstream(&self, topic: &str) -> Vec<DeploymentStatus> {
         let mut left = self.status();
         left.retain(|status| status.state == State::Running && !status.inputs.is_empty());
-        let (mut wanted, mut found) = (BTreeSet::from([topic.to_owned()]), Vec::new());
+        let mut wanted = BTreeSet::from([topic.to_owned()]);
+        let mut found = Vec::new();
         loop {
             let writes = |status: &DeploymentStatus| {
-                status.outputs.iter().chain(&status.dead_letter_topic).any(|output| wanted.contains(output))
+                status
+                    .outputs
+                    .iter()
+                    .chain(&status.dead_letter_topic)
+                    .any(|output| wanted.contains(output))
             };
-            let Some(next) = left.iter().position(writes) else { break };
+            let Some(next) = left.iter().position(writes) else {
+                break;
+            };
             let status = left.swap_remove(next);
             wanted.extend(status.inputs.iter().cloned());
             found.push(status);
@@ -51,16 +59,24 @@ impl Host {
             for partition in input.topic_partitions() {
                 // Partitions with an error are skipped, so that they do not block the wait.
                 if let Ok(bounds) = topics.bounds(partition).await {
-                    ends.push((format!("{}-{}", input.name, partition.partition), bounds.high_watermark));
+                    ends.push((
+                        format!("{}-{}", input.name, partition.partition),
+                        bounds.high_watermark,
+                    ));
                 }
             }
         }
         loop {
-            let Some(now) = self.deployment_status(&status.key).filter(|now| now.state == State::Running) else {
+            let Some(now) = self
+                .deployment_status(&status.key)
+                .filter(|now| now.state == State::Running)
+            else {
                 return;
             };
             let is_done = |(task, end): &(String, Offset)| {
-                now.tasks.iter().any(|known| known.task == *task && known.committed >= Some(*end))
+                now.tasks
+                    .iter()
+                    .any(|known| known.task == *task && known.committed >= Some(*end))
             };
             if ends.iter().all(is_done) {
                 return;

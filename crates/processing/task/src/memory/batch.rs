@@ -1,17 +1,20 @@
 //! Encodes columns as one uncompressed record batch in Kafka's format v2, with consecutive offsets.
 //!
-//! It deliberately does not use the `record` crate: a test that reads these batches checks both implementations.
+//! It deliberately does not use the `record` crate: a test that reads these batches checks both
+//! implementations.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_record::Columns;
 
-/// Number of bytes before the checksummed part: base offset, length, leader epoch, magic and checksum.
+/// Number of bytes before the checksummed part: base offset, length, leader epoch, magic and
+/// checksum.
 const UNCHECKED_LEN: usize = 21;
 const MAGIC: i8 = 2;
 
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
-/// Producer id of every transaction. It need not be unique, because aborted records are removed before encoding.
+/// Producer id of every transaction. It need not be unique, because aborted records are removed
+/// before encoding.
 const PRODUCER: i64 = 7;
 
 /// Encodes a whole batch. Its base offset is the first offset in the columns.
@@ -42,7 +45,14 @@ fn encode_batch(columns: &Columns, attributes: i16, records: usize) -> Bytes {
     checked.put_i16(attributes); // no codec, the producer's timestamps
     checked.put_i32(count - 1);
     checked.put_i64(base_timestamp);
-    checked.put_i64(columns.timestamps.iter().copied().max().unwrap_or(base_timestamp));
+    checked.put_i64(
+        columns
+            .timestamps
+            .iter()
+            .copied()
+            .max()
+            .unwrap_or(base_timestamp),
+    );
     let is_transactional = attributes & TRANSACTIONAL != 0;
     checked.put_i64(if is_transactional { PRODUCER } else { -1 });
     checked.put_i16(if is_transactional { 0 } else { -1 });

@@ -14,7 +14,9 @@ impl MemoryDeployments {
     /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
-        Self { stored: watch::Sender::new(Vec::new()) }
+        Self {
+            stored: watch::Sender::new(Vec::new()),
+        }
     }
 }
 
@@ -37,7 +39,9 @@ impl DeploymentStore for MemoryDeployments {
             let before = place.ok().map(|at| stored[at].generation);
             let follows = match before {
                 None => deployment.generation == 1,
-                Some(before) => deployment.generation == before || deployment.generation == before + 1,
+                Some(before) => {
+                    deployment.generation == before || deployment.generation == before + 1
+                }
             };
             if !follows {
                 outcome = Err(conflict(&deployment, before));
@@ -61,12 +65,18 @@ impl DeploymentStore for MemoryDeployments {
         if found {
             return Ok(());
         }
-        Err(Error::new(ErrorKind::NotFound, format!("{} {:?} does not exist", key.kind.as_str(), key.name)))
+        Err(Error::new(
+            ErrorKind::NotFound,
+            format!("{} {:?} does not exist", key.kind.as_str(), key.name),
+        ))
     }
 }
 
 fn conflict(deployment: &Deployment, before: Option<u32>) -> Error {
-    let stored = before.map_or_else(|| "nothing".to_owned(), |generation| format!("generation {generation}"));
+    let stored = before.map_or_else(
+        || "nothing".to_owned(),
+        |generation| format!("generation {generation}"),
+    );
     Error::new(
         ErrorKind::Conflict,
         format!(

@@ -1,5 +1,5 @@
-//! In-memory log of one partition with Kafka's transaction semantics: markers take an offset, and readers stop at the
-//! last stable offset.
+//! In-memory log of one partition with Kafka's transaction semantics: markers take an offset, and
+//! readers stop at the last stable offset.
 
 use super::batch::{self, encode};
 use crate::{Bounds, Error};
@@ -47,13 +47,22 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn bounds(&self) -> Bounds {
-        let (log_start, high_watermark) = (Offset(self.start), Offset(self.stable()));
-        Bounds { log_start, high_watermark, leader_epoch: LeaderEpoch::FIRST }
+        let log_start = Offset(self.start);
+        let high_watermark = Offset(self.stable());
+        Bounds {
+            log_start,
+            high_watermark,
+            leader_epoch: LeaderEpoch::FIRST,
+        }
     }
 
     pub(super) fn stable(&self) -> i64 {
-        let open = self.batches.iter().find(|batch| matches!(batch.txn_state, TxnState::Open(_)));
-        open.and_then(|batch| batch.records.offsets.first().copied()).unwrap_or(self.end)
+        let open = self
+            .batches
+            .iter()
+            .find(|batch| matches!(batch.txn_state, TxnState::Open(_)));
+        open.and_then(|batch| batch.records.offsets.first().copied())
+            .unwrap_or(self.end)
     }
 
     /// Returns the number of open transactions with records in this partition.
@@ -61,9 +70,13 @@ impl Log {
         let mut open: Vec<u64> = self
             .batches
             .iter()
-            .filter_map(
-                |batch| if let TxnState::Open(transaction) = batch.txn_state { Some(transaction) } else { None },
-            )
+            .filter_map(|batch| {
+                if let TxnState::Open(transaction) = batch.txn_state {
+                    Some(transaction)
+                } else {
+                    None
+                }
+            })
             .collect();
         open.sort_unstable();
         open.dedup();
@@ -72,7 +85,10 @@ impl Log {
 
     /// Returns the records that are visible to readers of committed records.
     pub(super) fn committed(&self) -> impl Iterator<Item = &Columns> {
-        let seen = self.batches.iter().filter(|batch| matches!(batch.txn_state, TxnState::Plain | TxnState::Committed));
+        let seen = self
+            .batches
+            .iter()
+            .filter(|batch| matches!(batch.txn_state, TxnState::Plain | TxnState::Committed));
         seen.map(|batch| &batch.records)
     }
 
@@ -83,7 +99,8 @@ impl Log {
     }
 
     pub(super) fn compact(&mut self, offsets: Range<i64>) {
-        self.batches.retain(|batch| !offsets.contains(&batch.last()));
+        self.batches
+            .retain(|batch| !offsets.contains(&batch.last()));
         self.cleaned_to = Some(offsets.end);
     }
 
@@ -101,8 +118,16 @@ impl Log {
     /// Ends a transaction that has records in this partition.
     pub(super) fn end(&mut self, transaction: u64, commits: bool) {
         let mut was_open = false;
-        for batch in self.batches.iter_mut().filter(|batch| batch.txn_state == TxnState::Open(transaction)) {
-            batch.txn_state = if commits { TxnState::Committed } else { TxnState::Aborted };
+        for batch in self
+            .batches
+            .iter_mut()
+            .filter(|batch| batch.txn_state == TxnState::Open(transaction))
+        {
+            batch.txn_state = if commits {
+                TxnState::Committed
+            } else {
+                TxnState::Aborted
+            };
             was_open = true;
         }
         if was_open {
@@ -116,11 +141,19 @@ impl Log {
     pub(super) fn read(&self, from: i64, bytes_max: usize) -> Result<Vec<Bytes>, Error> {
         if self.damaged.contains(&from) {
             let Range { start, end } = self.damaged.clone();
-            return Err(Error::damaged(Offset(start)..Offset(end), format!("offsets {start} to {end} are damaged")));
+            return Err(Error::damaged(
+                Offset(start)..Offset(end),
+                format!("offsets {start} to {end} are damaged"),
+            ));
         }
-        let (first, stable) = (self.batches.partition_point(|batch| batch.last() < from), self.stable());
-        let (mut read, mut bytes) = (Vec::new(), 0);
-        for batch in self.batches[first..].iter().take_while(|batch| batch.last() < stable) {
+        let first = self.batches.partition_point(|batch| batch.last() < from);
+        let stable = self.stable();
+        let mut read = Vec::new();
+        let mut bytes = 0;
+        for batch in self.batches[first..]
+            .iter()
+            .take_while(|batch| batch.last() < stable)
+        {
             if batch.last() >= self.damaged.start && from < self.damaged.start {
                 break;
             }

@@ -31,14 +31,28 @@ pub(super) struct MemoryProducer {
 impl State {
     /// Aborts the open transaction of an id and returns a new epoch for it.
     pub(super) fn fence(&mut self, id: &str) -> u64 {
-        let next = self.producers.values().map(|current_producer| current_producer.epoch).max().unwrap_or(0) + 1;
-        let before = self.producers.insert(id.to_owned(), ProducerState { epoch: next, partitions: BTreeSet::new() });
+        let next = self
+            .producers
+            .values()
+            .map(|current_producer| current_producer.epoch)
+            .max()
+            .unwrap_or(0)
+            + 1;
+        let before = self.producers.insert(
+            id.to_owned(),
+            ProducerState {
+                epoch: next,
+                partitions: BTreeSet::new(),
+            },
+        );
         self.end(before, false);
         next
     }
 
     fn end(&mut self, current_producer: Option<ProducerState>, commits: bool) {
-        let Some(ProducerState { epoch, partitions }) = current_producer else { return };
+        let Some(ProducerState { epoch, partitions }) = current_producer else {
+            return;
+        };
         for partition in partitions {
             if let Some(log) = self.logs.get_mut(&partition) {
                 log.end(epoch, commits);
@@ -49,10 +63,15 @@ impl State {
 
 impl MemoryProducer {
     fn current_producer<'a>(&self, state: &'a mut State) -> Result<&'a mut ProducerState, Error> {
-        let current_producer =
-            state.producers.get_mut(&self.id).filter(|current_producer| current_producer.epoch == self.epoch);
+        let current_producer = state
+            .producers
+            .get_mut(&self.id)
+            .filter(|current_producer| current_producer.epoch == self.epoch);
         current_producer.ok_or_else(|| {
-            Error::new(ErrorKind::Fenced, format!("another producer has transactional id {:?}", self.id))
+            Error::new(
+                ErrorKind::Fenced,
+                format!("another producer has transactional id {:?}", self.id),
+            )
         })
     }
 }
@@ -63,7 +82,9 @@ impl Producer for MemoryProducer {
         let mut state = self.state.lock();
         self.current_producer(&mut state)?;
         let base = state.append(partition, records, TxnState::Open(self.epoch))?;
-        self.current_producer(&mut state)?.partitions.insert(partition);
+        self.current_producer(&mut state)?
+            .partitions
+            .insert(partition);
         Ok(base)
     }
 
@@ -72,9 +93,19 @@ impl Producer for MemoryProducer {
         self.current_producer(&mut state)?;
         state.fault(Operation::End)?;
         let partitions = std::mem::take(&mut self.current_producer(&mut state)?.partitions);
-        state.end(Some(ProducerState { epoch: self.epoch, partitions }), true);
+        state.end(
+            Some(ProducerState {
+                epoch: self.epoch,
+                partitions,
+            }),
+            true,
+        );
         let kept = state.groups.entry(group.to_owned()).or_default();
-        kept.extend(offsets.iter().map(|offset| (offset.partition, offset.clone())));
+        kept.extend(
+            offsets
+                .iter()
+                .map(|offset| (offset.partition, offset.clone())),
+        );
         let answered = state.fault(Operation::Ended);
         drop(state);
         self.changed.send_modify(|count| *count += 1);

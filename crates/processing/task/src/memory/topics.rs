@@ -54,16 +54,21 @@ impl MemoryTopics {
     /// Creates a log without topics.
     #[must_use]
     pub fn new() -> Self {
-        Self { state: Arc::default(), changed: watch::Sender::new(0) }
+        Self {
+            state: Arc::default(),
+            changed: watch::Sender::new(0),
+        }
     }
 
-    /// Returns all committed and non-transactional records of a partition. The result is empty if the topic or
-    /// partition does not exist.
+    /// Returns all committed and non-transactional records of a partition. The result is empty if
+    /// the topic or partition does not exist.
     #[must_use]
     pub fn records(&self, topic: &str, partition: i32) -> Columns {
         let state = self.state.lock();
         let mut all = Columns::default();
-        let log = state.partition(topic, partition).and_then(|at| state.logs.get(&at));
+        let log = state
+            .partition(topic, partition)
+            .and_then(|at| state.logs.get(&at));
         for batch in log.into_iter().flat_map(Log::committed) {
             (0..batch.len())
                 .filter(|at| log.is_some_and(|log| batch.offsets[*at] >= log.start))
@@ -91,22 +96,30 @@ impl MemoryTopics {
     /// Deletes the records before `offset`, like retention or DeleteRecords.
     pub fn delete_before(&self, topic: &str, partition: i32, offset: Offset) {
         let mut state = self.state.lock();
-        if let Some(log) = state.partition(topic, partition).and_then(|at| state.logs.get_mut(&at)) {
+        if let Some(log) = state
+            .partition(topic, partition)
+            .and_then(|at| state.logs.get_mut(&at))
+        {
             log.delete_before(offset.0);
         }
         drop(state);
         self.tick();
     }
 
-    /// Removes the batches that end at these offsets, like compaction with a `delete.retention.ms` of one minute.
+    /// Removes the batches that end at these offsets, like compaction with a `delete.retention.ms`
+    /// of one minute.
     pub fn compact(&self, topic: &str, partition: i32, offsets: Range<i64>) {
         let mut state = self.state.lock();
-        if let Some(log) = state.partition(topic, partition).and_then(|at| state.logs.get_mut(&at)) {
+        if let Some(log) = state
+            .partition(topic, partition)
+            .and_then(|at| state.logs.get_mut(&at))
+        {
             log.compact(offsets);
         }
     }
 
-    /// Makes each append wait between its write and its result, like a log that waits for its replicas.
+    /// Makes each append wait between its write and its result, like a log that waits for its
+    /// replicas.
     pub fn delay_acks(&self) {
         self.state.lock().delays_acks = true;
     }
@@ -114,7 +127,10 @@ impl MemoryTopics {
     /// Damages the batches at these offsets.
     pub fn damage(&self, topic: &str, partition: i32, offsets: Range<i64>) {
         let mut state = self.state.lock();
-        if let Some(log) = state.partition(topic, partition).and_then(|at| state.logs.get_mut(&at)) {
+        if let Some(log) = state
+            .partition(topic, partition)
+            .and_then(|at| state.logs.get_mut(&at))
+        {
             log.damaged = offsets;
         }
     }
@@ -123,7 +139,9 @@ impl MemoryTopics {
     pub fn delete_topic(&self, name: &str) {
         let mut state = self.state.lock();
         if let Some(topic) = state.topics.remove(name) {
-            state.logs.retain(|partition, _| partition.topic != topic.id);
+            state
+                .logs
+                .retain(|partition, _| partition.topic != topic.id);
         }
         drop(state);
         self.tick();
@@ -132,7 +150,9 @@ impl MemoryTopics {
     /// Increases the number of partitions of a topic to `partitions`.
     pub fn grow(&self, name: &str, partitions: i32) {
         let mut state = self.state.lock();
-        let Some(topic) = state.topics.get_mut(name) else { return };
+        let Some(topic) = state.topics.get_mut(name) else {
+            return;
+        };
         topic.partitions = topic.partitions.max(partitions);
         let all = topic.topic_partitions();
         for partition in all {
@@ -145,7 +165,12 @@ impl MemoryTopics {
     /// Makes the next `times` calls of `operation` fail with `kind`.
     pub fn fail_next(&self, operation: Operation, times: usize, kind: ErrorKind) {
         let error = Error::new(kind, format!("{operation:?} fails on purpose"));
-        self.state.lock().faults.entry(operation).or_default().extend(std::iter::repeat_n(error, times));
+        self.state
+            .lock()
+            .faults
+            .entry(operation)
+            .or_default()
+            .extend(std::iter::repeat_n(error, times));
     }
 
     /// Removes all injected errors.
@@ -153,7 +178,8 @@ impl MemoryTopics {
         self.state.lock().faults.clear();
     }
 
-    /// Makes appends fail with `Invalid` if their keys, values and headers are larger than this in total.
+    /// Makes appends fail with `Invalid` if their keys, values and headers are larger than this in
+    /// total.
     pub fn set_append_bytes_max(&self, bytes: usize) {
         self.state.lock().record_bytes_max = Some(bytes);
     }
@@ -177,7 +203,10 @@ impl Default for MemoryTopics {
 
 impl State {
     fn partition(&self, topic: &str, partition: i32) -> Option<TopicPartition> {
-        self.topics.get(topic)?.topic_partitions().find(|each| each.partition.0 == partition)
+        self.topics
+            .get(topic)?
+            .topic_partitions()
+            .find(|each| each.partition.0 == partition)
     }
 
     /// Returns the number of open transactions, counted once per partition.
@@ -186,10 +215,13 @@ impl State {
     }
 
     fn log(&self, partition: TopicPartition) -> Result<&Log, Error> {
-        self.logs.get(&partition).ok_or_else(|| not_found(partition))
+        self.logs
+            .get(&partition)
+            .ok_or_else(|| not_found(partition))
     }
 
-    /// Appends a batch with this `txn_state`, unless an error is injected or the records are too large.
+    /// Appends a batch with this `txn_state`, unless an error is injected or the records are too
+    /// large.
     pub(super) fn append(
         &mut self,
         partition: TopicPartition,
@@ -198,7 +230,11 @@ impl State {
     ) -> Result<Offset, Error> {
         self.fault(Operation::Append)?;
         self.check_size(records)?;
-        Ok(self.logs.get_mut(&partition).ok_or_else(|| not_found(partition))?.append(records, txn_state))
+        Ok(self
+            .logs
+            .get_mut(&partition)
+            .ok_or_else(|| not_found(partition))?
+            .append(records, txn_state))
     }
 
     fn check_size(&self, records: &Columns) -> Result<(), Error> {
@@ -211,12 +247,18 @@ impl State {
     }
 
     pub(super) fn fault(&mut self, operation: Operation) -> Result<(), Error> {
-        self.faults.get_mut(&operation).and_then(VecDeque::pop_front).map_or(Ok(()), Err)
+        self.faults
+            .get_mut(&operation)
+            .and_then(VecDeque::pop_front)
+            .map_or(Ok(()), Err)
     }
 }
 
 pub(super) fn not_found(partition: TopicPartition) -> Error {
-    Error::new(ErrorKind::NotFound, format!("there is no partition {partition}: its topic was deleted"))
+    Error::new(
+        ErrorKind::NotFound,
+        format!("there is no partition {partition}: its topic was deleted"),
+    )
 }
 
 #[async_trait]
@@ -238,11 +280,19 @@ impl Topics for MemoryTopics {
         let mut state = self.state.lock();
         state.fault(Operation::Create)?;
         if state.topics.contains_key(name) {
-            return Err(Error::new(ErrorKind::Conflict, format!("there is a topic {name:?} already")));
+            return Err(Error::new(
+                ErrorKind::Conflict,
+                format!("there is a topic {name:?} already"),
+            ));
         }
         state.created_count += 1;
         let id = TopicId(uuid::Uuid::from_u128(state.created_count));
-        let topic = TopicView { id, name: name.to_owned(), partitions, configs: configs.clone() };
+        let topic = TopicView {
+            id,
+            name: name.to_owned(),
+            partitions,
+            configs: configs.clone(),
+        };
         for partition in topic.topic_partitions() {
             state.logs.insert(partition, Log::default());
         }
@@ -257,23 +307,37 @@ impl Topics for MemoryTopics {
 
     async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
         let cleaned_to = self.state.lock().log(partition)?.cleaned_to;
-        Ok(cleaned_to.map(|to| Compaction { cleaned_to: Offset(to), tombstone_retention: Duration::from_secs(60) }))
+        Ok(cleaned_to.map(|to| Compaction {
+            cleaned_to: Offset(to),
+            tombstone_retention: Duration::from_secs(60),
+        }))
     }
 
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
         Ok(self.state.lock().log(partition)?.bounds())
     }
 
-    async fn read(&self, partition: TopicPartition, from: Offset, max_bytes: usize) -> Result<Fetched, Error> {
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Fetched, Error> {
         let mut state = self.state.lock();
         state.fault(Operation::Read)?;
         let log = state.log(partition)?;
         if from.0 > log.stable() {
-            let message =
-                format!("offset {from} of {partition} is out of range: it has {} to {}", log.start, log.stable());
+            let message = format!(
+                "offset {from} of {partition} is out of range: it has {} to {}",
+                log.start,
+                log.stable()
+            );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        Ok(Fetched { batches: log.read(from.0.max(log.start), max_bytes)?, bounds: log.bounds() })
+        Ok(Fetched {
+            batches: log.read(from.0.max(log.start), max_bytes)?,
+            bounds: log.bounds(),
+        })
     }
 
     async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), Error> {
@@ -291,7 +355,10 @@ impl Topics for MemoryTopics {
     }
 
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let base = self.state.lock().append(partition, records, TxnState::Plain)?;
+        let base = self
+            .state
+            .lock()
+            .append(partition, records, TxnState::Plain)?;
         self.tick();
         let is_late = self.state.lock().delays_acks;
         if is_late {
@@ -313,11 +380,18 @@ impl Topics for MemoryTopics {
         (0..records.len()).filter_map(refusal).collect()
     }
 
-    async fn offset_for_time(&self, partition: TopicPartition, time: TimestampMs) -> Result<Option<Offset>, Error> {
+    async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<Offset>, Error> {
         let state = self.state.lock();
         let log = state.log(partition)?;
-        let mut records = log.committed().flat_map(|batch| batch.offsets.iter().zip(&batch.timestamps));
-        let found = records.find(|(offset, timestamp)| **offset >= log.start && **timestamp >= time.0);
+        let mut records = log
+            .committed()
+            .flat_map(|batch| batch.offsets.iter().zip(&batch.timestamps));
+        let found =
+            records.find(|(offset, timestamp)| **offset >= log.start && **timestamp >= time.0);
         Ok(found.map(|(offset, _)| Offset(*offset)))
     }
 
@@ -325,15 +399,26 @@ impl Topics for MemoryTopics {
         let mut state = self.state.lock();
         state.fault(Operation::Commit)?;
         let kept = state.groups.entry(group.to_owned()).or_default();
-        kept.extend(offsets.iter().map(|offset| (offset.partition, offset.clone())));
+        kept.extend(
+            offsets
+                .iter()
+                .map(|offset| (offset.partition, offset.clone())),
+        );
         Ok(())
     }
 
     async fn producer(&self, id: &str, _: Duration) -> Result<Arc<dyn Producer>, Error> {
         let epoch = self.state.lock().fence(id);
         self.tick();
-        let (state, changed, id) = (self.state.clone(), self.changed.clone(), id.to_owned());
-        Ok(Arc::new(MemoryProducer { state, changed, id, epoch }))
+        let state = self.state.clone();
+        let changed = self.changed.clone();
+        let id = id.to_owned();
+        Ok(Arc::new(MemoryProducer {
+            state,
+            changed,
+            id,
+            epoch,
+        }))
     }
 
     async fn abort(&self, id: &str) -> Result<(), Error> {
@@ -346,10 +431,20 @@ impl Topics for MemoryTopics {
         Ok(())
     }
 
-    async fn committed(&self, group: &str, partitions: &[TopicPartition]) -> Result<Vec<Option<Offset>>, Error> {
+    async fn committed(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<Offset>>, Error> {
         let state = self.state.lock();
         let kept = state.groups.get(group);
-        Ok(partitions.iter().map(|each| kept.and_then(|kept| kept.get(each)).map(|offset| offset.offset)).collect())
+        Ok(partitions
+            .iter()
+            .map(|each| {
+                kept.and_then(|kept| kept.get(each))
+                    .map(|offset| offset.offset)
+            })
+            .collect())
     }
 
     async fn delete_group(&self, group: &str) -> Result<(), Error> {

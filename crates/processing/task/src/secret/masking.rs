@@ -18,8 +18,17 @@ const HEADERS: &str = "headers";
 /// Headers that are never secret.
 const PUBLIC_HEADERS: [&str; 4] = ["accept", "content-type", "content-encoding", "user-agent"];
 /// Substrings of field names that mark secrets.
-const SECRET_NAMES: [&str; 9] =
-    ["password", "passwd", "passphrase", "secret", "token", "credential", "authorization", "apikey", "privatekey"];
+const SECRET_NAMES: [&str; 9] = [
+    "password",
+    "passwd",
+    "passphrase",
+    "secret",
+    "token",
+    "credential",
+    "authorization",
+    "apikey",
+    "privatekey",
+];
 /// Fields with the address that receives the secrets.
 const ADDRESS_FIELDS: [&str; 2] = ["url", "endpoint"];
 /// Field with the code of a function.
@@ -28,7 +37,9 @@ const COMPONENT: &str = "component";
 /// Returns a spec with `***` in place of each secret.
 #[must_use]
 pub fn mask_spec(spec: &Value, declared: &[&str]) -> Value {
-    let Value::Object(fields) = spec else { return spec.clone() };
+    let Value::Object(fields) = spec else {
+        return spec.clone();
+    };
     let field = |(name, value): (&String, &Value)| {
         let shown = if SECRET_SECTIONS.contains(&name.as_str()) {
             mask_value(name, value, Parent::Spec(declared))
@@ -49,10 +60,14 @@ pub fn mask_field(name: &str, value: &Value) -> Value {
 fn mask_value(name: &str, value: &Value, parent: Parent) -> Value {
     match value {
         Value::String(text) => Value::String(mask_text(name, text, parent)),
-        Value::Array(values) => values.iter().map(|value| mask_value(name, value, parent)).collect(),
+        Value::Array(values) => values
+            .iter()
+            .map(|value| mask_value(name, value, parent))
+            .collect(),
         Value::Object(fields) => {
-            let field =
-                |(inner, value): (&String, &Value)| (inner.clone(), mask_value(inner, value, parent.inside(name)));
+            let field = |(inner, value): (&String, &Value)| {
+                (inner.clone(), mask_value(inner, value, parent.inside(name)))
+            };
             Value::Object(fields.iter().map(field).collect())
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
@@ -96,8 +111,14 @@ fn is_secret(name: &str, parent: Parent) -> bool {
 }
 
 fn has_secret_name(name: &str) -> bool {
-    let dead_letters: String = name.to_ascii_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    SECRET_NAMES.iter().any(|secret| dead_letters.contains(secret))
+    let dead_letters: String = name
+        .to_ascii_lowercase()
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .collect();
+    SECRET_NAMES
+        .iter()
+        .any(|secret| dead_letters.contains(secret))
 }
 
 fn mask_text(name: &str, text: &str, parent: Parent) -> String {
@@ -114,7 +135,9 @@ fn mask_text(name: &str, text: &str, parent: Parent) -> String {
 /// Masks the path of an address without a scheme, which is often a mistake that an error shows.
 fn without_scheme(text: &str) -> String {
     match text.find(['/', '?']) {
-        Some(at) if at + 1 < text.len() && !has_reference(text) => format!("{}{MASKED_PATH}", &text[..at]),
+        Some(at) if at + 1 < text.len() && !has_reference(text) => {
+            format!("{}{MASKED_PATH}", &text[..at])
+        }
         _ => text.to_owned(),
     }
 }
@@ -128,8 +151,12 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
     match value {
         Value::String(text) if is_secret(name, parent) => {
             secrets.add(text, MASK);
-            // The scheme, such as "Bearer" or "Basic", is not secret, only the credentials after it.
-            secrets.add(text.split_whitespace().next_back().unwrap_or_default(), MASK);
+            // The scheme, such as "Bearer" or "Basic", is not secret, only the credentials after
+            // it.
+            secrets.add(
+                text.split_whitespace().next_back().unwrap_or_default(),
+                MASK,
+            );
         }
         Value::String(text) => {
             secrets.add(text, &mask_text(name, text, parent));
@@ -137,7 +164,8 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
                 // The `Authorization` header contains the user info in this form.
                 if let Some(user) = url.user {
                     let colon = if user.contains(':') { "" } else { ":" };
-                    let credentials: Vec<u8> = percent_decode_str(user).chain(colon.bytes()).collect();
+                    let credentials: Vec<u8> =
+                        percent_decode_str(user).chain(colon.bytes()).collect();
                     secrets.add(&BASE64_STANDARD.encode(credentials), MASK);
                 }
                 for (secret, shown) in url.secrets() {
@@ -147,21 +175,27 @@ fn collect_value(name: &str, value: &Value, parent: Parent, secrets: &mut Secret
                 }
             }
         }
-        Value::Array(values) => values.iter().for_each(|value| collect_value(name, value, parent, secrets)),
+        Value::Array(values) => values
+            .iter()
+            .for_each(|value| collect_value(name, value, parent, secrets)),
         Value::Object(fields) => {
-            fields.iter().for_each(|(inner, value)| collect_value(inner, value, parent.inside(name), secrets));
+            fields.iter().for_each(|(inner, value)| {
+                collect_value(inner, value, parent.inside(name), secrets)
+            });
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-/// Replaces each `***` in a spec, as written by [`mask_spec`], by the stored secret. A secret is restored only if the
-/// address or component that receives it is unchanged.
+/// Replaces each `***` in a spec, as written by [`mask_spec`], by the stored secret. A secret is
+/// restored only if the address or component that receives it is unchanged.
 ///
 /// # Errors
 /// `Invalid` for a `***` without a stored secret, or with a secret for another address.
 pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result<Value, Error> {
-    let Value::Object(fields) = spec else { return Ok(spec) };
+    let Value::Object(fields) = spec else {
+        return Ok(spec);
+    };
     // A function's code receives its secrets, and other code could log them.
     let stored = stored.filter(|stored| stored.get(COMPONENT) == fields.get(COMPONENT));
     let field = |(name, value): (String, Value)| {
@@ -173,10 +207,19 @@ pub fn restore(spec: Value, stored: Option<&Value>, declared: &[&str]) -> Result
         };
         Ok((name, value))
     };
-    fields.into_iter().map(field).collect::<Result<Map<_, _>, _>>().map(Value::Object)
+    fields
+        .into_iter()
+        .map(field)
+        .collect::<Result<Map<_, _>, _>>()
+        .map(Value::Object)
 }
 
-fn restore_value(path: &str, value: Value, stored: Option<&Value>, parent: Parent) -> Result<Value, Error> {
+fn restore_value(
+    path: &str,
+    value: Value,
+    stored: Option<&Value>,
+    parent: Parent,
+) -> Result<Value, Error> {
     let name = path.rsplit('.').next().unwrap_or(path);
     match value {
         Value::String(text) if text.contains(MASK) => {
@@ -190,40 +233,69 @@ fn restore_value(path: &str, value: Value, stored: Option<&Value>, parent: Paren
             })
         }
         Value::Array(values) => {
-            let restore = |(at, value)| restore_value(path, value, stored.and_then(|stored| stored.get(at)), parent);
+            let restore = |(at, value)| {
+                restore_value(
+                    path,
+                    value,
+                    stored.and_then(|stored| stored.get(at)),
+                    parent,
+                )
+            };
             values.into_iter().enumerate().map(restore).collect()
         }
         Value::Object(fields) => {
             let stored = stored.filter(|stored| has_same_address(&fields, stored));
             let restore = |(inner, value): (String, Value)| {
                 let known = stored.and_then(|stored| stored.get(&inner));
-                let value = restore_value(&format!("{path}.{inner}"), value, known, parent.inside(name))?;
+                let value = restore_value(
+                    &format!("{path}.{inner}"),
+                    value,
+                    known,
+                    parent.inside(name),
+                )?;
                 Ok((inner, value))
             };
-            fields.into_iter().map(restore).collect::<Result<Map<_, _>, _>>().map(Value::Object)
+            fields
+                .into_iter()
+                .map(restore)
+                .collect::<Result<Map<_, _>, _>>()
+                .map(Value::Object)
         }
         other => Ok(other),
     }
 }
 
-/// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged. Returns `None` if a
-/// secret is missing.
+/// Returns the text with its secrets restored. A field that cannot be secret is returned unchanged.
+/// Returns `None` if a secret is missing.
 fn restore_text(name: &str, text: &str, stored: Option<&str>, parent: Parent) -> Option<String> {
     if is_secret(name, parent) {
-        return if text == MASK { stored.map(str::to_owned) } else { Some(text.to_owned()) };
+        return if text == MASK {
+            stored.map(str::to_owned)
+        } else {
+            Some(text.to_owned())
+        };
     }
     let Some(url) = Url::parse(text) else {
         let is_masked = ADDRESS_FIELDS.contains(&name) && text.ends_with(MASKED_PATH);
         let stored = stored.filter(|stored| !is_masked || without_scheme(stored) == text);
-        return if is_masked { stored.map(str::to_owned) } else { Some(text.to_owned()) };
+        return if is_masked {
+            stored.map(str::to_owned)
+        } else {
+            Some(text.to_owned())
+        };
     };
-    let known = stored.and_then(Url::parse).filter(|known| known.has_origin_of(&url));
+    let known = stored
+        .and_then(Url::parse)
+        .filter(|known| known.has_origin_of(&url));
     url.restored(known.as_ref()).map(|url| url.join())
 }
 
 fn has_same_address(fields: &Map<String, Value>, stored: &Value) -> bool {
     ADDRESS_FIELDS.iter().all(|name| {
-        match (fields.get(*name).and_then(Value::as_str), stored.get(name).and_then(Value::as_str)) {
+        match (
+            fields.get(*name).and_then(Value::as_str),
+            stored.get(name).and_then(Value::as_str),
+        ) {
             (Some(one), Some(other)) => match (Url::parse(one), Url::parse(other)) {
                 (Some(one), Some(other)) => one.has_origin_of(&other),
                 (one, other) => one == other,
@@ -254,9 +326,15 @@ mod tests {
             mask_spec(&rule(URL, "Bearer hush"), &[]),
             rule("https://***@example.com/***?token=***&v=***", "***")
         );
-        let named = rule("https://example.com/${env:MILLSTREAM_SECRET_A}", "Bearer ${env:MILLSTREAM_SECRET_B}");
+        let named = rule(
+            "https://example.com/${env:MILLSTREAM_SECRET_A}",
+            "Bearer ${env:MILLSTREAM_SECRET_B}",
+        );
         assert_eq!(mask_spec(&named, &[]), named);
-        assert_eq!(mask_spec(&rule("hooks.example.com/T0/x7", ""), &[]), rule("hooks.example.com/***", ""));
+        assert_eq!(
+            mask_spec(&rule("hooks.example.com/T0/x7", ""), &[]),
+            rule("hooks.example.com/***", "")
+        );
         let connector = json!({"type": "object-store", "settings": {"secret_access_key": "x", "access_key_id": "id", "bearer_token": "y",
             "auth": {"api-key": "z"}, "key": "name", "session_token": null, "path": "/a?b=c"}});
         let shown = json!({"type": "object-store", "settings": {"secret_access_key": "***", "access_key_id": "id", "bearer_token": "***",
@@ -267,10 +345,16 @@ mod tests {
     #[test]
     fn a_redeployed_masked_spec_keeps_its_secrets() {
         let stored = rule(URL, "Bearer hush");
-        assert_eq!(restore(mask_spec(&stored, &[]), Some(&stored), &[]), Ok(stored.clone()));
+        assert_eq!(
+            restore(mask_spec(&stored, &[]), Some(&stored), &[]),
+            Ok(stored.clone())
+        );
         // Other changes are allowed: the path, a header and a secret.
         let changed = rule("https://***@example.com/out?v=2&token=***", "Bearer new");
-        let expected = rule("https://me:word@example.com/out?v=2&token=abc", "Bearer new");
+        let expected = rule(
+            "https://me:word@example.com/out?v=2&token=abc",
+            "Bearer new",
+        );
         assert_eq!(restore(changed, Some(&stored), &[]), Ok(expected));
     }
 
@@ -279,8 +363,14 @@ mod tests {
         let spec = |component: &str, eu: &str| json!({"component": component, "settings": {"tokens": {"by_region": {"eu": eu}}, "region": "eu"}});
         let stored = spec("a1", "hush");
         assert_eq!(mask_spec(&stored, &[]), spec("a1", "***"));
-        assert_eq!(super::super::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"), "eu: ***");
-        assert_eq!(restore(spec("a1", "***"), Some(&stored), &[]), Ok(stored.clone()));
+        assert_eq!(
+            super::super::inline_secrets(&stored["settings"], &[]).mask_in("eu: hush"),
+            "eu: ***"
+        );
+        assert_eq!(
+            restore(spec("a1", "***"), Some(&stored), &[]),
+            Ok(stored.clone())
+        );
         assert!(restore(spec("b2", "***"), Some(&stored), &[]).is_err());
     }
 
@@ -290,21 +380,42 @@ mod tests {
         let stored = spec("hush");
         assert_eq!(mask_spec(&stored, &[]), stored);
         assert_eq!(mask_spec(&stored, &["pin"]), spec("***"));
-        assert_eq!(super::super::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"), "***, shown");
-        assert_eq!(restore(spec("***"), Some(&stored), &["pin"]), Ok(stored.clone()));
+        assert_eq!(
+            super::super::inline_secrets(&stored["settings"], &["pin"]).mask_in("hush, shown"),
+            "***, shown"
+        );
+        assert_eq!(
+            restore(spec("***"), Some(&stored), &["pin"]),
+            Ok(stored.clone())
+        );
     }
 
     #[test]
     fn a_secret_does_not_go_to_another_address() {
         let stored = rule(URL, "Bearer hush");
         for (url, authorization, field) in [
-            ("https://example.net/in", "***", "target.http.headers.Authorization"),
-            ("http://example.com/in", "***", "target.http.headers.Authorization"),
-            ("https://example.com/in?password=***", "x", "target.http.url"),
+            (
+                "https://example.net/in",
+                "***",
+                "target.http.headers.Authorization",
+            ),
+            (
+                "http://example.com/in",
+                "***",
+                "target.http.headers.Authorization",
+            ),
+            (
+                "https://example.com/in?password=***",
+                "x",
+                "target.http.url",
+            ),
             ("https://example.net/in?token=***", "x", "target.http.url"),
         ] {
             let error = restore(rule(url, authorization), Some(&stored), &[]).unwrap_err();
-            assert!(error.message.starts_with(&format!("{field} is ***")), "{error}");
+            assert!(
+                error.message.starts_with(&format!("{field} is ***")),
+                "{error}"
+            );
         }
         assert!(restore(mask_spec(&stored, &[]), None, &[]).is_err());
     }

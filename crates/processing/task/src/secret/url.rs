@@ -1,5 +1,5 @@
-//! Splits URLs at the parts that may be secret, and masks and restores them: the user info, the query, and the path.
-//! Webhooks have their token in the path.
+//! Splits URLs at the parts that may be secret, and masks and restores them: the user info, the
+//! query, and the path. Webhooks have their token in the path.
 
 use super::has_reference;
 
@@ -8,7 +8,9 @@ pub const MASK: &str = "***";
 /// Replacement for the path of an address.
 pub const MASKED_PATH: &str = "/***";
 /// Schemes whose path is shown, because it names a folder or an object.
-const STORAGE_SCHEMES: [&str; 9] = ["file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss"];
+const STORAGE_SCHEMES: [&str; 9] = [
+    "file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss",
+];
 
 /// Parts of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,15 +28,33 @@ impl<'a> Url<'a> {
     /// Splits a URL. Returns `None` for a text that is not a URL with a host.
     pub fn parse(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
-        let is_scheme =
-            !scheme.is_empty() && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-        let (rest, fragment) = rest.split_once('#').map_or((rest, None), |(rest, fragment)| (rest, Some(fragment)));
-        let (rest, query) = rest.split_once('?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
+        let is_scheme = !scheme.is_empty()
+            && scheme
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
+        let (rest, fragment) = rest
+            .split_once('#')
+            .map_or((rest, None), |(rest, fragment)| (rest, Some(fragment)));
+        let (rest, query) = rest
+            .split_once('?')
+            .map_or((rest, None), |(rest, query)| (rest, Some(query)));
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-        let pair = |pair: &'a str| pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)));
+        let (user, host) = authority
+            .rsplit_once('@')
+            .map_or((None, authority), |(user, host)| (Some(user), host));
+        let pair = |pair: &'a str| {
+            pair.split_once('=')
+                .map_or((pair, None), |(name, value)| (name, Some(value)))
+        };
         let query = query.map(|query| query.split('&').map(pair).collect());
-        is_scheme.then_some(Self { scheme, user, host, path, query, fragment })
+        is_scheme.then_some(Self {
+            scheme,
+            user,
+            host,
+            path,
+            query,
+            fragment,
+        })
     }
 
     /// Returns the text of the URL. After [`Self::parse`], this is the original text.
@@ -69,29 +89,51 @@ impl<'a> Url<'a> {
         };
         Self {
             user: self.user.map(mask),
-            path: if is_path_shown { self.path } else { MASKED_PATH },
-            query: self.query.as_ref().map(|query| query.iter().map(pair).collect()),
+            path: if is_path_shown {
+                self.path
+            } else {
+                MASKED_PATH
+            },
+            query: self
+                .query
+                .as_ref()
+                .map(|query| query.iter().map(pair).collect()),
             fragment: self.fragment.map(mask),
             ..*self
         }
     }
 
-    /// Returns the URL with the parts of `stored` in place of masks, or `None` if one is missing there.
+    /// Returns the URL with the parts of `stored` in place of masks, or `None` if one is missing
+    /// there.
     pub fn restored(&self, stored: Option<&Self>) -> Option<Self> {
         let part = |shown: Option<&'a str>, known: fn(&Self) -> Option<&'a str>| match shown {
             Some(MASK) => stored.and_then(known).map(Some),
             shown => Some(shown),
         };
         let known = || stored?.query.as_ref();
-        let pair = |(at, (name, value)): (usize, &(&'a str, Option<&'a str>))| match (*name, *value) {
-            (MASK, None | Some("")) => known()?.get(at).filter(|(_, known)| known == value).copied(),
+        let pair = |(at, (name, value)): (usize, &(&'a str, Option<&'a str>))| match (*name, *value)
+        {
+            (MASK, None | Some("")) => known()?
+                .get(at)
+                .filter(|(_, known)| known == value)
+                .copied(),
             (name, Some(MASK)) => known()?.iter().find(|(known, _)| *known == name).copied(),
             pair => Some(pair),
         };
-        let query = self.query.as_ref().map(|query| query.iter().enumerate().map(pair).collect::<Option<Vec<_>>>());
+        let query = self.query.as_ref().map(|query| {
+            query
+                .iter()
+                .enumerate()
+                .map(pair)
+                .collect::<Option<Vec<_>>>()
+        });
         Some(Self {
             user: part(self.user, |stored| stored.user)?,
-            path: if self.has_secret_path() && self.path == MASKED_PATH { stored?.path } else { self.path },
+            path: if self.has_secret_path() && self.path == MASKED_PATH {
+                stored?.path
+            } else {
+                self.path
+            },
             query: match query {
                 Some(query) => Some(query?),
                 None => None,
@@ -103,14 +145,26 @@ impl<'a> Url<'a> {
 
     /// Returns the texts that must not occur in messages, with their replacements.
     pub fn secrets(&self) -> Vec<(&'a str, &'static str)> {
-        let mut secrets: Vec<(&str, &str)> =
-            self.user.into_iter().flat_map(|user| user.split(':')).map(|part| (part, MASK)).collect();
+        let mut secrets: Vec<(&str, &str)> = self
+            .user
+            .into_iter()
+            .flat_map(|user| user.split(':'))
+            .map(|part| (part, MASK))
+            .collect();
         for (name, value) in self.query.iter().flatten() {
-            secrets.push((value.filter(|value| !value.is_empty()).unwrap_or(name), MASK));
+            secrets.push((
+                value.filter(|value| !value.is_empty()).unwrap_or(name),
+                MASK,
+            ));
         }
         if self.has_secret_path() {
             secrets.push((self.path, MASKED_PATH));
-            secrets.extend(self.path.split('/').filter(|part| is_token(part)).map(|part| (part, MASK)));
+            secrets.extend(
+                self.path
+                    .split('/')
+                    .filter(|part| is_token(part))
+                    .map(|part| (part, MASK)),
+            );
         }
         secrets
     }
@@ -121,16 +175,24 @@ impl<'a> Url<'a> {
     }
 
     fn has_secret_path(&self) -> bool {
-        self.path.len() > 1 && !STORAGE_SCHEMES.iter().any(|scheme| scheme.eq_ignore_ascii_case(self.scheme))
+        self.path.len() > 1
+            && !STORAGE_SCHEMES
+                .iter()
+                .any(|scheme| scheme.eq_ignore_ascii_case(self.scheme))
     }
 }
 
 /// Returns the mask for a secret. A text that refers to an environment variable is shown unchanged.
 pub fn mask(text: &str) -> &str {
-    if text.is_empty() || has_reference(text) { text } else { MASK }
+    if text.is_empty() || has_reference(text) {
+        text
+    } else {
+        MASK
+    }
 }
 
-/// Returns whether a part of a path looks like a token rather than a word, which would occur in any message.
+/// Returns whether a part of a path looks like a token rather than a word, which would occur in any
+/// message.
 fn is_token(part: &str) -> bool {
     let has = |is: fn(&u8) -> bool| part.bytes().any(|byte| is(&byte));
     part.len() >= 8 && has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) || part.len() >= 24
@@ -142,26 +204,54 @@ mod tests {
 
     #[test]
     fn urls_round_trip() {
-        for text in ["http://h", "https://u:p@h:1/p/q?a=b=c&d&e=#f?g", "s3+x://h/?", "http://a@b@h/@?@=@"] {
+        for text in [
+            "http://h",
+            "https://u:p@h:1/p/q?a=b=c&d&e=#f?g",
+            "s3+x://h/?",
+            "http://a@b@h/@?@=@",
+        ] {
             assert_eq!(Url::parse(text).unwrap().join(), text);
         }
-        assert_eq!(["", "a b://c", "://x", "a=b"].map(Url::parse), [None, None, None, None]);
+        assert_eq!(
+            ["", "a b://c", "://x", "a=b"].map(Url::parse),
+            [None, None, None, None]
+        );
     }
 
     #[test]
     fn everything_after_the_host_is_masked_and_restored() {
         for (text, shown) in [
-            ("https://hooks.example.com/services/T0/B0/x7", "https://hooks.example.com/***"),
-            ("HTTPS://u:p@h:1/p/q?a=b=c&d&e=#f", "HTTPS://***@h:1/***?a=***&***&***=#***"),
+            (
+                "https://hooks.example.com/services/T0/B0/x7",
+                "https://hooks.example.com/***",
+            ),
+            (
+                "HTTPS://u:p@h:1/p/q?a=b=c&d&e=#f",
+                "HTTPS://***@h:1/***?a=***&***&***=#***",
+            ),
             ("http://h:9/", "http://h:9/"),
-            ("https://h/a/${env:MILLSTREAM_SECRET_A}?b=c", "https://h/a/${env:MILLSTREAM_SECRET_A}?b=***"),
+            (
+                "https://h/a/${env:MILLSTREAM_SECRET_A}?b=c",
+                "https://h/a/${env:MILLSTREAM_SECRET_A}?b=***",
+            ),
             ("s3://bucket/folder", "s3://bucket/folder"),
             ("htps://h/typo", "htps://h/***"),
         ] {
             let url = Url::parse(text).unwrap();
             assert_eq!(url.masked().join(), shown);
-            assert_eq!(Url::parse(shown).unwrap().restored(Some(&url)).unwrap().join(), text);
-            assert_eq!(Url::parse(shown).unwrap().restored(None).is_none(), shown.contains(MASK), "{shown}");
+            assert_eq!(
+                Url::parse(shown)
+                    .unwrap()
+                    .restored(Some(&url))
+                    .unwrap()
+                    .join(),
+                text
+            );
+            assert_eq!(
+                Url::parse(shown).unwrap().restored(None).is_none(),
+                shown.contains(MASK),
+                "{shown}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Passes a batch to a stateful operator without the records that it rejects, so that every other record counts once.
+//! Passes a batch to a stateful operator without the records that it rejects, so that every other
+//! record counts once.
 
 use super::Rejection;
 use crate::{Error, ErrorPolicy, Failure, Outcome, Output};
@@ -11,8 +12,8 @@ use std::borrow::Cow;
 pub(super) struct BatchResult {
     /// Outputs, and the failures after which the task continues.
     pub outcome: Outcome,
-    /// Index of the record at which the task stops, with an error of kind `Guest` if that record is the cause. The
-    /// state contains exactly the records before it.
+    /// Index of the record at which the task stops, with an error of kind `Guest` if that record is
+    /// the cause. The state contains exactly the records before it.
     pub stop: Option<(u32, Error)>,
 }
 
@@ -29,7 +30,10 @@ pub(super) fn apply(
         let Some(&first) = part.first() else { continue };
         let mut failures = match process(&select(records, &part)) {
             Ok(mut outputs) => {
-                outputs.iter_mut().flat_map(|output| &mut output.inputs).for_each(|at| *at = part[*at as usize]);
+                outputs
+                    .iter_mut()
+                    .flat_map(|output| &mut output.inputs)
+                    .for_each(|at| *at = part[*at as usize]);
                 applied.outcome.outputs.append(&mut outputs);
                 continue;
             }
@@ -41,11 +45,19 @@ pub(super) fn apply(
             Err(Rejection::Batch(message)) => vec![Failure { input: 0, message }],
             Err(Rejection::Records(failures)) => failures,
             Err(Rejection::Fatal(error)) => {
-                applied.outcome.failures.retain(|failure| failure.input < first);
-                return BatchResult { stop: Some((first, error)), ..applied };
+                applied
+                    .outcome
+                    .failures
+                    .retain(|failure| failure.input < first);
+                return BatchResult {
+                    stop: Some((first, error)),
+                    ..applied
+                };
             }
         };
-        failures.iter_mut().for_each(|failure| failure.input = part[failure.input as usize]);
+        failures
+            .iter_mut()
+            .for_each(|failure| failure.input = part[failure.input as usize]);
         failures.sort_by_key(|failure| failure.input);
         if policy == ErrorPolicy::Fail {
             let Failure { input, message } = failures.swap_remove(0);
@@ -53,7 +65,11 @@ pub(super) fn apply(
             part.retain(|at| *at < input);
             parts.clear();
         } else {
-            part.retain(|at| failures.binary_search_by_key(at, |failure| failure.input).is_err());
+            part.retain(|at| {
+                failures
+                    .binary_search_by_key(at, |failure| failure.input)
+                    .is_err()
+            });
             applied.outcome.failures.append(&mut failures);
         }
         parts.push(part);
@@ -66,6 +82,8 @@ fn select<'a>(records: &'a Columns, indexes: &[u32]) -> Cow<'a, Columns> {
         return Cow::Borrowed(records);
     }
     let mut part = Columns::default();
-    indexes.iter().for_each(|at| part.push_from(records, *at as usize));
+    indexes
+        .iter()
+        .for_each(|at| part.push_from(records, *at as usize));
     Cow::Owned(part)
 }

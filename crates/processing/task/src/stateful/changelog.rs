@@ -1,4 +1,5 @@
-//! Changelog of a stateful task: a compacted internal topic with one partition. Compaction makes it its own snapshot.
+//! Changelog of a stateful task: a compacted internal topic with one partition. Compaction makes it
+//! its own snapshot.
 //!
 //! | key | value | written |
 //! |---|---|---|
@@ -21,9 +22,13 @@ pub(super) const ENTRY: &[u8] = b"e";
 pub(super) const CHECKPOINT: &[u8] = b"c";
 const BARRIER: &[u8] = b"b";
 
-/// Only sealed segments are compacted, so the segment size limits the superseded entries that a restore reads.
-const CONFIGS: [(&str, &str); 3] =
-    [("cleanup.policy", "compact"), ("segment.bytes", "67108864"), ("max.message.bytes", "33554432")];
+/// Only sealed segments are compacted, so the segment size limits the superseded entries that a
+/// restore reads.
+const CONFIGS: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "67108864"),
+    ("max.message.bytes", "33554432"),
+];
 const READ_BYTES_MAX: usize = 4 << 20;
 /// Size at which a batch of entries is complete.
 const BATCH_BYTES: usize = 512 << 10;
@@ -35,8 +40,8 @@ pub(super) struct Header {
     pub definition: String,
 }
 
-/// Input positions that belong to the state. The offsets of the consumer group are only a copy for Kafka's tools,
-/// because they can expire or be changed without the state.
+/// Input positions that belong to the state. The offsets of the consumer group are only a copy for
+/// Kafka's tools, because they can expire or be changed without the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// Random number that identifies the transaction.
@@ -62,13 +67,17 @@ pub(crate) async fn delete(topics: &dyn Topics, key: &DeploymentKey) -> Result<(
     }
 }
 
-/// Creates the changelog if necessary, and returns a reader of all transactions of fenced producers.
+/// Creates the changelog if necessary, and returns a reader of all transactions of fenced
+/// producers.
 ///
-/// A new leader's last stable offset can be behind a transaction that has committed. The reader therefore ends at a
-/// barrier record, which is readable only when all earlier transactions are decided.
+/// A new leader's last stable offset can be behind a transaction that has committed. The reader
+/// therefore ends at a barrier record, which is readable only when all earlier transactions are
+/// decided.
 pub(super) async fn open(context: &Context, key: &DeploymentKey) -> Result<RangeReader, Error> {
     let name = topic_name(key);
-    let configs = CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let configs = CONFIGS
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
     let topic = match context.topics.topic(&name) {
         Some(topic) => topic,
         None => context.topics.create(&name, 1, &configs).await?,
@@ -88,7 +97,14 @@ pub(super) struct RangeReader {
 
 impl RangeReader {
     pub fn new(topic: String, partition: TopicPartition, range: std::ops::Range<Offset>) -> Self {
-        Self { input: Input { topic, partition, bytes_max: READ_BYTES_MAX }, range }
+        Self {
+            input: Input {
+                topic,
+                partition,
+                bytes_max: READ_BYTES_MAX,
+            },
+            range,
+        }
     }
 
     /// Returns the next records, or `None` at the end.
@@ -96,14 +112,25 @@ impl RangeReader {
         if self.range.is_empty() {
             return Ok(None);
         }
-        context.topics.readable(self.input.partition, self.range.start).await?;
+        context
+            .topics
+            .readable(self.input.partition, self.range.start)
+            .await?;
         let batch = self.input.read(context, self.range.start).await?;
         if let Some(damage) = batch.damage {
-            let message = format!("{} is damaged: {}; reset to earliest", self.input.name(), damage.message);
+            let message = format!(
+                "{} is damaged: {}; reset to earliest",
+                self.input.name(),
+                damage.message
+            );
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
         if batch.next == self.range.start {
-            let message = format!("offset {} of {} is not readable yet", batch.next, self.input.name());
+            let message = format!(
+                "offset {} of {} is not readable yet",
+                batch.next,
+                self.input.name()
+            );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
         self.range.start = batch.next;
@@ -114,9 +141,14 @@ impl RangeReader {
 /// Returns the value of the last record with this key.
 pub(super) fn find<T: DeserializeOwned>(records: &Columns, key: &[u8]) -> Result<Option<T>, Error> {
     let at = (0..records.len()).rfind(|at| records.keys.get(*at) == Some(key));
-    at.map(|at| serde_json::from_slice(records.values.get(at).unwrap_or_default())).transpose().map_err(|error| {
-        Error::new(ErrorKind::Corrupt, format!("the stored state can't be read: {error}; reset to compute it again"))
-    })
+    at.map(|at| serde_json::from_slice(records.values.get(at).unwrap_or_default()))
+        .transpose()
+        .map_err(|error| {
+            Error::new(
+                ErrorKind::Corrupt,
+                format!("the stored state can't be read: {error}; reset to compute it again"),
+            )
+        })
 }
 
 /// Changelog records of one transaction.
@@ -128,13 +160,21 @@ pub(super) struct Changes {
 
 impl Changes {
     pub fn new(now: TimestampMs) -> Self {
-        Self { batches: Vec::new(), now, key: Vec::new() }
+        Self {
+            batches: Vec::new(),
+            now,
+            key: Vec::new(),
+        }
     }
 
     pub fn push(&mut self, prefix: &[u8], key: &[u8], value: Option<&[u8]>) {
         prefix.clone_into(&mut self.key);
         self.key.extend_from_slice(key);
-        if self.batches.last().is_none_or(|batch| batch.payload_bytes() >= BATCH_BYTES) {
+        if self
+            .batches
+            .last()
+            .is_none_or(|batch| batch.payload_bytes() >= BATCH_BYTES)
+        {
             self.batches.push(Columns::default());
         }
         if let Some(batch) = self.batches.last_mut() {
@@ -143,7 +183,8 @@ impl Changes {
     }
 
     pub fn push_json(&mut self, key: &[u8], value: &impl Serialize) -> Result<(), Error> {
-        let value = serde_json::to_vec(value).map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+        let value = serde_json::to_vec(value)
+            .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
         self.push(key, &[], Some(&value));
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Positions of a stateful task in its input partitions, and the order in which it processes their records.
+//! Positions of a stateful task in its input partitions, and the order in which it processes their
+//! records.
 
 use super::InputPartition;
 use super::tombstones::TombstoneWatch;
@@ -38,7 +39,10 @@ pub(super) struct Cursor {
 
 impl Cursor {
     pub fn new(id: InputPartition, is_table: bool, handle: TaskHandle, offset: Offset) -> Self {
-        let position = InputPosition { offset, epoch: LeaderEpoch::NONE };
+        let position = InputPosition {
+            offset,
+            epoch: LeaderEpoch::NONE,
+        };
         let active_at = handle.job.context.runtime.clock.elapsed();
         Self {
             id,
@@ -64,11 +68,18 @@ impl Cursor {
         }
         let batch = match self.is_table {
             true => self.read_table().await?,
-            false => self.handle.input.read(&self.handle.job.context, self.position.offset).await?,
+            false => {
+                self.handle
+                    .input
+                    .read(&self.handle.job.context, self.position.offset)
+                    .await?
+            }
         };
         let context = &self.handle.job.context;
         self.end = batch.bounds.high_watermark;
-        self.handle.progress.update(|task| task.observe_end(self.end));
+        self.handle
+            .progress
+            .update(|task| task.observe_end(self.end));
         self.read_at = context.runtime.clock.elapsed();
         if !batch.records.is_empty() {
             self.active_at = self.read_at;
@@ -79,12 +90,20 @@ impl Cursor {
 
     /// Reads changes of a table. Fails if compaction can have removed a tombstone among them.
     async fn read_table(&mut self) -> Result<Batch, Error> {
-        let (context, input, from) = (&self.handle.job.context, &self.handle.input, self.position.offset);
-        let compaction = context.topics.compaction(input.partition).await.map_err(|error| input.explain(error))?;
+        let context = &self.handle.job.context;
+        let input = &self.handle.input;
+        let from = self.position.offset;
+        let compaction = context
+            .topics
+            .compaction(input.partition)
+            .await
+            .map_err(|error| input.explain(error))?;
         let started = context.runtime.clock.now();
         let batch = input.read(context, from).await?;
         let cleaned_to = compaction.map_or(Offset::ZERO, |compaction| compaction.cleaned_to);
-        let watch = self.tombstones.get_or_insert(TombstoneWatch::new(started, cleaned_to));
+        let watch = self
+            .tombstones
+            .get_or_insert(TombstoneWatch::new(started, cleaned_to));
         watch.observe(started, from, batch.bounds.high_watermark);
         self.tombstone_retention = compaction.map(|compaction| compaction.tombstone_retention);
         if let Some((gaps_end, retention)) = batch.gaps_end.zip(self.tombstone_retention)
@@ -109,9 +128,18 @@ impl Cursor {
         !self.is_behind() && self.read_at.saturating_sub(self.active_at) >= timeout
     }
 
-    /// Returns the timestamp of the next buffered record. A batch without records has the lowest possible timestamp.
+    /// Returns the timestamp of the next buffered record. A batch without records has the lowest
+    /// possible timestamp.
     pub fn head(&self) -> Option<i64> {
-        Some(self.buffer.as_ref()?.records.timestamps.get(self.taken).copied().unwrap_or(i64::MIN))
+        Some(
+            self.buffer
+                .as_ref()?
+                .records
+                .timestamps
+                .get(self.taken)
+                .copied()
+                .unwrap_or(i64::MIN),
+        )
     }
 
     /// Takes the next buffered record, and those that follow it with a timestamp up to `time_max`.
@@ -125,7 +153,12 @@ impl Cursor {
         let mut records = Columns::default();
         (self.taken..stop.unwrap_or(all.len())).for_each(|at| records.push_from(all, at));
         let next = stop.map_or(buffer.next, |at| Offset(all.offsets[at]));
-        let part = Batch { records, next, damage: None, ..*buffer };
+        let part = Batch {
+            records,
+            next,
+            damage: None,
+            ..*buffer
+        };
         match stop {
             Some(at) => self.taken = at,
             None => self.buffer = None,
@@ -134,24 +167,41 @@ impl Cursor {
     }
 }
 
-/// Restarts the idle timeout of all partitions when the first record arrives after an idle period. Records that are written together
-/// become readable one partition after another, and the first partition alone would advance the watermark and make the other records late.
+/// Restarts the idle timeout of all partitions when the first record arrives after an idle period.
+/// Records that are written together become readable one partition after another, and the first
+/// partition alone would advance the watermark and make the other records late.
 pub(super) fn reset_idle_timers(cursors: &mut [Cursor], timeout: Duration) {
     let streams = || cursors.iter().filter(|cursor| !cursor.is_table);
-    if streams().all(|cursor| cursor.is_idle == Some(true)) && streams().any(|cursor| !cursor.is_idle_for(timeout)) {
-        cursors.iter_mut().for_each(|cursor| cursor.active_at = cursor.read_at);
+    if streams().all(|cursor| cursor.is_idle == Some(true))
+        && streams().any(|cursor| !cursor.is_idle_for(timeout))
+    {
+        cursors
+            .iter_mut()
+            .for_each(|cursor| cursor.active_at = cursor.read_at);
     }
 }
 
-/// Takes the oldest buffered records and returns them with the index of their cursor. With equal timestamps a table is
-/// first. If `is_exact`, changes of tables and other records never overtake each other; otherwise tables are always
-/// first, so that a window does not close before its rows have found their partners.
+/// Takes the oldest buffered records and returns them with the index of their cursor. With equal
+/// timestamps a table is first. If `is_exact`, changes of tables and other records never overtake
+/// each other; otherwise tables are always first, so that a window does not close before its rows
+/// have found their partners.
 pub(super) fn take_oldest(cursors: &mut [Cursor], is_exact: bool) -> Option<(usize, Batch)> {
     let heads = cursors.iter().enumerate().filter_map(|(at, cursor)| {
-        Some((is_exact || !cursor.is_table, cursor.event_time, cursor.head()?, !cursor.is_table, at))
+        Some((
+            is_exact || !cursor.is_table,
+            cursor.event_time,
+            cursor.head()?,
+            !cursor.is_table,
+            at,
+        ))
     });
     let (.., is_stream, at) = heads.min()?;
-    let opposite = cursors.iter().filter(|cursor| is_exact && cursor.is_table == is_stream);
-    let time_max = opposite.filter_map(Cursor::head).min().map(|head| head.saturating_sub(i64::from(is_stream)));
+    let opposite = cursors
+        .iter()
+        .filter(|cursor| is_exact && cursor.is_table == is_stream);
+    let time_max = opposite
+        .filter_map(Cursor::head)
+        .min()
+        .map(|head| head.saturating_sub(i64::from(is_stream)));
     Some((at, cursors[at].take(time_max.unwrap_or(i64::MAX))?))
 }

@@ -1,4 +1,5 @@
-//! Runs a stateful deployment: one attempt after another over the same state, until it is stopped or fails.
+//! Runs a stateful deployment: one attempt after another over the same state, until it is stopped
+//! or fails.
 
 use super::changelog::Checkpoint;
 use super::store::Store;
@@ -15,7 +16,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Minimum transaction timeout. One record of a table can change all results, which must commit together.
+/// Minimum transaction timeout. One record of a table can change all results, which must commit
+/// together.
 const TRANSACTION_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 impl Runner {
@@ -24,14 +26,23 @@ impl Runner {
             context: self.context.clone(),
             key: self.deployment.key.clone(),
             generation: self.deployment.generation,
-            outputs: plan.outputs.iter().map(|output| output.topic.clone()).collect(),
+            outputs: plan
+                .outputs
+                .iter()
+                .map(|output| output.topic.clone())
+                .collect(),
             policy: plan.policy,
             dead_letter_topic: plan.dead_letter_topic.clone(),
             partitions: 1,
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
-            commit_interval: plan.commit_interval.unwrap_or(self.context.config.commit_interval),
+            commit_interval: plan
+                .commit_interval
+                .unwrap_or(self.context.config.commit_interval),
         });
-        start::check_topics(&plan.input_topics(), job.outputs.iter().chain(&job.dead_letter_topic))?;
+        start::check_topics(
+            &plan.input_topics(),
+            job.outputs.iter().chain(&job.dead_letter_topic),
+        )?;
         self.board.update(|head| {
             head.inputs = plan.input_topics();
             head.outputs.clone_from(&job.outputs);
@@ -51,7 +62,8 @@ impl Runner {
         job: &Arc<Job>,
         store: &mut Option<Store>,
     ) -> Result<Infallible, Halt> {
-        let (clock, mut backoff) = (&self.context.runtime.clock, Backoff::default());
+        let clock = &self.context.runtime.clock;
+        let mut backoff = Backoff::default();
         loop {
             let begin = || Transaction::begin(job, Arc::default(), TRANSACTION_TIMEOUT_MIN);
             let transaction = Arc::new(self.retry(begin).await?);
@@ -64,10 +76,14 @@ impl Runner {
                 ended = self.run_stateful_attempt(plan, job, store, transaction.clone()) => ended,
                 () = overdue => Err(Halt::Aborted(Error::new(ErrorKind::Timeout, "the task did not stop in time"))),
             };
-            let (Halt::Aborted(error) | Halt::Failed(error)) = &ended else { return Err(ended) };
+            let (Halt::Aborted(error) | Halt::Failed(error)) = &ended else {
+                return Err(ended);
+            };
             transaction.mark_failed(error.clone());
             transaction.finish().await;
-            let Halt::Aborted(error) = ended else { return Err(ended) };
+            let Halt::Aborted(error) = ended else {
+                return Err(ended);
+            };
             if transaction.commits() > 0 {
                 backoff.reset();
             }
@@ -85,9 +101,18 @@ impl Runner {
         transaction: Arc<Transaction>,
     ) -> Result<Infallible, Halt> {
         let topics = self.context.topics.as_ref();
-        let names: Vec<String> = plan.inputs.iter().map(|input| input.topic.clone()).collect();
-        if let Some(name) = names.iter().find(|name| store.is_some() && topics.topic(name).is_none()) {
-            let message = format!("the input topic {name:?} was deleted while it was read: create it, then reset");
+        let names: Vec<String> = plan
+            .inputs
+            .iter()
+            .map(|input| input.topic.clone())
+            .collect();
+        if let Some(name) = names
+            .iter()
+            .find(|name| store.is_some() && topics.topic(name).is_none())
+        {
+            let message = format!(
+                "the input topic {name:?} was deleted while it was read: create it, then reset"
+            );
             return Err(Error::new(ErrorKind::NotFound, message).into());
         }
         let inputs = start::inputs(topics, &names).map_err(halt)?;
@@ -99,15 +124,33 @@ impl Runner {
         if let Some(checkpoint) = &store.committed {
             check_inputs(checkpoint, &inputs)?;
         }
-        let output = outputs::prepare(&self.context, plan, store.committed.as_ref()).await.map_err(halt)?;
-        start::create_topics(topics, job.dead_letter_topic.as_slice(), job.partitions).await.map_err(halt)?;
-        StatefulTask { runner: self, plan, job, transaction, store, inputs, output, cursors: Vec::new() }.run().await
+        let output = outputs::prepare(&self.context, plan, store.committed.as_ref())
+            .await
+            .map_err(halt)?;
+        start::create_topics(topics, job.dead_letter_topic.as_slice(), job.partitions)
+            .await
+            .map_err(halt)?;
+        StatefulTask {
+            runner: self,
+            plan,
+            job,
+            transaction,
+            store,
+            inputs,
+            output,
+            cursors: Vec::new(),
+        }
+        .run()
+        .await
     }
 }
 
 /// Refuses state that contains records of a deleted topic.
 fn check_inputs(checkpoint: &Checkpoint, inputs: &[TopicView]) -> Result<(), Error> {
-    let replaced = inputs.iter().zip(&checkpoint.inputs).find(|(topic, (id, _))| topic.id != *id);
+    let replaced = inputs
+        .iter()
+        .zip(&checkpoint.inputs)
+        .find(|(topic, (id, _))| topic.id != *id);
     replaced.map_or(Ok(()), |(topic, _)| {
         let message = format!(
             "the input topic {:?} was deleted and created again, and the state contains records of the old one: reset to earliest to compute it from the new one",

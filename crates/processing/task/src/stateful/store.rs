@@ -1,4 +1,5 @@
-//! An operator with the checkpoint of its state: restore, commit, and the return to the last commit after an error.
+//! An operator with the checkpoint of its state: restore, commit, and the return to the last commit
+//! after an error.
 
 use super::changelog::{self, CHECKPOINT, Changes, Checkpoint, ENTRY, HEADER, Header, RangeReader};
 use super::{InputPartition, StatefulOperator, StatefulPlan, halt};
@@ -28,7 +29,11 @@ pub(super) struct Store {
 
 impl Store {
     /// Sets `slot` to the last committed state. The caller must have fenced earlier producers.
-    pub async fn recover<'a>(slot: &'a mut Option<Self>, job: &Job, plan: &StatefulPlan) -> Result<&'a mut Self, Halt> {
+    pub async fn recover<'a>(
+        slot: &'a mut Option<Self>,
+        job: &Job,
+        plan: &StatefulPlan,
+    ) -> Result<&'a mut Self, Halt> {
         let is_current = match slot.as_mut() {
             Some(store) => store.resolve(job).await?,
             None => false,
@@ -40,7 +45,9 @@ impl Store {
             }
             store = Self::restore(job, plan).await?;
             if store.is_none() {
-                changelog::delete(job.context.topics.as_ref(), &job.key).await.map_err(halt)?;
+                changelog::delete(job.context.topics.as_ref(), &job.key)
+                    .await
+                    .map_err(halt)?;
             }
         }
     }
@@ -51,9 +58,15 @@ impl Store {
         call: impl FnOnce(&mut dyn StatefulOperator) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let operator = self.operator.clone();
-        self.compute.run(async move { call(operator.lock().as_mut()) }).await.map_err(|lost| {
-            Error::new(ErrorKind::Internal, format!("the operator was lost: {lost}; resume to restore its state"))
-        })
+        self.compute
+            .run(async move { call(operator.lock().as_mut()) })
+            .await
+            .map_err(|lost| {
+                Error::new(
+                    ErrorKind::Internal,
+                    format!("the operator was lost: {lost}; resume to restore its state"),
+                )
+            })
     }
 
     pub fn event_time(&self, partition: InputPartition) -> Option<i64> {
@@ -85,7 +98,12 @@ impl Store {
         let mut last = self.checkpoint_search_from;
         for batch in changes.batches {
             let appended = transaction.append(self.changelog, &batch).await;
-            last = appended.map_err(|error| halt(Error::new(error.kind, format!("could not store state: {error}"))))?;
+            last = appended.map_err(|error| {
+                halt(Error::new(
+                    error.kind,
+                    format!("could not store state: {error}"),
+                ))
+            })?;
         }
         self.in_doubt = Some(checkpoint);
         transaction.commit_offsets(offsets).await.map_err(halt)?;
@@ -99,14 +117,19 @@ impl Store {
 
     /// Frees the state on a compute thread, because that can take seconds.
     pub async fn close(self) {
-        let Self { operator, compute, .. } = self;
+        let Self {
+            operator, compute, ..
+        } = self;
         // A lost future drops the operator too.
         let _ = compute.run(async move { drop(operator) }).await;
     }
 
-    /// Commits or aborts the operator's changes, as the changelog says. Returns false if another run has written to it.
+    /// Commits or aborts the operator's changes, as the changelog says. Returns false if another
+    /// run has written to it.
     async fn resolve(&mut self, job: &Job) -> Result<bool, Halt> {
-        let mut reader = changelog::open(&job.context, &job.key).await.map_err(halt)?;
+        let mut reader = changelog::open(&job.context, &job.key)
+            .await
+            .map_err(halt)?;
         if reader.input.partition != self.changelog {
             return Ok(false);
         }
@@ -122,17 +145,23 @@ impl Store {
         } else {
             return Ok(false);
         }
-        (self.committed, self.in_doubt, self.checkpoint_search_from) = (last, None, reader.range.end);
+        (self.committed, self.in_doubt, self.checkpoint_search_from) =
+            (last, None, reader.range.end);
         Ok(true)
     }
 
     /// Reads the whole changelog. Returns `None` if it has the state of an earlier definition.
     async fn restore(job: &Job, plan: &StatefulPlan) -> Result<Option<Self>, Halt> {
-        let reader = changelog::open(&job.context, &job.key).await.map_err(halt)?;
+        let reader = changelog::open(&job.context, &job.key)
+            .await
+            .map_err(halt)?;
         let mut store = Self {
             operator: Arc::new(Mutex::new((plan.operator)()?)),
             compute: job.context.runtime.compute.clone(),
-            header: Header { fingerprint: plan.fingerprint.clone(), definition: plan.definition.clone() },
+            header: Header {
+                fingerprint: plan.fingerprint.clone(),
+                definition: plan.definition.clone(),
+            },
             changelog: reader.input.partition,
             committed: None,
             in_doubt: None,
@@ -151,12 +180,19 @@ impl Store {
         }
     }
 
-    /// Restores the entries. If the changelog starts with the header of another plan, returns that header instead.
-    async fn replay(&mut self, context: &Context, mut reader: RangeReader) -> Result<Option<Header>, Halt> {
+    /// Restores the entries. If the changelog starts with the header of another plan, returns that
+    /// header instead.
+    async fn replay(
+        &mut self,
+        context: &Context,
+        mut reader: RangeReader,
+    ) -> Result<Option<Header>, Halt> {
         let mut next = reader.read(context).await;
         while let Some(records) = next.map_err(halt)? {
             let header = changelog::find::<Header>(&records, HEADER)?;
-            if let Some(other) = header.filter(|header| header.fingerprint != self.header.fingerprint) {
+            if let Some(other) =
+                header.filter(|header| header.fingerprint != self.header.fingerprint)
+            {
                 return Ok(Some(other));
             }
             self.committed = changelog::find(&records, CHECKPOINT)?.or(self.committed.take());

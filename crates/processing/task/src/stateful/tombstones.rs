@@ -1,6 +1,7 @@
 //! Decides whether compaction can have removed a tombstone that the reader of a table still needed.
 //!
-//! Compaction first removes the older records of a key, and the tombstone at least `delete.retention.ms` later.
+//! Compaction first removes the older records of a key, and the tombstone at least
+//! `delete.retention.ms` later.
 
 use millstream_types::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -12,17 +13,23 @@ const STORE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Tracks for how long compaction can have worked on the unread records of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TombstoneWatch {
-    /// The log was compacted up to here before the first read, so the reader saw no row that these tombstones delete.
+    /// The log was compacted up to here before the first read, so the reader saw no row that these
+    /// tombstones delete.
     compacted_at_start: Offset,
     /// No other unread tombstone was compacted before this time.
     since_ms: i64,
-    /// An earlier time with the end of the partition at that time, which the reader has not reached yet.
+    /// An earlier time with the end of the partition at that time, which the reader has not reached
+    /// yet.
     target: Option<(i64, Offset)>,
 }
 
 impl TombstoneWatch {
     pub const fn new(now: TimestampMs, compacted_at_start: Offset) -> Self {
-        Self { compacted_at_start, since_ms: now.0, target: None }
+        Self {
+            compacted_at_start,
+            since_ms: now.0,
+            target: None,
+        }
     }
 
     /// Notes a read at `position` from a partition that ends at `end`.
@@ -37,7 +44,8 @@ impl TombstoneWatch {
         self.target = self.target.or(Some((now.0, end)));
     }
 
-    /// Returns whether the records that are missing before `gaps_end` can include a needed tombstone.
+    /// Returns whether the records that are missing before `gaps_end` can include a needed
+    /// tombstone.
     pub fn may_have_missed(&self, now: TimestampMs, gaps_end: Offset, retention: Duration) -> bool {
         gaps_end > self.compacted_at_start && between(self.since_ms, now.0) >= retention
     }
@@ -71,7 +79,10 @@ mod tests {
         let mut watch = TombstoneWatch::new(TimestampMs(0), Offset::ZERO);
         for now in 1..1000 {
             watch.observe(TimestampMs(now), Offset(now), Offset(now + 20));
-            assert!(!watch.may_have_missed(TimestampMs(now), Offset(now + 1), RETENTION), "{now}");
+            assert!(
+                !watch.may_have_missed(TimestampMs(now), Offset(now + 1), RETENTION),
+                "{now}"
+            );
         }
         watch.observe(TimestampMs(1100), Offset(1000), Offset(1120));
         assert!(watch.may_have_missed(TimestampMs(1100), Offset(1001), RETENTION));

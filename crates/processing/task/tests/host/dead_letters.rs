@@ -8,11 +8,18 @@ use serde_json::{Value, json};
 
 /// Returns a spec for each processing guarantee.
 fn specs() -> [Value; 2] {
-    [json!({"policy": "dead-letter"}), json!({"policy": "dead-letter", "exactly": 100})].map(spec)
+    [
+        json!({"policy": "dead-letter"}),
+        json!({"policy": "dead-letter", "exactly": 100}),
+    ]
+    .map(spec)
 }
 
 async fn all_done(node: &Node, end: i64) {
-    until("all is committed", || node.committed(0) == Some(Offset(end))).await;
+    until("all is committed", || {
+        node.committed(0) == Some(Offset(end))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -26,14 +33,24 @@ async fn an_oversized_dead_letter_is_written_without_its_value() {
         let host = node.start();
         host.deploy(key(), spec).await.unwrap();
         all_done(&node, 3).await;
-        assert_eq!((node.values("out", 0), node.values("dead", 0)), (vec!["a".into()], vec!["bad".into(), "".into()]));
+        assert_eq!(
+            (node.values("out", 0), node.values("dead", 0)),
+            (vec!["a".into()], vec!["bad".into(), "".into()])
+        );
         let dead_letters = node.topics.records("dead", 0);
         let note = |name: &str| header(&dead_letters, 1, name);
         assert_eq!(note("millstream.omitted").as_deref(), Some("value"));
         assert_eq!(note("millstream.value.bytes").as_deref(), Some("3000"));
         assert_eq!(note("millstream.source.offset").as_deref(), Some("1"));
-        assert!(note("millstream.error").unwrap().starts_with("badxx"), "the cause stays");
-        assert_eq!(header(&dead_letters, 0, "millstream.omitted"), None, "the other letter is whole");
+        assert!(
+            note("millstream.error").unwrap().starts_with("badxx"),
+            "the cause stays"
+        );
+        assert_eq!(
+            header(&dead_letters, 0, "millstream.omitted"),
+            None,
+            "the other letter is whole"
+        );
         state(&host, &key(), State::Running).await;
     }
 }
@@ -44,16 +61,32 @@ async fn a_dead_letter_with_oversized_headers_keeps_its_cause() {
     node.topic("in", 1).await;
     let partition = TopicPartition::new(node.topics.topic("in").unwrap().id, PartitionIndex(0));
     let mut records = Columns::default();
-    records.push(1, Some(&[b'k'; 2000]), Some(b"bad"), [("trace", Some(&[b't'; 2000][..]))]);
+    records.push(
+        1,
+        Some(&[b'k'; 2000]),
+        Some(b"bad"),
+        [("trace", Some(&[b't'; 2000][..]))],
+    );
     node.topics.append(partition, &records).await.unwrap();
     node.topics.set_append_bytes_max(1000);
     let host = node.start();
-    host.deploy(key(), spec(json!({"policy": "dead-letter"}))).await.unwrap();
+    host.deploy(key(), spec(json!({"policy": "dead-letter"})))
+        .await
+        .unwrap();
     all_done(&node, 1).await;
     let dead_letters = node.topics.records("dead", 0);
-    assert_eq!((dead_letters.keys.get(0), header(&dead_letters, 0, "trace")), (Some(&b"in-0@0"[..]), None));
-    assert_eq!(header(&dead_letters, 0, "millstream.error").as_deref(), Some("bad is bad"));
-    assert_eq!(header(&dead_letters, 0, "millstream.omitted").as_deref(), Some("key, value, headers"));
+    assert_eq!(
+        (dead_letters.keys.get(0), header(&dead_letters, 0, "trace")),
+        (Some(&b"in-0@0"[..]), None)
+    );
+    assert_eq!(
+        header(&dead_letters, 0, "millstream.error").as_deref(),
+        Some("bad is bad")
+    );
+    assert_eq!(
+        header(&dead_letters, 0, "millstream.omitted").as_deref(),
+        Some("key, value, headers")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,7 +115,12 @@ async fn an_unwritable_dead_letter_topic_blocks_the_task() {
         let host = node.start();
         host.deploy(key(), spec).await.unwrap();
         let error = state(&host, &key(), State::Retrying).await.error.unwrap();
-        assert!(error.message.contains("\"dead\" rejects even a dead letter without the record"), "{error:?}");
+        assert!(
+            error
+                .message
+                .contains("\"dead\" rejects even a dead letter without the record"),
+            "{error:?}"
+        );
         node.topics.set_append_bytes_max(1000);
         all_done(&node, 1).await;
         assert_eq!(node.values("dead", 0), ["bad"]);

@@ -15,15 +15,31 @@ async fn a_running_task_shows_no_resolved_error() {
         node.topic("in", 1).await;
         node.produce("in", 0, &["a"]).await;
         node.kind.batches_to_fail.store(2, Ordering::SeqCst);
-        node.topics.fail_next(Operation::Append, 2, ErrorKind::Timeout);
+        node.topics
+            .fail_next(Operation::Append, 2, ErrorKind::Timeout);
         let host = node.start();
-        host.deploy(key(), spec(exactly.map_or(json!({}), |ms| json!({"exactly": ms})))).await.unwrap();
+        host.deploy(
+            key(),
+            spec(exactly.map_or(json!({}), |ms| json!({"exactly": ms}))),
+        )
+        .await
+        .unwrap();
         assert!(state(&host, &key(), State::Retrying).await.error.is_some());
         until("it is committed", || node.committed(0) == Some(Offset(1))).await;
         let status = state(&host, &key(), State::Running).await;
         assert_eq!((status.error, status.tasks[0].error.clone()), (None, None));
-        assert!(status.last_error.unwrap().message.contains("Append fails on purpose"));
-        assert!(host.errors(&key()).iter().any(|line| line.error.message == "the operator's friend is away"));
+        assert!(
+            status
+                .last_error
+                .unwrap()
+                .message
+                .contains("Append fails on purpose")
+        );
+        assert!(
+            host.errors(&key())
+                .iter()
+                .any(|line| line.error.message == "the operator's friend is away")
+        );
     }
 }
 
@@ -35,11 +51,24 @@ async fn an_error_is_shown_during_the_retry() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     let status = state(&host, &key(), State::Retrying).await;
-    assert_eq!((status.error.unwrap().message.as_str(), status.counts.retries), ("the receiver responded with 503", 1));
+    assert_eq!(
+        (
+            status.error.unwrap().message.as_str(),
+            status.counts.retries
+        ),
+        ("the receiver responded with 503", 1)
+    );
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(host.deployment_status(&key()).unwrap().state, State::Retrying, "it still waits");
+    assert_eq!(
+        host.deployment_status(&key()).unwrap().state,
+        State::Retrying,
+        "it still waits"
+    );
     let status = state(&host, &key(), State::Running).await;
-    assert_eq!((status.error, node.values("out", 0)), (None, vec!["slow".to_owned()]));
+    assert_eq!(
+        (status.error, node.values("out", 0)),
+        (None, vec!["slow".to_owned()])
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +77,9 @@ async fn a_skipped_record_sets_the_last_error() {
     node.topic("in", 1).await;
     node.produce("in", 0, &["a", "bad1", "bad2"]).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"policy": "skip"}))).await.unwrap();
+    host.deploy(key(), spec(json!({"policy": "skip"})))
+        .await
+        .unwrap();
     until("all is committed", || node.committed(0) == Some(Offset(3))).await;
     let status = host.deployment_status(&key()).unwrap();
     assert_eq!((status.state, status.error), (State::Running, None));
@@ -60,5 +91,9 @@ async fn a_skipped_record_sets_the_last_error() {
     assert!(last.at.0 > 1_700_000_000_000, "{last:?}");
     assert_eq!(host.errors(&key()).len(), 1);
     host.restart(&key()).await.unwrap();
-    assert_eq!(state(&host, &key(), State::Running).await.last_error, Some(last), "a restart keeps it");
+    assert_eq!(
+        state(&host, &key(), State::Running).await.last_error,
+        Some(last),
+        "a restart keeps it"
+    );
 }

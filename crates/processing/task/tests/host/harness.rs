@@ -1,12 +1,14 @@
-//! Test harness: a host over in-memory topics, a kind whose spec determines its behavior, and waits with a deadline.
+//! Test harness: a host over in-memory topics, a kind whose spec determines its behavior, and waits
+//! with a deadline.
 
 use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
-    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, ErrorPolicy, Failure, Guarantee, Host,
-    Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report, StartAt, State, Topics,
+    Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, ErrorPolicy,
+    Failure, Guarantee, Host, Kind, Operator, OperatorError, Outcome, Output, Plan, Ports, Report,
+    StartAt, State, Topics,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::{ErrorKind, Offset, PartitionIndex, TopicPartition};
@@ -50,14 +52,22 @@ impl Node {
     }
 
     pub async fn topic(&self, name: &str, partitions: i32) {
-        self.topics.create(name, partitions, &BTreeMap::new()).await.unwrap();
+        self.topics
+            .create(name, partitions, &BTreeMap::new())
+            .await
+            .unwrap();
     }
 
     pub async fn produce(&self, topic: &str, partition: i32, values: &[&str]) {
         let id = self.topics.topic(topic).unwrap().id;
         let mut records = Columns::default();
-        values.iter().for_each(|value| records.push(1, None, Some(value.as_bytes()), []));
-        self.topics.append(TopicPartition::new(id, PartitionIndex(partition)), &records).await.unwrap();
+        values
+            .iter()
+            .for_each(|value| records.push(1, None, Some(value.as_bytes()), []));
+        self.topics
+            .append(TopicPartition::new(id, PartitionIndex(partition)), &records)
+            .await
+            .unwrap();
     }
 
     pub fn values(&self, topic: &str, partition: i32) -> Vec<String> {
@@ -65,22 +75,33 @@ impl Node {
     }
 
     pub fn committed(&self, partition: i32) -> Option<Offset> {
-        self.topics.committed_offset("millstream-function-f", "in", partition)
+        self.topics
+            .committed_offset("millstream-function-f", "in", partition)
     }
 }
 
 pub fn texts(records: &Columns) -> Vec<String> {
-    records.values.iter().map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap()).collect()
+    records
+        .values
+        .iter()
+        .map(|value| String::from_utf8(value.unwrap().to_vec()).unwrap())
+        .collect()
 }
 
 /// Returns a header of a record as text, if the record has it.
 pub fn header(records: &Columns, at: usize, name: &str) -> Option<String> {
-    let found = records.headers.get(at).find(|(header, _)| *header == name)?;
+    let found = records
+        .headers
+        .get(at)
+        .find(|(header, _)| *header == name)?;
     Some(String::from_utf8(found.1.unwrap().to_vec()).unwrap())
 }
 
 pub fn key() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Function, name: "f".into() }
+    DeploymentKey {
+        kind: DeploymentKind::Function,
+        name: "f".into(),
+    }
 }
 
 /// Waits in virtual time until `condition` returns true.
@@ -106,10 +127,11 @@ pub async fn state(host: &Host, key: &DeploymentKey, state: State) -> Deployment
     panic!("not {state:?} after 200 s: {:?}", now());
 }
 
-/// A function kind for tests, at least once by default. Its spec is `{"to": topic, "policy": .., "suffix": ..,
-/// "latest": true, "exactly": commit interval in milliseconds, which enables exactly once}`. The values of the records
-/// determine the outcome: "bad.." fails, "poison.." fails the whole batch, "drop.." is dropped, "panic" panics, and
-/// "slow" reports a failed attempt and succeeds after ten seconds.
+/// A function kind for tests, at least once by default. Its spec is `{"to": topic, "policy": ..,
+/// "suffix": .., "latest": true, "exactly": commit interval in milliseconds, which enables exactly
+/// once}`. The values of the records determine the outcome: "bad.." fails, "poison.." fails the
+/// whole batch, "drop.." is dropped, "panic" panics, and "slow" reports a failed attempt and
+/// succeeds after ten seconds.
 #[derive(Default)]
 pub struct TestKind {
     /// Number of plans that fail with a retriable error.
@@ -121,7 +143,11 @@ pub struct TestKind {
 }
 
 fn take_one(count: &AtomicU32) -> bool {
-    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
+    count
+        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
+            count.checked_sub(1)
+        })
+        .is_ok()
 }
 
 #[async_trait]
@@ -132,7 +158,9 @@ impl Kind for TestKind {
 
     async fn validate(&self, deployment: &Deployment) -> Result<(), Error> {
         let known = deployment.spec.is_object();
-        known.then_some(()).ok_or_else(|| Error::new(ErrorKind::Invalid, "expected an object"))
+        known
+            .then_some(())
+            .ok_or_else(|| Error::new(ErrorKind::Invalid, "expected an object"))
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, Error> {
@@ -141,26 +169,44 @@ impl Kind for TestKind {
         }
         let spec = deployment.spec.clone();
         let text = |name: &str| spec.get(name).and_then(Value::as_str).map(str::to_owned);
-        let policy: ErrorPolicy =
-            spec.get("policy").map_or(ErrorPolicy::Fail, |policy| serde_json::from_value(policy.clone()).unwrap());
+        let policy: ErrorPolicy = spec.get("policy").map_or(ErrorPolicy::Fail, |policy| {
+            serde_json::from_value(policy.clone()).unwrap()
+        });
         let suffix = text("suffix").unwrap_or_default();
-        let (gather, failing, calls) = (spec.get("gather").is_some(), self.batches_to_fail.clone(), self.calls.clone());
+        let gather = spec.get("gather").is_some();
+        let failing = self.batches_to_fail.clone();
+        let calls = self.calls.clone();
         let exactly = spec.get("exactly").and_then(Value::as_u64);
         Ok(Plan {
             inputs: vec!["in".into()],
             outputs: text("to").into_iter().collect(),
             policy,
             dead_letter_topic: (policy == ErrorPolicy::DeadLetter).then(|| "dead".to_owned()),
-            guarantee: if exactly.is_some() { Guarantee::ExactlyOnce } else { Guarantee::AtLeastOnce },
+            guarantee: if exactly.is_some() {
+                Guarantee::ExactlyOnce
+            } else {
+                Guarantee::AtLeastOnce
+            },
             commit_interval: exactly.map(Duration::from_millis),
-            start_at: if spec.get("latest").is_some() { StartAt::Latest } else { StartAt::Earliest },
+            start_at: if spec.get("latest").is_some() {
+                StartAt::Latest
+            } else {
+                StartAt::Earliest
+            },
             batch_bytes_max: 1 << 20,
             operator: Box::new(move |_| {
-                let (suffix, failing, calls) = (suffix.clone(), failing.clone(), calls.clone());
+                let suffix = suffix.clone();
+                let failing = failing.clone();
+                let calls = calls.clone();
                 Ok(if gather {
                     Box::new(BufferingSink::default())
                 } else {
-                    Box::new(TestOperator { suffix, failing, calls, report: None })
+                    Box::new(TestOperator {
+                        suffix,
+                        failing,
+                        calls,
+                        report: None,
+                    })
                 })
             }),
         })
@@ -183,11 +229,15 @@ impl Operator for TestOperator {
     async fn process(&mut self, input: &Columns) -> Result<Outcome, OperatorError> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         if take_one(&self.failing) {
-            return Err(OperatorError::new(ErrorKind::Unavailable, "the operator's friend is away"));
+            return Err(OperatorError::new(
+                ErrorKind::Unavailable,
+                "the operator's friend is away",
+            ));
         }
         let values = texts(input);
         if values.iter().any(|value| value == "slow") {
-            let away = OperatorError::new(ErrorKind::Unavailable, "the receiver responded with 503");
+            let away =
+                OperatorError::new(ErrorKind::Unavailable, "the receiver responded with 503");
             let report = self.report.as_ref().unwrap();
             report.retrying(away);
             tokio::time::sleep(Duration::from_secs(10)).await;
@@ -196,13 +246,17 @@ impl Operator for TestOperator {
         if values.iter().any(|value| value.starts_with("poison")) {
             return Err(OperatorError::new(ErrorKind::Guest, "trapped"));
         }
-        let mut outcome = Outcome { outputs: vec![Output::default()], failures: vec![] };
+        let mut outcome = Outcome {
+            outputs: vec![Output::default()],
+            failures: vec![],
+        };
         for (at, value) in values.iter().enumerate() {
             let place = u32::try_from(at).unwrap();
             match value {
-                value if value.starts_with("bad") => {
-                    outcome.failures.push(Failure { input: place, message: format!("{value} is bad") })
-                }
+                value if value.starts_with("bad") => outcome.failures.push(Failure {
+                    input: place,
+                    message: format!("{value} is bad"),
+                }),
                 value if value.starts_with("drop") => {}
                 value if value == "panic" => panic!("on purpose"),
                 value => {
@@ -242,6 +296,8 @@ impl Operator for BufferingSink {
 
 pub fn spec(more: Value) -> Value {
     let mut spec = json!({"to": "out"});
-    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    spec.as_object_mut()
+        .unwrap()
+        .extend(more.as_object().unwrap().clone());
     spec
 }

@@ -1,4 +1,5 @@
-//! Tests of deploy, pause, resume, restart, reset, rollback and delete, and of progress across restarts.
+//! Tests of deploy, pause, resume, restart, reset, rollback and delete, and of progress across
+//! restarts.
 
 use crate::harness::{Node, key, spec, state, until};
 use millstream_task::memory::Operation;
@@ -14,20 +15,41 @@ async fn records_are_processed_and_progress_is_committed() {
     node.produce("in", 0, &["a", "drop", "b"]).await;
     node.produce("in", 1, &["c"]).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"suffix": "!"}))).await.unwrap();
+    host.deploy(key(), spec(json!({"suffix": "!"})))
+        .await
+        .unwrap();
     until("both partitions are committed", || {
         [node.committed(0), node.committed(1)] == [Some(Offset(3)), Some(Offset(1))]
     })
     .await;
     assert_eq!(node.topics.topic("out").unwrap().partitions, 2);
-    assert_eq!((node.values("out", 0), node.values("out", 1)), (vec!["a!".into(), "b!".into()], vec!["c!".into()]));
+    assert_eq!(
+        (node.values("out", 0), node.values("out", 1)),
+        (vec!["a!".into(), "b!".into()], vec!["c!".into()])
+    );
     assert_eq!(node.topics.records("out", 0).timestamps, [1, 1]);
     let status = host.deployment_status(&key()).unwrap();
-    assert_eq!((status.state, status.generation, status.tasks.len()), (State::Running, 1, 2));
-    assert_eq!((status.counts.records_in, status.counts.records_out, status.counts.records_dropped), (4, 3, 1));
+    assert_eq!(
+        (status.state, status.generation, status.tasks.len()),
+        (State::Running, 1, 2)
+    );
+    assert_eq!(
+        (
+            status.counts.records_in,
+            status.counts.records_out,
+            status.counts.records_dropped
+        ),
+        (4, 3, 1)
+    );
     node.produce("in", 0, &["d"]).await;
-    until("a later record is through", || node.values("out", 0).len() == 3).await;
-    until("nothing is left", || host.deployment_status(&key()).unwrap().lag.unwrap().amount == 0).await;
+    until("a later record is through", || {
+        node.values("out", 0).len() == 3
+    })
+    .await;
+    until("nothing is left", || {
+        host.deployment_status(&key()).unwrap().lag.unwrap().amount == 0
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -37,10 +59,17 @@ async fn a_node_that_crashed_before_its_commit_repeats_and_skips_nothing() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["a"]).await;
-    until("the first is committed", || node.committed(0) == Some(Offset(1))).await;
-    node.topics.fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
+    until("the first is committed", || {
+        node.committed(0) == Some(Offset(1))
+    })
+    .await;
+    node.topics
+        .fail_next(Operation::Commit, 1_000, ErrorKind::Unavailable);
     node.produce("in", 0, &["b", "c"]).await;
-    until("the others are written", || node.values("out", 0).len() == 3).await;
+    until("the others are written", || {
+        node.values("out", 0).len() == 3
+    })
+    .await;
     state(&host, &key(), State::Retrying).await;
     assert!(host.stop().await);
     assert_eq!(node.committed(0), Some(Offset(1)), "the commits failed");
@@ -63,7 +92,13 @@ async fn a_graceful_stop_commits_and_repeats_nothing() {
         assert!(host.stop().await);
         assert_eq!(node.committed(0), Some(Offset(round as i64)));
         host = node.start();
-        until("it is idle", || host.deployment_status(&key()).unwrap().lag.is_some_and(|lag| lag.amount == 0)).await;
+        until("it is idle", || {
+            host.deployment_status(&key())
+                .unwrap()
+                .lag
+                .is_some_and(|lag| lag.amount == 0)
+        })
+        .await;
         assert_eq!(node.values("out", 0).len(), round);
     }
 }
@@ -74,13 +109,21 @@ async fn from_latest_misses_no_record_after_the_deploy() {
     node.topic("in", 1).await;
     node.produce("in", 0, &["old"]).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"latest": true}))).await.unwrap();
-    until("its start is committed", || node.committed(0) == Some(Offset(1))).await;
+    host.deploy(key(), spec(json!({"latest": true})))
+        .await
+        .unwrap();
+    until("its start is committed", || {
+        node.committed(0) == Some(Offset(1))
+    })
+    .await;
     host.pause(&key()).await.unwrap();
     state(&host, &key(), State::Paused).await;
     node.produce("in", 0, &["new"]).await;
     host.resume(&key()).await.unwrap();
-    until("the new one is through", || node.values("out", 0) == ["new"]).await;
+    until("the new one is through", || {
+        node.values("out", 0) == ["new"]
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,7 +143,10 @@ async fn a_paused_deployment_resumes_at_its_offset() {
     state(&host, &key(), State::Paused).await;
     assert_eq!(node.values("out", 0), ["a"]);
     host.resume(&key()).await.unwrap();
-    until("the second is through", || node.values("out", 0) == ["a", "b"]).await;
+    until("the second is through", || {
+        node.values("out", 0) == ["a", "b"]
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,24 +154,39 @@ async fn a_new_generation_resumes_at_the_committed_offset_and_can_be_rolled_back
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"suffix": "1"}))).await.unwrap();
+    host.deploy(key(), spec(json!({"suffix": "1"})))
+        .await
+        .unwrap();
     node.produce("in", 0, &["a"]).await;
     until("the first is through", || node.values("out", 0) == ["a1"]).await;
-    host.deploy(key(), spec(json!({"suffix": "2"}))).await.unwrap();
+    host.deploy(key(), spec(json!({"suffix": "2"})))
+        .await
+        .unwrap();
     until("the second runs", || {
-        host.deployment_status(&key()).is_some_and(|now| now.generation == 2 && now.state == State::Running)
+        host.deployment_status(&key())
+            .is_some_and(|now| now.generation == 2 && now.state == State::Running)
     })
     .await;
     node.produce("in", 0, &["b"]).await;
-    until("the next is through", || node.values("out", 0) == ["a1", "b2"]).await;
+    until("the next is through", || {
+        node.values("out", 0) == ["a1", "b2"]
+    })
+    .await;
     assert_eq!(host.rollback(&key(), Some(1)).await.unwrap().generation, 3);
     until("the third runs", || {
-        host.deployment_status(&key()).is_some_and(|now| now.generation == 3 && now.state == State::Running)
+        host.deployment_status(&key())
+            .is_some_and(|now| now.generation == 3 && now.state == State::Running)
     })
     .await;
     node.produce("in", 0, &["c"]).await;
-    until("it has the first one's suffix", || node.values("out", 0) == ["a1", "b2", "c1"]).await;
-    assert_eq!(host.rollback(&key(), Some(7)).await.unwrap_err().kind, ErrorKind::NotFound);
+    until("it has the first one's suffix", || {
+        node.values("out", 0) == ["a1", "b2", "c1"]
+    })
+    .await;
+    assert_eq!(
+        host.rollback(&key(), Some(7)).await.unwrap_err().kind,
+        ErrorKind::NotFound
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,19 +196,38 @@ async fn a_reset_rereads_from_its_position() {
     let host = node.start();
     host.deploy(key(), spec(json!({}))).await.unwrap();
     node.produce("in", 0, &["a", "b"]).await;
-    until("both are committed", || node.committed(0) == Some(Offset(2))).await;
-    host.reset(&key(), ResetTo::Offset(Offset(1))).await.unwrap();
-    until("the second came again", || node.values("out", 0) == ["a", "b", "b"]).await;
-    host.reset(&key(), ResetTo::Time(TimestampMs(0))).await.unwrap();
+    until("both are committed", || {
+        node.committed(0) == Some(Offset(2))
+    })
+    .await;
+    host.reset(&key(), ResetTo::Offset(Offset(1)))
+        .await
+        .unwrap();
+    until("the second came again", || {
+        node.values("out", 0) == ["a", "b", "b"]
+    })
+    .await;
+    host.reset(&key(), ResetTo::Time(TimestampMs(0)))
+        .await
+        .unwrap();
     until("both came again", || node.values("out", 0).len() == 5).await;
     host.pause(&key()).await.unwrap();
     state(&host, &key(), State::Paused).await;
     host.reset(&key(), ResetTo::Earliest).await.unwrap();
     assert_eq!(node.committed(0), Some(Offset(0)));
     host.reset(&key(), ResetTo::Latest).await.unwrap();
-    assert_eq!((node.committed(0), node.values("out", 0).len()), (Some(Offset(2)), 5));
-    let error = host.reset(&key(), ResetTo::Offset(Offset(9))).await.unwrap_err();
-    assert_eq!((error.kind, error.message.as_str()), (ErrorKind::Invalid, "offset 9 is not in in-0: it has 0 to 2"));
+    assert_eq!(
+        (node.committed(0), node.values("out", 0).len()),
+        (Some(Offset(2)), 5)
+    );
+    let error = host
+        .reset(&key(), ResetTo::Offset(Offset(9)))
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind, error.message.as_str()),
+        (ErrorKind::Invalid, "offset 9 is not in in-0: it has 0 to 2")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,8 +239,14 @@ async fn a_deleted_deployment_leaves_no_progress_behind() {
     node.produce("in", 0, &["a"]).await;
     until("it is committed", || node.committed(0) == Some(Offset(1))).await;
     host.delete(&key()).await.unwrap();
-    assert_eq!((node.committed(0), host.deployment_status(&key())), (None, None));
-    assert_eq!(host.delete(&key()).await.unwrap_err().kind, ErrorKind::NotFound);
+    assert_eq!(
+        (node.committed(0), host.deployment_status(&key())),
+        (None, None)
+    );
+    assert_eq!(
+        host.delete(&key()).await.unwrap_err().kind,
+        ErrorKind::NotFound
+    );
     host.deploy(key(), spec(json!({}))).await.unwrap();
     until("it begins anew", || node.values("out", 0) == ["a", "a"]).await;
 }
@@ -170,7 +256,9 @@ async fn new_partitions_of_the_input_are_read_from_their_start() {
     let node = Node::new();
     node.topic("in", 1).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"latest": true}))).await.unwrap();
+    host.deploy(key(), spec(json!({"latest": true})))
+        .await
+        .unwrap();
     state(&host, &key(), State::Running).await;
     node.topics.grow("in", 2);
     node.produce("in", 1, &["a"]).await;
@@ -182,10 +270,19 @@ async fn new_partitions_of_the_input_are_read_from_their_start() {
 async fn an_invalid_spec_is_not_stored() {
     let node = Node::new();
     let host = node.start();
-    assert_eq!(host.deploy(key(), json!(1)).await, Err(Error::new(ErrorKind::Invalid, "expected an object")));
+    assert_eq!(
+        host.deploy(key(), json!(1)).await,
+        Err(Error::new(ErrorKind::Invalid, "expected an object"))
+    );
     let mut unnamable = key();
     unnamable.name = "a b".into();
-    assert_eq!(host.deploy(unnamable, spec(json!({}))).await.unwrap_err().kind, ErrorKind::Invalid);
+    assert_eq!(
+        host.deploy(unnamable, spec(json!({})))
+            .await
+            .unwrap_err()
+            .kind,
+        ErrorKind::Invalid
+    );
     assert_eq!(host.deployments(), []);
 }
 
@@ -201,7 +298,10 @@ async fn a_buffering_sink_gets_its_uncommitted_records_again() {
     assert_eq!(node.committed(0), Some(Offset(3)));
     node.produce("in", 0, &["e", "f"]).await;
     let _host = node.start();
-    until("the held one came again", || node.committed(0) == Some(Offset(6))).await;
+    until("the held one came again", || {
+        node.committed(0) == Some(Offset(6))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,8 +310,13 @@ async fn a_deployment_has_caught_up_when_its_backlog_is_in_the_output() {
     node.topic("in", 2).await;
     node.produce("in", 0, &["a", "b"]).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"exactly": 500}))).await.unwrap();
-    until("it has caught up", || host.deployment_status(&key()).unwrap().caught_up).await;
+    host.deploy(key(), spec(json!({"exactly": 500})))
+        .await
+        .unwrap();
+    until("it has caught up", || {
+        host.deployment_status(&key()).unwrap().caught_up
+    })
+    .await;
     assert_eq!(node.values("out", 0), ["a", "b"]);
 }
 
@@ -220,7 +325,9 @@ async fn a_reader_can_wait_for_the_outputs_of_a_record() {
     let node = Node::new();
     node.topic("in", 2).await;
     let host = node.start();
-    host.deploy(key(), spec(json!({"exactly": 500}))).await.unwrap();
+    host.deploy(key(), spec(json!({"exactly": 500})))
+        .await
+        .unwrap();
     state(&host, &key(), State::Running).await;
     node.produce("in", 1, &["a"]).await;
     host.settle("out", Duration::from_secs(5)).await;
@@ -240,7 +347,9 @@ async fn a_deployment_that_is_slow_to_stop_delays_no_other() {
     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     let mut other = key();
     other.name = "g".into();
-    host.deploy(other.clone(), spec(json!({"latest": true}))).await.unwrap();
+    host.deploy(other.clone(), spec(json!({"latest": true})))
+        .await
+        .unwrap();
     state(&host, &other, State::Running).await;
     assert_ne!(host.deployment_status(&key()).unwrap().state, State::Paused);
     state(&host, &key(), State::Paused).await;

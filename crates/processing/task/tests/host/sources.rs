@@ -5,8 +5,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_task::memory::Operation;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError, Plan, ResetTo,
-    SOURCE_POSITIONS_TOPIC, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker, State, Work,
+    Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Host, Kind, Lag, OperatorError,
+    Plan, ResetTo, SOURCE_POSITIONS_TOPIC, SourceBatch, SourceFailure, SourceOutput, SourcePlan,
+    SourceWorker, State, Work,
 };
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
@@ -44,9 +45,11 @@ impl Kind for Numbers {
 
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
         let spec = deployment.spec.clone();
-        let policy: ErrorPolicy =
-            spec.get("policy").map_or(ErrorPolicy::Fail, |policy| serde_json::from_value(policy.clone()).unwrap());
-        let (polls_to_fail, workers) = (self.polls_to_fail.clone(), self.workers.clone());
+        let policy: ErrorPolicy = spec.get("policy").map_or(ErrorPolicy::Fail, |policy| {
+            serde_json::from_value(policy.clone()).unwrap()
+        });
+        let polls_to_fail = self.polls_to_fail.clone();
+        let workers = self.workers.clone();
         Ok(Work::Source(SourcePlan {
             outputs: vec!["numbers".into()],
             partitions: 1,
@@ -70,8 +73,17 @@ impl Kind for Numbers {
 #[async_trait]
 impl SourceWorker for Counting {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
-        if self.polls_to_fail.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok() {
-            return Err(OperatorError::new(ErrorKind::Unavailable, "the numbers are away"));
+        if self
+            .polls_to_fail
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
+                count.checked_sub(1)
+            })
+            .is_ok()
+        {
+            return Err(OperatorError::new(
+                ErrorKind::Unavailable,
+                "the numbers are away",
+            ));
         }
         if self.next >= self.end {
             std::future::pending::<()>().await;
@@ -90,20 +102,28 @@ impl SourceWorker for Counting {
                     break;
                 }
             } else {
-                output.records.push(-1, None, Some(number.to_string().as_bytes()), []);
+                output
+                    .records
+                    .push(-1, None, Some(number.to_string().as_bytes()), []);
             }
             self.next = number + 1;
         }
         batch.outputs.push(output);
         batch.position = Some(json!(self.next));
-        batch.lag = Some(Lag { amount: self.end - self.next, unit: "numbers".into() });
+        batch.lag = Some(Lag {
+            amount: self.end - self.next,
+            unit: "numbers".into(),
+        });
         batch.finished = self.next == self.end && self.end.is_multiple_of(2);
         Ok(batch)
     }
 }
 
 fn connector() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Connector, name: "c".into() }
+    DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name: "c".into(),
+    }
 }
 
 fn start(node: &Node, numbers: &Arc<Numbers>) -> Host {
@@ -114,40 +134,69 @@ fn start(node: &Node, numbers: &Arc<Numbers>) -> Host {
 
 #[tokio::test(start_paused = true)]
 async fn a_source_writes_all_and_is_finished() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 4})).await.unwrap();
     let status = state(&host, &connector(), State::Finished).await;
     assert_eq!(node.values("numbers", 0), ["0", "1", "2", "3"]);
-    assert!(node.topics.records("numbers", 0).timestamps.iter().all(|timestamp| *timestamp > 1_700_000_000_000));
+    assert!(
+        node.topics
+            .records("numbers", 0)
+            .timestamps
+            .iter()
+            .all(|timestamp| *timestamp > 1_700_000_000_000)
+    );
     assert_eq!(
-        (status.counts.records_out, status.lag, &status.tasks[0].position),
-        (4, Some(Lag { amount: 0, unit: "numbers".into() }), &Some(json!(4)))
+        (
+            status.counts.records_out,
+            status.lag,
+            &status.tasks[0].position
+        ),
+        (
+            4,
+            Some(Lag {
+                amount: 0,
+                unit: "numbers".into()
+            }),
+            &Some(json!(4))
+        )
     );
     assert!(host.stop().await);
     let host = start(&node, &numbers);
-    until("it looked again", || numbers.workers.load(Ordering::SeqCst) == 2).await;
+    until("it looked again", || {
+        numbers.workers.load(Ordering::SeqCst) == 2
+    })
+    .await;
     assert_eq!(node.values("numbers", 0).len(), 4, "nothing is repeated");
     drop(host);
 }
 
 #[tokio::test(start_paused = true)]
 async fn positions_survive_the_loss_of_their_topic() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 3})).await.unwrap();
     let stored = || node.topics.records(SOURCE_POSITIONS_TOPIC, 0).len();
-    until("the position", || node.values("numbers", 0).len() == 3 && stored() > 0).await;
+    until("the position", || {
+        node.values("numbers", 0).len() == 3 && stored() > 0
+    })
+    .await;
     node.topics.delete_topic(SOURCE_POSITIONS_TOPIC);
     host.restart(&connector()).await.unwrap();
-    until("a new worker", || numbers.workers.load(Ordering::SeqCst) == 2).await;
+    until("a new worker", || {
+        numbers.workers.load(Ordering::SeqCst) == 2
+    })
+    .await;
     until("the topic", || stored() > 0).await;
     assert_eq!(node.values("numbers", 0).len(), 3, "nothing is repeated");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_source_resumes_after_its_last_written_record() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 3})).await.unwrap();
     until("all are written", || node.values("numbers", 0).len() == 3).await;
@@ -160,9 +209,11 @@ async fn a_source_resumes_after_its_last_written_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transient_error_restarts_the_worker_at_the_written_position() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     numbers.polls_to_fail.store(2, Ordering::SeqCst);
-    node.topics.fail_next(Operation::Append, 3, ErrorKind::Unavailable);
+    node.topics
+        .fail_next(Operation::Append, 3, ErrorKind::Unavailable);
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 4})).await.unwrap();
     let retrying = state(&host, &connector(), State::Retrying).await;
@@ -174,11 +225,21 @@ async fn a_transient_error_restarts_the_worker_at_the_written_position() {
 
 #[tokio::test(start_paused = true)]
 async fn under_fail_a_source_stops_before_invalid_input() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
-    host.deploy(connector(), json!({"end": 4, "broken": 1})).await.unwrap();
-    let error = state(&host, &connector(), State::Failed).await.error.unwrap();
-    assert!(error.message.starts_with("number 1: it is broken;"), "{}", error.message);
+    host.deploy(connector(), json!({"end": 4, "broken": 1}))
+        .await
+        .unwrap();
+    let error = state(&host, &connector(), State::Failed)
+        .await
+        .error
+        .unwrap();
+    assert!(
+        error.message.starts_with("number 1: it is broken;"),
+        "{}",
+        error.message
+    );
     assert_eq!(node.values("numbers", 0), ["0"]);
     host.deploy(connector(), json!({"end": 4})).await.unwrap();
     state(&host, &connector(), State::Finished).await;
@@ -187,30 +248,50 @@ async fn under_fail_a_source_stops_before_invalid_input() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_input_becomes_a_dead_letter_with_its_location() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
-    host.deploy(connector(), json!({"end": 4, "broken": 1, "policy": "dead-letter"})).await.unwrap();
+    host.deploy(
+        connector(),
+        json!({"end": 4, "broken": 1, "policy": "dead-letter"}),
+    )
+    .await
+    .unwrap();
     state(&host, &connector(), State::Finished).await;
     assert_eq!(
         (node.values("numbers", 0), node.values("dead", 0)),
         (vec!["0".into(), "2".into(), "3".into()], vec!["1".into()])
     );
     let dead_letters = node.topics.records("dead", 0);
-    let place = dead_letters.headers.get(0).find(|(name, _)| *name == "millstream.source.place").unwrap();
+    let place = dead_letters
+        .headers
+        .get(0)
+        .find(|(name, _)| *name == "millstream.source.place")
+        .unwrap();
     assert_eq!(place.1, Some(&b"number 1"[..]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_source_reset_reads_everything_again_and_a_deleted_one_leaves_nothing() {
-    let (node, numbers) = (Node::new(), Arc::new(Numbers::default()));
+    let node = Node::new();
+    let numbers = Arc::new(Numbers::default());
     let host = start(&node, &numbers);
     host.deploy(connector(), json!({"end": 2})).await.unwrap();
     state(&host, &connector(), State::Finished).await;
-    assert_eq!(host.reset(&connector(), ResetTo::Latest).await.unwrap_err().kind, ErrorKind::Invalid);
+    assert_eq!(
+        host.reset(&connector(), ResetTo::Latest)
+            .await
+            .unwrap_err()
+            .kind,
+        ErrorKind::Invalid
+    );
     host.reset(&connector(), ResetTo::Earliest).await.unwrap();
     until("they came again", || node.values("numbers", 0).len() == 4).await;
     state(&host, &connector(), State::Finished).await;
     host.delete(&connector()).await.unwrap();
     host.deploy(connector(), json!({"end": 2})).await.unwrap();
-    until("a new one begins at the start", || node.values("numbers", 0).len() == 6).await;
+    until("a new one begins at the start", || {
+        node.values("numbers", 0).len() == 6
+    })
+    .await;
 }

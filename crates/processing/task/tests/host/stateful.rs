@@ -5,9 +5,9 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::memory::Operation;
 use millstream_task::{
-    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Output, Plan, Rejection,
-    ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator, StatefulOutput, StatefulPlan, Topics,
-    Work,
+    Deployment, DeploymentKey, DeploymentKind, Error, Failure, Host, InputPartition, Kind, Output,
+    Plan, Rejection, ResetTo, State, StateSink, StatefulInput, StatefulMode, StatefulOperator,
+    StatefulOutput, StatefulPlan, Topics, Work,
 };
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use serde_json::{Value, json};
@@ -33,7 +33,8 @@ struct Counter {
 
 impl StatefulOperator for Counter {
     fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        self.counts.insert(text(Some(key)), text(value).parse().unwrap());
+        self.counts
+            .insert(text(Some(key)), text(value).parse().unwrap());
         self.commit();
         Ok(())
     }
@@ -41,26 +42,48 @@ impl StatefulOperator for Counter {
     fn set_idle(&mut self, from: InputPartition, is_idle: bool) {
         let bit = (1_u32 << (2 * from.input)) << from.partition;
         let others = self.idle.load(Ordering::SeqCst) & !bit;
-        self.idle.store(if is_idle { others | bit } else { others }, Ordering::SeqCst);
+        self.idle.store(
+            if is_idle { others | bit } else { others },
+            Ordering::SeqCst,
+        );
     }
 
-    fn process(&mut self, _: InputPartition, records: &Columns, _: TimestampMs) -> Result<Vec<Output>, Rejection> {
+    fn process(
+        &mut self,
+        _: InputPartition,
+        records: &Columns,
+        _: TimestampMs,
+    ) -> Result<Vec<Output>, Rejection> {
         let values: Vec<String> = records.values.iter().map(text).collect();
         if let Some((input, _)) = (0..).zip(&values).find(|(_, value)| *value == "bad") {
-            return Err(Rejection::Records(vec![Failure { input, message: "it is bad".into() }]));
+            return Err(Rejection::Records(vec![Failure {
+                input,
+                message: "it is bad".into(),
+            }]));
         }
         if values.iter().any(|value| value == "poison") {
             return Err(Rejection::Batch("trapped".into()));
         }
-        values.into_iter().for_each(|value| *self.counts.entry(value).or_default() += self.step);
+        values
+            .into_iter()
+            .for_each(|value| *self.counts.entry(value).or_default() += self.step);
         Ok(Vec::new())
     }
 
     fn flush(&mut self, now: TimestampMs, state: &mut StateSink<'_>) -> Result<Columns, Error> {
         let mut output = Columns::default();
-        for (key, count) in self.counts.iter().filter(|(key, count)| self.committed.get(*key) != Some(count)) {
+        for (key, count) in self
+            .counts
+            .iter()
+            .filter(|(key, count)| self.committed.get(*key) != Some(count))
+        {
             state(key.as_bytes(), Some(count.to_string().as_bytes()));
-            output.push(now.0, Some(key.as_bytes()), Some(count.to_string().as_bytes()), []);
+            output.push(
+                now.0,
+                Some(key.as_bytes()),
+                Some(count.to_string().as_bytes()),
+                [],
+            );
         }
         Ok(output)
     }
@@ -104,10 +127,20 @@ impl Kind for Counters {
     async fn work(&self, deployment: &Deployment) -> Result<Work, Error> {
         let (step, policy): (u32, _) = serde_json::from_value(deployment.spec.clone()).unwrap();
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
-        let (operators, idle) = (self.operators.clone(), self.idle.clone());
+        let operators = self.operators.clone();
+        let idle = self.idle.clone();
         Ok(Work::Stateful(StatefulPlan {
-            inputs: ["in", "more"].map(|topic| StatefulInput { topic: topic.into(), is_table: topic == "more" }).into(),
-            outputs: vec![StatefulOutput { topic: "out".into(), partitions: 1, configs }],
+            inputs: ["in", "more"]
+                .map(|topic| StatefulInput {
+                    topic: topic.into(),
+                    is_table: topic == "more",
+                })
+                .into(),
+            outputs: vec![StatefulOutput {
+                topic: "out".into(),
+                partitions: 1,
+                configs,
+            }],
             mode: StatefulMode::View,
             policy,
             dead_letter_topic: Some("dead".into()),
@@ -117,18 +150,26 @@ impl Kind for Counters {
             definition: step.to_string(),
             operator: Box::new(move || {
                 operators.fetch_add(1, Ordering::SeqCst);
-                Ok(Box::new(Counter { step, idle: idle.clone(), ..Counter::default() }))
+                Ok(Box::new(Counter {
+                    step,
+                    idle: idle.clone(),
+                    ..Counter::default()
+                }))
             }),
         }))
     }
 }
 
 fn key() -> DeploymentKey {
-    DeploymentKey { kind: DeploymentKind::Stream, name: "counts".into() }
+    DeploymentKey {
+        kind: DeploymentKind::Stream,
+        name: "counts".into(),
+    }
 }
 
 async fn start() -> (Node, Host, Arc<Counters>) {
-    let (node, kind) = (Node::new(), Arc::new(Counters::default()));
+    let node = Node::new();
+    let kind = Arc::new(Counters::default());
     node.topic("in", 2).await;
     node.topic("more", 1).await;
     let host = node.start();
@@ -140,7 +181,8 @@ async fn start() -> (Node, Host, Arc<Counters>) {
 async fn expect(node: &Node, expected: Value) {
     // Each poll reads the whole topic, so the polling interval is longer than that of `until`.
     for _ in 0..2000 {
-        let (records, mut counts) = (node.topics.records("out", 0), Counts::new());
+        let records = node.topics.records("out", 0);
+        let mut counts = Counts::new();
         for (key, value) in records.keys.iter().zip(records.values.iter()) {
             match value {
                 Some(_) => counts.insert(text(key), text(value).parse().unwrap()),
@@ -156,23 +198,43 @@ async fn expect(node: &Node, expected: Value) {
 }
 
 async fn fails_with(host: &Host, words: &str) {
-    let error = || host.deployment_status(&key()).filter(|status| status.state == State::Failed)?.error;
-    until(words, || error().is_some_and(|error| error.message.contains(words))).await;
+    let error = || {
+        host.deployment_status(&key())
+            .filter(|status| status.state == State::Failed)?
+            .error
+    };
+    until(words, || {
+        error().is_some_and(|error| error.message.contains(words))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn errors_and_aborts_neither_count_twice_nor_restore() {
     let (node, host, kind) = start().await;
     state(&host, &key(), State::Running).await;
-    let faults = [Operation::Append, Operation::End, Operation::Ended, Operation::Read];
+    let faults = [
+        Operation::Append,
+        Operation::End,
+        Operation::Ended,
+        Operation::Read,
+    ];
     for round in 1..=48 {
-        node.produce("in", i32::from(round % 5 == 0), &["a", "b"]).await;
+        node.produce("in", i32::from(round % 5 == 0), &["a", "b"])
+            .await;
         node.produce("more", 0, &["a"]).await;
-        node.topics.fail_next(faults[round % 4], 1 + round % 3, ErrorKind::Timeout);
+        node.topics
+            .fail_next(faults[round % 4], 1 + round % 3, ErrorKind::Timeout);
         expect(&node, json!({"a": 2 * round, "b": round})).await;
     }
     assert_eq!(kind.operators.load(Ordering::SeqCst), 1);
-    assert_eq!(host.deployment_status(&key()).unwrap().counts.records_dropped, 0);
+    assert_eq!(
+        host.deployment_status(&key())
+            .unwrap()
+            .counts
+            .records_dropped,
+        0
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,7 +265,11 @@ async fn the_first_record_after_an_idle_period_wakes_all_partitions() {
         node.produce("in", 0, &["a"]).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(idle(), 0b110, "a busy partition does not keep the others awake");
+    assert_eq!(
+        idle(),
+        0b110,
+        "a busy partition does not keep the others awake"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,13 +280,17 @@ async fn two_hosts_that_fence_each_other_count_once() {
         node.produce("in", 0, &["a"]).await;
         expect(&node, json!({"a": round})).await;
     }
-    assert!(kind.operators.load(Ordering::SeqCst) > 2, "a host restores after a commit of the other");
+    assert!(
+        kind.operators.load(Ordering::SeqCst) > 2,
+        "a host restores after a commit of the other"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_ends_before_a_poison_record_until_the_policy_changes() {
     let (node, host, _) = start().await;
-    node.produce("in", 0, &["a", "a", "poison", "a", "bad", "a"]).await;
+    node.produce("in", 0, &["a", "a", "poison", "a", "bad", "a"])
+        .await;
     fails_with(&host, "offset 2 of in-0 can't be processed: trapped").await;
     expect(&node, json!({"a": 2})).await;
     host.deploy(key(), json!([1, "dead-letter"])).await.unwrap();
@@ -240,11 +310,19 @@ async fn only_a_reset_a_new_definition_or_a_delete_discards_the_state() {
     host.restart(&key()).await.unwrap();
     fails_with(&host, "belongs to another plan").await;
     node.topics.delete_before("in", 0, Offset(1));
-    assert_eq!(host.reset(&key(), ResetTo::Latest).await.unwrap_err().kind, ErrorKind::Invalid);
+    assert_eq!(
+        host.reset(&key(), ResetTo::Latest).await.unwrap_err().kind,
+        ErrorKind::Invalid
+    );
     host.reset(&key(), ResetTo::Earliest).await.unwrap();
     expect(&node, json!({"b": 10})).await;
     host.delete(&key()).await.unwrap();
-    assert!(node.topics.topics().iter().all(|topic| !topic.name.starts_with("__")));
+    assert!(
+        node.topics
+            .topics()
+            .iter()
+            .all(|topic| !topic.name.starts_with("__"))
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,7 +12,9 @@ pub enum InvalidOutput {
     #[error("it emitted a malformed output batch: {0}")]
     Malformed(#[from] Malformed),
     /// The guest returned two results for one input record.
-    #[error("it returned two results for record {input}: a record is kept once, or fails without rows")]
+    #[error(
+        "it returned two results for record {input}: a record is kept once, or fails without rows"
+    )]
     DuplicateResult {
         /// Index of the input record.
         input: usize,
@@ -73,7 +75,10 @@ impl Assembler<'_> {
     /// # Errors
     /// Returns the first problem. The whole output is then discarded.
     pub fn assemble(&self, emitted: &[Vec<u8>]) -> Result<Outcome, InvalidOutput> {
-        let chunks = emitted.iter().map(|bytes| Chunk::read(bytes, self.input.len())).collect::<Result<Vec<_>, _>>()?;
+        let chunks = emitted
+            .iter()
+            .map(|bytes| Chunk::read(bytes, self.input.len()))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut failures = Vec::new();
         let mut verdicts = vec![NONE; self.input.len()];
         for chunk in &chunks {
@@ -89,7 +94,10 @@ impl Assembler<'_> {
         for input in set_bits(chunk.keep) {
             let topic = chunk.keep_topic(input);
             if usize::from(topic) >= self.outputs {
-                return Err(InvalidOutput::Topic { found: u16::from(topic), outputs: self.outputs });
+                return Err(InvalidOutput::Topic {
+                    found: u16::from(topic),
+                    outputs: self.outputs,
+                });
             }
             if std::mem::replace(&mut verdicts[input], topic) != NONE {
                 return Err(InvalidOutput::DuplicateResult { input });
@@ -99,13 +107,20 @@ impl Assembler<'_> {
     }
 }
 
-fn fail(chunk: &Chunk<'_>, verdicts: &mut [u8], failures: &mut Vec<Failure>) -> Result<(), InvalidOutput> {
+fn fail(
+    chunk: &Chunk<'_>,
+    verdicts: &mut [u8],
+    failures: &mut Vec<Failure>,
+) -> Result<(), InvalidOutput> {
     for (rank, input) in set_bits(chunk.failed).enumerate() {
         if std::mem::replace(&mut verdicts[input], FAILED) != NONE {
             return Err(InvalidOutput::DuplicateResult { input });
         }
         let message = truncate(&chunk.message(rank), MESSAGE_BYTES_MAX).into_owned();
-        failures.push(Failure { input: u32::try_from(input).unwrap_or(u32::MAX), message });
+        failures.push(Failure {
+            input: u32::try_from(input).unwrap_or(u32::MAX),
+            message,
+        });
     }
     Ok(())
 }
@@ -116,7 +131,10 @@ pub fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return Cow::Borrowed(text);
     }
-    let end = (0..=max).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = (0..=max)
+        .rev()
+        .find(|at| text.is_char_boundary(*at))
+        .unwrap_or(0);
     Cow::Owned(format!("{} [cut]", &text[..end]))
 }
 
@@ -125,7 +143,11 @@ fn set_bits(bitmap: &[u8]) -> impl Iterator<Item = usize> {
         .iter()
         .enumerate()
         .filter(|(_, byte)| **byte != 0)
-        .flat_map(|(at, byte)| (0..8).filter(move |bit| byte >> bit & 1 == 1).map(move |bit| at * 8 + bit))
+        .flat_map(|(at, byte)| {
+            (0..8)
+                .filter(move |bit| byte >> bit & 1 == 1)
+                .map(move |bit| at * 8 + bit)
+        })
 }
 
 /// Writes the output records within the limits.
@@ -140,15 +162,34 @@ struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     fn new(limits: &'a Assembler<'a>, chunks: &[Chunk<'_>]) -> Self {
-        let mut outputs: Vec<Output> = (0..limits.outputs).map(|topic| Output { topic, ..Output::default() }).collect();
+        let mut outputs: Vec<Output> = (0..limits.outputs)
+            .map(|topic| Output {
+                topic,
+                ..Output::default()
+            })
+            .collect();
         if let Some(first) = outputs.first_mut() {
-            let rows = chunks.iter().map(|chunk| chunk.rows).sum::<usize>().min(limits.records_max);
+            let rows = chunks
+                .iter()
+                .map(|chunk| chunk.rows)
+                .sum::<usize>()
+                .min(limits.records_max);
             first.records.values = BinaryColumn::with_capacity(rows, rows.min(1 << 16) * 64);
         }
-        Self { limits, outputs, records: 0, bytes: 0, headers: limits.input.headers.header_count() > 0 }
+        Self {
+            limits,
+            outputs,
+            records: 0,
+            bytes: 0,
+            headers: limits.input.headers.header_count() > 0,
+        }
     }
 
-    fn write(mut self, chunks: &[Chunk<'_>], verdicts: &[u8]) -> Result<Vec<Output>, InvalidOutput> {
+    fn write(
+        mut self,
+        chunks: &[Chunk<'_>],
+        verdicts: &[u8],
+    ) -> Result<Vec<Output>, InvalidOutput> {
         let mut next = 0;
         for chunk in chunks {
             let mut least = 0;
@@ -156,7 +197,12 @@ impl<'a> Writer<'a> {
                 let found = chunk.row_input(row);
                 let input = found as usize;
                 if input >= verdicts.len() || found < least || (input + 1) < next {
-                    return Err(InvalidOutput::RowInput { row, found, least, most: verdicts.len().saturating_sub(1) });
+                    return Err(InvalidOutput::RowInput {
+                        row,
+                        found,
+                        least,
+                        most: verdicts.len().saturating_sub(1),
+                    });
                 }
                 if verdicts[input] == FAILED {
                     return Err(InvalidOutput::DuplicateResult { input });
@@ -173,7 +219,11 @@ impl<'a> Writer<'a> {
         Ok(self.outputs)
     }
 
-    fn kept(&mut self, verdicts: &[u8], inputs: std::ops::Range<usize>) -> Result<(), InvalidOutput> {
+    fn kept(
+        &mut self,
+        verdicts: &[u8],
+        inputs: std::ops::Range<usize>,
+    ) -> Result<(), InvalidOutput> {
         for input in inputs {
             if usize::from(verdicts[input]) < self.limits.outputs {
                 let from = self.limits.input;
@@ -190,16 +240,21 @@ impl<'a> Writer<'a> {
 
     fn row(&mut self, chunk: &Chunk<'_>, row: usize, input: usize) -> Result<(), InvalidOutput> {
         let bits = chunk.row_inherits(row);
-        let (from, headers) = (self.limits.input, self.headers);
-        let key =
-            if bits & inherits::KEY == 0 { chunk.keys.written(row) } else { from.keys.get(input).map(Cow::Borrowed) };
+        let from = self.limits.input;
+        let headers = self.headers;
+        let key = if bits & inherits::KEY == 0 {
+            chunk.keys.written(row)
+        } else {
+            from.keys.get(input).map(Cow::Borrowed)
+        };
         let value = if bits & inherits::VALUE == 0 {
             chunk.values.written(row)
         } else {
             from.values.get(input).map(Cow::Borrowed)
         };
         let own_headers = bits & inherits::HEADERS == 0;
-        let mut bytes = key.as_ref().map_or(0, |key| key.len()) + value.as_ref().map_or(0, |value| value.len());
+        let mut bytes =
+            key.as_ref().map_or(0, |key| key.len()) + value.as_ref().map_or(0, |value| value.len());
         if own_headers {
             bytes += header_bytes(chunk.row_headers(row));
         } else if headers {
@@ -223,29 +278,62 @@ impl<'a> Writer<'a> {
 
     /// Counts one record, or returns an error if a limit is exceeded.
     #[inline]
-    fn reserve_record(&mut self, topic: u16, input: usize, bytes: usize) -> Result<&mut Columns, InvalidOutput> {
+    fn reserve_record(
+        &mut self,
+        topic: u16,
+        input: usize,
+        bytes: usize,
+    ) -> Result<&mut Columns, InvalidOutput> {
         self.records += 1;
         self.bytes = self.bytes.saturating_add(bytes);
-        let Assembler { outputs, bytes_max, records_max, .. } = *self.limits;
+        let Assembler {
+            outputs,
+            bytes_max,
+            records_max,
+            ..
+        } = *self.limits;
         if self.records > records_max {
-            return Err(InvalidOutput::LimitExceeded { limit: records_max, unit: "records" });
+            return Err(InvalidOutput::LimitExceeded {
+                limit: records_max,
+                unit: "records",
+            });
         }
         if self.bytes > bytes_max {
-            return Err(InvalidOutput::LimitExceeded { limit: bytes_max, unit: "bytes" });
+            return Err(InvalidOutput::LimitExceeded {
+                limit: bytes_max,
+                unit: "bytes",
+            });
         }
-        let output = self.outputs.get_mut(usize::from(topic)).ok_or(InvalidOutput::Topic { found: topic, outputs })?;
+        let output = self
+            .outputs
+            .get_mut(usize::from(topic))
+            .ok_or(InvalidOutput::Topic {
+                found: topic,
+                outputs,
+            })?;
         output.inputs.push(u32::try_from(input).unwrap_or(u32::MAX));
-        output.records.offsets.push(i64::try_from(output.records.offsets.len()).unwrap_or(i64::MAX));
+        output
+            .records
+            .offsets
+            .push(i64::try_from(output.records.offsets.len()).unwrap_or(i64::MAX));
         Ok(&mut output.records)
     }
 
     fn payload_of(&self, input: usize) -> usize {
         let from = self.limits.input;
-        let headers = if self.headers { header_bytes(from.headers.get(input)) } else { 0 };
-        from.keys.get(input).map_or(0, <[u8]>::len) + from.values.get(input).map_or(0, <[u8]>::len) + headers
+        let headers = if self.headers {
+            header_bytes(from.headers.get(input))
+        } else {
+            0
+        };
+        from.keys.get(input).map_or(0, <[u8]>::len)
+            + from.values.get(input).map_or(0, <[u8]>::len)
+            + headers
     }
 }
 
 fn header_bytes<'a>(headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>) -> usize {
-    headers.map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len)).sum()
+    headers
+        .map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len))
+        .sum()
 }

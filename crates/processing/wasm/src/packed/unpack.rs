@@ -1,6 +1,9 @@
-//! Parses a packed output batch. The whole batch is validated before any part is used, because guests are untrusted.
+//! Parses a packed output batch. The whole batch is validated before any part is used, because
+//! guests are untrusted.
 
-use super::{KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, VALUES_LATIN1, VERSION, inherits};
+use super::{
+    KEYS_LATIN1, OUTPUT_HEADER, OUTPUT_MAGIC, OUTPUT_SECTIONS, VALUES_LATIN1, VERSION, inherits,
+};
 use std::borrow::Cow;
 
 /// Reason why bytes are not a valid output batch.
@@ -49,14 +52,17 @@ pub enum Malformed {
         expected: usize,
     },
     /// End positions are not ascending or exceed their data.
-    #[error("the offsets in section {section} decrease or do not end at the {data} bytes of their data")]
+    #[error(
+        "the offsets in section {section} decrease or do not end at the {data} bytes of their data"
+    )]
     Ends {
         /// Index of the section.
         section: usize,
         /// Size of the data.
         data: usize,
     },
-    /// A bitmap has bits after its last element, or the number of failed records differs from the number of messages.
+    /// A bitmap has bits after its last element, or the number of failed records differs from the
+    /// number of messages.
     #[error("the bitmap in section {section} does not fit its count")]
     Bitmap {
         /// Index of the section.
@@ -66,7 +72,10 @@ pub enum Malformed {
     #[error("a header's name is not UTF-8")]
     HeaderName,
     /// A row inherits unknown parts.
-    #[error("row {row} inherits parts {bits:#x}; there are only {:#x}", inherits::ALL)]
+    #[error(
+        "row {row} inherits parts {bits:#x}; there are only {:#x}",
+        inherits::ALL
+    )]
     Inherits {
         /// Index of the row.
         row: usize,
@@ -106,7 +115,11 @@ impl<'a> ColumnView<'a> {
         if bit(self.nulls, index) {
             return None;
         }
-        let start = if index == 0 { 0 } else { u32_at(self.ends, index - 1) as usize };
+        let start = if index == 0 {
+            0
+        } else {
+            u32_at(self.ends, index - 1) as usize
+        };
         self.data.get(start..u32_at(self.ends, index) as usize)
     }
 }
@@ -147,7 +160,8 @@ impl<'a> Chunk<'a> {
         if bytes.len() < 8 || bytes[..4] != OUTPUT_MAGIC {
             return Err(Malformed::Header);
         }
-        let (found, sections) = (u16::from_le_bytes([bytes[4], bytes[5]]), u16::from_le_bytes([bytes[6], bytes[7]]));
+        let found = u16::from_le_bytes([bytes[4], bytes[5]]);
+        let sections = u16::from_le_bytes([bytes[6], bytes[7]]);
         if found != VERSION || usize::from(sections) != OUTPUT_SECTIONS {
             return Err(Malformed::Version { found, sections });
         }
@@ -156,10 +170,17 @@ impl<'a> Chunk<'a> {
         }
         let count = |at: usize| u32_at(bytes, at / 4);
         if count(8) as usize != inputs {
-            return Err(Malformed::Inputs { found: count(8), expected: inputs });
+            return Err(Malformed::Inputs {
+                found: count(8),
+                expected: inputs,
+            });
         }
-        let counts =
-            Counts { inputs, rows: count(12) as usize, headers: count(16) as usize, failed: count(20) as usize };
+        let counts = Counts {
+            inputs,
+            rows: count(12) as usize,
+            headers: count(16) as usize,
+            failed: count(20) as usize,
+        };
         Sections { bytes, at: 0 }.chunk(&counts)
     }
 
@@ -183,13 +204,18 @@ impl<'a> Chunk<'a> {
     /// Returns the output topic of a row.
     #[inline]
     pub fn row_topic(&self, row: usize) -> u16 {
-        self.row_topics.get(row * 2..row * 2 + 2).map_or(0, |two| u16::from_le_bytes([two[0], two[1]]))
+        self.row_topics
+            .get(row * 2..row * 2 + 2)
+            .map_or(0, |two| u16::from_le_bytes([two[0], two[1]]))
     }
 
     /// Returns the parts that a row inherits from its input record.
     #[inline]
     pub fn row_inherits(&self, row: usize) -> u8 {
-        self.row_inherits.get(row).copied().unwrap_or(inherits::DEFAULT)
+        self.row_inherits
+            .get(row)
+            .copied()
+            .unwrap_or(inherits::DEFAULT)
     }
 
     /// Returns a row's own timestamp.
@@ -203,18 +229,30 @@ impl<'a> Chunk<'a> {
     }
 
     /// Returns a row's own headers.
-    pub fn row_headers(&self, row: usize) -> impl Iterator<Item = (&'a str, Option<&'a [u8]>)> + use<'a> {
+    pub fn row_headers(
+        &self,
+        row: usize,
+    ) -> impl Iterator<Item = (&'a str, Option<&'a [u8]>)> + use<'a> {
         let (start, end) = if self.header_ends.is_empty() {
             (0, 0)
         } else {
             (
-                if row == 0 { 0 } else { u32_at(self.header_ends, row - 1) as usize },
+                if row == 0 {
+                    0
+                } else {
+                    u32_at(self.header_ends, row - 1) as usize
+                },
                 u32_at(self.header_ends, row) as usize,
             )
         };
-        let (names, values) = (self.header_names, self.header_values);
-        (start..end)
-            .map(move |at| (std::str::from_utf8(names.get(at).unwrap_or_default()).unwrap_or_default(), values.get(at)))
+        let names = self.header_names;
+        let values = self.header_values;
+        (start..end).map(move |at| {
+            (
+                std::str::from_utf8(names.get(at).unwrap_or_default()).unwrap_or_default(),
+                values.get(at),
+            )
+        })
     }
 }
 
@@ -230,14 +268,22 @@ impl<'a> Sections<'a> {
         let keep_topics = self.exact(counts.inputs, true)?;
         let failed = self.bitmap(counts.inputs)?;
         if count_ones(failed) != counts.failed {
-            return Err(Malformed::Bitmap { section: self.at - 1 });
+            return Err(Malformed::Bitmap {
+                section: self.at - 1,
+            });
         }
         let messages = self.messages(counts.failed)?;
         let row_inputs = self.exact(counts.rows.saturating_mul(4), false)?;
         let row_topics = self.exact(counts.rows.saturating_mul(2), true)?;
         let row_inherits = self.exact(counts.rows, true)?;
-        if let Some(row) = row_inherits.iter().position(|bits| bits & !inherits::ALL != 0) {
-            return Err(Malformed::Inherits { row, bits: row_inherits[row] });
+        if let Some(row) = row_inherits
+            .iter()
+            .position(|bits| bits & !inherits::ALL != 0)
+        {
+            return Err(Malformed::Inherits {
+                row,
+                bits: row_inherits[row],
+            });
         }
         let row_timestamps = self.exact(counts.rows.saturating_mul(8), true)?;
         let flags = u32_at(self.bytes, 24 / 4);
@@ -265,13 +311,20 @@ impl<'a> Sections<'a> {
     }
 
     fn next(&mut self) -> Result<&'a [u8], Malformed> {
-        let (bytes, section) = (self.bytes, self.at);
+        let bytes = self.bytes;
+        let section = self.at;
         let at = OUTPUT_HEADER / 4 + section * 2;
-        let (position, len) = (u32_at(bytes, at), u32_at(bytes, at + 1));
+        let position = u32_at(bytes, at);
+        let len = u32_at(bytes, at + 1);
         self.at += 1;
         let start = position as usize;
         let end = start.saturating_add(len as usize);
-        bytes.get(start..end).ok_or(Malformed::Range { section, position, len, end: bytes.len() })
+        bytes.get(start..end).ok_or(Malformed::Range {
+            section,
+            position,
+            len,
+            end: bytes.len(),
+        })
     }
 
     /// Returns a section of exactly this length. Some sections may be empty instead.
@@ -281,7 +334,11 @@ impl<'a> Sections<'a> {
         if found.len() == expected || (found.is_empty() && may_be_empty) {
             return Ok(found);
         }
-        Err(Malformed::Length { section, found: found.len(), expected })
+        Err(Malformed::Length {
+            section,
+            found: found.len(),
+            expected,
+        })
     }
 
     fn bitmap(&mut self, elements: usize) -> Result<&'a [u8], Malformed> {
@@ -294,18 +351,30 @@ impl<'a> Sections<'a> {
         Ok(bitmap)
     }
 
-    fn column(&mut self, elements: usize, may_be_absent: bool) -> Result<ColumnView<'a>, Malformed> {
+    fn column(
+        &mut self,
+        elements: usize,
+        may_be_absent: bool,
+    ) -> Result<ColumnView<'a>, Malformed> {
         let section = self.at;
         let ends = self.exact(elements.saturating_mul(4), may_be_absent)?;
         let nulls = self.bitmap(elements)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        Ok(ColumnView { ends, nulls, data, latin1: false })
+        Ok(ColumnView {
+            ends,
+            nulls,
+            data,
+            latin1: false,
+        })
     }
 
     fn text(&mut self, rows: usize, latin1: bool) -> Result<ColumnView<'a>, Malformed> {
         let column = self.column(rows, true)?;
-        Ok(ColumnView { latin1: latin1 && !column.data.is_ascii(), ..column })
+        Ok(ColumnView {
+            latin1: latin1 && !column.data.is_ascii(),
+            ..column
+        })
     }
 
     fn messages(&mut self, failed: usize) -> Result<ColumnView<'a>, Malformed> {
@@ -313,7 +382,12 @@ impl<'a> Sections<'a> {
         let ends = self.exact(failed.saturating_mul(4), false)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        Ok(ColumnView { ends, nulls: &[], data, latin1: false })
+        Ok(ColumnView {
+            ends,
+            nulls: &[],
+            data,
+            latin1: false,
+        })
     }
 
     fn header_ends(&mut self, counts: &Counts) -> Result<&'a [u8], Malformed> {
@@ -328,9 +402,22 @@ impl<'a> Sections<'a> {
         let ends = self.exact(headers.saturating_mul(4), false)?;
         let data = self.next()?;
         check_ends(ends, data.len(), section)?;
-        let names = ColumnView { ends, nulls: &[], data, latin1: false };
-        let all_text = (0..headers).all(|at| names.get(at).is_some_and(|name| std::str::from_utf8(name).is_ok()));
-        if all_text { Ok(names) } else { Err(Malformed::HeaderName) }
+        let names = ColumnView {
+            ends,
+            nulls: &[],
+            data,
+            latin1: false,
+        };
+        let all_text = (0..headers).all(|at| {
+            names
+                .get(at)
+                .is_some_and(|name| std::str::from_utf8(name).is_ok())
+        });
+        if all_text {
+            Ok(names)
+        } else {
+            Err(Malformed::HeaderName)
+        }
     }
 }
 
@@ -344,17 +431,25 @@ fn check_ends(ends: &[u8], data: usize, section: usize) -> Result<(), Malformed>
         }
         last = end;
     }
-    if last as usize == data { Ok(()) } else { Err(Malformed::Ends { section, data }) }
+    if last as usize == data {
+        Ok(())
+    } else {
+        Err(Malformed::Ends { section, data })
+    }
 }
 
 #[inline]
 fn u32_at(bytes: &[u8], index: usize) -> u32 {
-    bytes.get(index * 4..index * 4 + 4).map_or(0, |four| u32::from_le_bytes([four[0], four[1], four[2], four[3]]))
+    bytes.get(index * 4..index * 4 + 4).map_or(0, |four| {
+        u32::from_le_bytes([four[0], four[1], four[2], four[3]])
+    })
 }
 
 #[inline]
 fn bit(bitmap: &[u8], index: usize) -> bool {
-    bitmap.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
+    bitmap
+        .get(index / 8)
+        .is_some_and(|byte| byte >> (index % 8) & 1 == 1)
 }
 
 fn count_ones(bitmap: &[u8]) -> usize {

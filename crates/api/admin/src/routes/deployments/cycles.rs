@@ -1,4 +1,5 @@
-//! Finds deployments that feed each other. Such a cycle is allowed, because a filter in it can end it, as in retries.
+//! Finds deployments that feed each other. Such a cycle is allowed, because a filter in it can end
+//! it, as in retries.
 
 use millstream_task::DeploymentStatus;
 use std::collections::{BTreeSet, VecDeque};
@@ -15,7 +16,12 @@ impl From<&DeploymentStatus> for Step {
         Self {
             name: format!("{} {:?}", status.key.kind.as_str(), status.key.name),
             reads: status.inputs.clone(),
-            writes: status.outputs.iter().chain(&status.dead_letter_topic).cloned().collect(),
+            writes: status
+                .outputs
+                .iter()
+                .chain(&status.dead_letter_topic)
+                .cloned()
+                .collect(),
         }
     }
 }
@@ -47,14 +53,26 @@ mod tests {
     use super::*;
 
     fn step(name: &str, reads: &str, writes: &str) -> Step {
-        Step { name: name.to_owned(), reads: vec![reads.to_owned()], writes: vec![writes.to_owned()] }
+        Step {
+            name: name.to_owned(),
+            reads: vec![reads.to_owned()],
+            writes: vec![writes.to_owned()],
+        }
     }
 
     #[test]
     fn only_the_steps_of_a_cycle_get_a_warning() {
-        let all = [step("f", "a", "b"), step("g", "b", "a"), step("before", "x", "a"), step("after", "b", "y")];
+        let all = [
+            step("f", "a", "b"),
+            step("g", "b", "a"),
+            step("before", "x", "a"),
+            step("after", "b", "y"),
+        ];
         let text = warning(&all[0], &all).unwrap();
-        assert!(text.contains(r#"(f -> topic "b" -> g -> topic "a")"#), "{text}");
+        assert!(
+            text.contains(r#"(f -> topic "b" -> g -> topic "a")"#),
+            "{text}"
+        );
         assert_eq!(warning(&all[2], &all), None);
         assert_eq!(warning(&all[3], &all), None);
     }

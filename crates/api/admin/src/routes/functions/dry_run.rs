@@ -28,7 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the route. `spec` is the example of a function's spec.
 pub fn routes(spec: &Value) -> Api {
-    let output = json!({"topic": "discounted", "key": "ada", "value": "{\"discount\":12}", "headers": []});
+    let output =
+        json!({"topic": "discounted", "key": "ada", "value": "{\"discount\":12}", "headers": []});
     let record = json!({"partition": 2, "offset": 41, "key": "ada", "value": "{\"amount\":120}", "headers": [],
         "outputs": [output], "error": null});
     let doc = RouteDoc::new(
@@ -59,17 +60,37 @@ async fn test(
     Extension(caller): Extension<Caller>,
     JsonBody(test): JsonBody<FunctionTest>,
 ) -> ApiResult<Json<Value>> {
-    let FunctionTest { name, spec, topic, last } = test;
-    let key = DeploymentKey { kind: DeploymentKind::Function, name };
+    let FunctionTest {
+        name,
+        spec,
+        topic,
+        last,
+    } = test;
+    let key = DeploymentKey {
+        kind: DeploymentKind::Function,
+        name,
+    };
     caller.require(Right::Read(&topic))?;
     caller.require_deployment(&key, &spec)?;
     let count = last.unwrap_or(RECORDS_DEFAULT);
     if !(1..=RECORDS_MAX).contains(&count) {
-        return Err(invalid(format!("last is {count}; expected 1 to {RECORDS_MAX}")));
+        return Err(invalid(format!(
+            "last is {count}; expected 1 to {RECORDS_MAX}"
+        )));
     }
-    let (records, partitions) = node.records().newest(&topic, count, INPUT_BYTES_MAX).await?;
+    let (records, partitions) = node
+        .records()
+        .newest(&topic, count, INPUT_BYTES_MAX)
+        .await?;
     let state = DeploymentState::Running;
-    let draft = Deployment { key, generation: 1, restarts: 0, state, spec, history: Vec::new() };
+    let draft = Deployment {
+        key,
+        generation: 1,
+        restarts: 0,
+        state,
+        spec,
+        history: Vec::new(),
+    };
     let functions = components(&node)?;
     let run = tokio::select! {
         run = functions.dry_run(&draft, &topic, &records) => run?,
@@ -89,7 +110,9 @@ async fn test(
         rows.push(row);
     }
     let untried = records.len() - rows.len();
-    Ok(Json(json!({"records": rows, "untried": untried, "log": run.log})))
+    Ok(Json(
+        json!({"records": rows, "untried": untried, "log": run.log}),
+    ))
 }
 
 fn outputs(node: &Node, topics: &Value, outcome: &Outcome) -> Vec<Value> {

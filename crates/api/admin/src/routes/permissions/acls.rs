@@ -21,12 +21,23 @@ pub fn routes() -> Api {
     let acls = json!([{"principal": "User:ann", "permission": "allow", "operation": "read", "resource_type": "topic",
         "pattern_type": "literal", "name": "orders", "host": "*"}]);
     let doc = |summary| {
-        RouteDoc::new(summary).unaudited().untyped_request("application/json", acls.clone()).response_like(acls.clone())
+        RouteDoc::new(summary)
+            .unaudited()
+            .untyped_request("application/json", acls.clone())
+            .response_like(acls.clone())
     };
     Api::default()
-        .get("/v1/acls", list, RouteDoc::new("List the ACLs.").response_like(acls.clone()))
+        .get(
+            "/v1/acls",
+            list,
+            RouteDoc::new("List the ACLs.").response_like(acls.clone()),
+        )
         .post("/v1/acls", create, doc("Create ACLs.").status(201))
-        .post("/v1/acls/delete", delete, doc("Delete exactly these ACLs. Returns those that existed."))
+        .post(
+            "/v1/acls/delete",
+            delete,
+            doc("Delete exactly these ACLs. Returns those that existed."),
+        )
 }
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Acl>> {
@@ -40,8 +51,13 @@ async fn create(
 ) -> ApiResult<(StatusCode, Json<Vec<Acl>>)> {
     check_count(&acls)?;
     let command = CreateAcls(acls.clone());
-    // The controller would store the valid ACLs of a partly invalid list. This dry run refuses the whole request instead.
-    command.decide(&node.access.image())?.answer.into_iter().collect::<Result<(), _>>()?;
+    // The controller would store the valid ACLs of a partly invalid list. This dry run refuses the
+    // whole request instead.
+    command
+        .decide(&node.access.image())?
+        .answer
+        .into_iter()
+        .collect::<Result<(), _>>()?;
     prevent_lockout(&node.access, &caller).await?;
     for (acl, outcome) in acls.iter().zip(node.access.ask(command).await?) {
         outcome?;
@@ -56,17 +72,27 @@ async fn delete(
     JsonBody(acls): JsonBody<Vec<Acl>>,
 ) -> ApiResult<Json<Vec<Acl>>> {
     check_count(&acls)?;
-    let deleted = node.access.ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect())).await?.concat();
+    let deleted = node
+        .access
+        .ask(DeleteAcls(acls.into_iter().map(AclFilter::from).collect()))
+        .await?
+        .concat();
     if deleted.is_empty() {
-        return Err(not_found("none of these ACLs exists; `millstream acl list` shows all"));
+        return Err(not_found(
+            "none of these ACLs exists; `millstream acl list` shows all",
+        ));
     }
-    deleted.iter().for_each(|acl| caller.audit_change("delete ACL", &acl.to_string()));
+    deleted
+        .iter()
+        .for_each(|acl| caller.audit_change("delete ACL", &acl.to_string()));
     Ok(Json(deleted))
 }
 
 fn check_count(acls: &[Acl]) -> ApiResult<()> {
     match acls.len() {
         1..=ACLS_MAX => Ok(()),
-        count => Err(invalid(format!("the request has {count} ACLs: expected 1 to {ACLS_MAX}"))),
+        count => Err(invalid(format!(
+            "the request has {count} ACLs: expected 1 to {ACLS_MAX}"
+        ))),
     }
 }

@@ -17,8 +17,10 @@ use utoipa::ToSchema;
 
 pub fn routes() -> Api {
     let quota = json!({"entity": {"user": "ann"}, "limits": {"producer_byte_rate": 1_048_576}});
-    let list_doc = RouteDoc::new("List the quotas of Kafka clients.").response::<Vec<Quota>>(json!([quota]));
-    let alter_doc = RouteDoc::new("Set or remove quotas of a user, client id or IP address.").unaudited();
+    let list_doc =
+        RouteDoc::new("List the quotas of Kafka clients.").response::<Vec<Quota>>(json!([quota]));
+    let alter_doc =
+        RouteDoc::new("Set or remove quotas of a user, client id or IP address.").unaudited();
     Api::default().get("/v1/quotas", list, list_doc).patch(
         "/v1/quotas",
         alter,
@@ -37,7 +39,13 @@ struct Quota {
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     let image = node.access.image();
-    Json(image.client_quotas().iter().map(|(entity, limits)| json!({"entity": entity, "limits": **limits})).collect())
+    Json(
+        image
+            .client_quotas()
+            .iter()
+            .map(|(entity, limits)| json!({"entity": entity, "limits": **limits}))
+            .collect(),
+    )
 }
 
 async fn alter(
@@ -45,9 +53,16 @@ async fn alter(
     Extension(caller): Extension<Caller>,
     JsonBody(quota): JsonBody<Quota>,
 ) -> ApiResult<StatusCode> {
-    let (action, resource) = (format!("set quotas {}", json!(quota.limits)), json!(quota.entity).to_string());
+    let action = format!("set quotas {}", json!(quota.limits));
+    let resource = json!(quota.entity).to_string();
     let changes = quota.limits.into_iter().collect();
-    node.access.ask(AlterQuotas { parts: quota.entity, changes, validate_only: false }).await?;
+    node.access
+        .ask(AlterQuotas {
+            parts: quota.entity,
+            changes,
+            validate_only: false,
+        })
+        .await?;
     caller.audit_change(&action, &resource);
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,5 +1,5 @@
-//! `/v1/tokens`: API tokens for programs. A token has the rights of its user. Users manage their own tokens, and
-//! administrators manage all tokens.
+//! `/v1/tokens`: API tokens for programs. A token has the rights of its user. Users manage their
+//! own tokens, and administrators manage all tokens.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -19,14 +19,23 @@ use utoipa::ToSchema;
 
 pub fn routes() -> Api {
     let doc = |summary| RouteDoc::new(summary).needs(Permission::Login);
-    let row = json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null});
+    let row =
+        json!({"name": "ci", "user": "ann", "created": "2026-01-31T12:00:00Z", "expires": null});
     let create_doc = doc("Create an API token. Only this response contains its secret.")
         .request::<Create>(json!({"name": "ci", "user": "ann", "days": 90}))
         .response_like(json!({"name": "ci", "user": "ann", "token": "mst_..."}));
     Api::default()
-        .get("/v1/tokens", list, doc("List the API tokens.").response_like(json!([row])))
+        .get(
+            "/v1/tokens",
+            list,
+            doc("List the API tokens.").response_like(json!([row])),
+        )
         .post("/v1/tokens", create, create_doc.status(201))
-        .delete("/v1/tokens/{name}", delete, doc("Revoke an API token.").status(204))
+        .delete(
+            "/v1/tokens/{name}",
+            delete,
+            doc("Revoke an API token.").status(204),
+        )
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -44,11 +53,26 @@ fn may_manage(caller: &Caller, token: &Token) -> bool {
     !token.is_session && (token.user == caller.name() || caller.may(Right::Admin))
 }
 
-async fn list(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Vec<Value>> {
-    let time =
-        |ms| Some(chrono::DateTime::from_timestamp_millis(ms)?.to_rfc3339_opts(chrono::SecondsFormat::Secs, true));
+async fn list(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Value>> {
+    let time = |ms| {
+        Some(
+            chrono::DateTime::from_timestamp_millis(ms)?
+                .to_rfc3339_opts(chrono::SecondsFormat::Secs, true),
+        )
+    };
     let row = |token: &Token| json!({"name": token.name, "user": token.user, "created": time(token.created_ms), "expires": token.expires_ms.and_then(time)});
-    Json(node.access.image().access().tokens().filter(|token| may_manage(&caller, token)).map(row).collect())
+    Json(
+        node.access
+            .image()
+            .access()
+            .tokens()
+            .filter(|token| may_manage(&caller, token))
+            .map(row)
+            .collect(),
+    )
 }
 
 async fn create(
@@ -56,10 +80,17 @@ async fn create(
     Extension(caller): Extension<Caller>,
     JsonBody(create): JsonBody<Create>,
 ) -> ApiResult<(StatusCode, Json<Value>)> {
-    let (name, user) = (create.name, create.user.as_deref().unwrap_or(caller.name()));
+    let name = create.name;
+    let user = create.user.as_deref().unwrap_or(caller.name());
     // A token that creates tokens would outlive its expiry and its revocation.
     if user != caller.name()
-        || matches!(caller.identity().proof, Proof::Token { is_session: false, .. } | Proof::Jwt { .. })
+        || matches!(
+            caller.identity().proof,
+            Proof::Token {
+                is_session: false,
+                ..
+            } | Proof::Jwt { .. }
+        )
     {
         caller.require(Right::Admin)?;
     }
@@ -69,12 +100,27 @@ async fn create(
         )));
     }
     if create.days == Some(0) {
-        return Err(invalid("days is 0: expected at least 1, or no value for a token that does not expire"));
+        return Err(invalid(
+            "days is 0: expected at least 1, or no value for a token that does not expire",
+        ));
     }
-    let lifetime = create.days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
-    let secret = node.access.issue_token(NewToken { name: name.clone(), user, lifetime, is_session: false }).await?;
+    let lifetime = create
+        .days
+        .map(|days| Duration::from_secs(u64::from(days) * 86_400));
+    let secret = node
+        .access
+        .issue_token(NewToken {
+            name: name.clone(),
+            user,
+            lifetime,
+            is_session: false,
+        })
+        .await?;
     caller.audit_change(&format!("create token {name}"), &format!("user:{user}"));
-    Ok((StatusCode::CREATED, Json(json!({"name": name, "user": user, "token": secret}))))
+    Ok((
+        StatusCode::CREATED,
+        Json(json!({"name": name, "user": user, "token": secret})),
+    ))
 }
 
 async fn delete(
@@ -83,10 +129,19 @@ async fn delete(
     Path(name): Path<String>,
 ) -> ApiResult<StatusCode> {
     let image = node.access.image();
-    let found = image.access().tokens().find(|token| token.name == name && may_manage(&caller, token));
-    let token = found
-        .ok_or_else(|| not_found(format!("token {name:?} does not exist; `millstream token list` shows yours")))?;
+    let found = image
+        .access()
+        .tokens()
+        .find(|token| token.name == name && may_manage(&caller, token));
+    let token = found.ok_or_else(|| {
+        not_found(format!(
+            "token {name:?} does not exist; `millstream token list` shows yours"
+        ))
+    })?;
     node.access.ask(DeleteToken { name: name.clone() }).await?;
-    caller.audit_change(&format!("delete token {name}"), &format!("user:{}", token.user));
+    caller.audit_change(
+        &format!("delete token {name}"),
+        &format!("user:{}", token.user),
+    );
     Ok(StatusCode::NO_CONTENT)
 }

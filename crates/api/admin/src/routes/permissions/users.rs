@@ -32,14 +32,21 @@ pub fn routes() -> Api {
             .request::<Change>(json!({"password": "a long secret", "role": "write"}))
             .response_like(row.clone())
     };
-    let delete_doc = RouteDoc::new("Delete a user's password, role, sessions and tokens. The ACLs remain.").status(204);
+    let delete_doc =
+        RouteDoc::new("Delete a user's password, role, sessions and tokens. The ACLs remain.")
+            .status(204);
     Api::default()
         .get(
             "/v1/users",
             list,
-            RouteDoc::new("List the users that have a password or a role.").response_like(json!([row])),
+            RouteDoc::new("List the users that have a password or a role.")
+                .response_like(json!([row])),
         )
-        .post("/v1/users/{name}", create, doc("Create a user for Kafka, HTTP and PostgreSQL.").status(201))
+        .post(
+            "/v1/users/{name}",
+            create,
+            doc("Create a user for Kafka, HTTP and PostgreSQL.").status(201),
+        )
         .patch(
             "/v1/users/{name}",
             alter,
@@ -67,15 +74,27 @@ fn exists(access: &Access, name: &str) -> bool {
 }
 
 fn no_such_user(name: &str) -> ApiError {
-    not_found(format!("user {name:?} does not exist; `millstream user list` shows all users"))
+    not_found(format!(
+        "user {name:?} does not exist; `millstream user list` shows all users"
+    ))
 }
 
 async fn list(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
     let image = node.access.image();
     let mut names: BTreeSet<&str> = node.access.configured_users().collect();
-    names.extend(image.scram_credentials().keys().map(|(name, _)| name.as_str()));
+    names.extend(
+        image
+            .scram_credentials()
+            .keys()
+            .map(|(name, _)| name.as_str()),
+    );
     names.extend(image.access().roles().map(|(name, _)| name));
-    Json(names.into_iter().map(|name| row(&node.access, name)).collect())
+    Json(
+        names
+            .into_iter()
+            .map(|name| row(&node.access, name))
+            .collect(),
+    )
 }
 
 async fn create(
@@ -102,7 +121,8 @@ async fn create(
         )));
     }
     if change.password.is_some() {
-        // A user who was removed from the node's options may still have stored tokens. A new password would make them valid again.
+        // A user who was removed from the node's options may still have stored tokens. A new
+        // password would make them valid again.
         access.ask(DeleteUser { user: name.clone() }).await?;
     }
     apply(access, &caller, &name, Change { role, ..change }).await?;
@@ -128,7 +148,9 @@ async fn delete(
     Path(name): Path<String>,
 ) -> ApiResult<StatusCode> {
     if name == caller.name() {
-        return Err(invalid(format!("user {name:?} can't delete itself; ask another administrator")));
+        return Err(invalid(format!(
+            "user {name:?} can't delete itself; ask another administrator"
+        )));
     }
     if node.access.is_configured(&name) {
         return Err(invalid(format!(
@@ -136,19 +158,30 @@ async fn delete(
         )));
     }
     let existed = node.access.ask(DeleteUser { user: name.clone() }).await?;
-    if existed { Ok(StatusCode::NO_CONTENT) } else { Err(no_such_user(&name)) }
+    if existed {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Err(no_such_user(&name))
+    }
 }
 
 /// Stores the role before the password, so that a new user never logs in with other rights.
 async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> ApiResult<()> {
     if change.password.is_none() && change.role.is_none() {
-        return Err(invalid(format!("the request sets nothing for user {name:?}: expected a password or a role")));
+        return Err(invalid(format!(
+            "the request sets nothing for user {name:?}: expected a password or a role"
+        )));
     }
-    let upsertions = change.password.map(|password| credentials(name, &password)).transpose()?;
+    let upsertions = change
+        .password
+        .map(|password| credentials(name, &password))
+        .transpose()?;
     if let Some(word) = change.role {
         let role = (word != "none").then(|| word.parse::<Role>()).transpose()?;
         if name == caller.name() && role != Some(Role::Admin) {
-            return Err(invalid(format!("user {name:?} can't lower its own role; ask another administrator")));
+            return Err(invalid(format!(
+                "user {name:?} can't lower its own role; ask another administrator"
+            )));
         }
         if role.is_none() && access.is_configured(name) {
             return Err(invalid(format!(
@@ -156,22 +189,37 @@ async fn apply(access: &Access, caller: &Caller, name: &str, change: Change) -> 
             )));
         }
         prevent_lockout(access, caller).await?;
-        access.ask(SetRole { user: name.to_owned(), role }).await?;
+        access
+            .ask(SetRole {
+                user: name.to_owned(),
+                role,
+            })
+            .await?;
         caller.audit_change(&format!("set role {word}"), &format!("user:{name}"));
     }
     // The controller takes one credential of a user per command.
     for upsertion in upsertions.into_iter().flatten() {
         let mechanism = Scram::from_number(upsertion.mechanism).map_or("", Scram::name);
-        let outcomes = access.ask(AlterCredentials { deletions: Vec::new(), upsertions: vec![upsertion] }).await?;
+        let outcomes = access
+            .ask(AlterCredentials {
+                deletions: Vec::new(),
+                upsertions: vec![upsertion],
+            })
+            .await?;
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?;
-        caller.audit_change(&format!("set password {mechanism}"), &format!("user:{name}"));
+        caller.audit_change(
+            &format!("set password {mechanism}"),
+            &format!("user:{name}"),
+        );
     }
     Ok(())
 }
 
 fn credentials(user: &str, password: &str) -> ApiResult<Vec<Upsertion>> {
     if [ANONYMOUS, WILDCARD].contains(&user) || user.contains(':') {
-        return Err(invalid(format!("user {user:?} can't have a password: the name is reserved or contains a colon")));
+        return Err(invalid(format!(
+            "user {user:?} can't have a password: the name is reserved or contains a colon"
+        )));
     }
     if !PASSWORD_BYTES.contains(&password.len()) {
         return Err(invalid(format!(
@@ -181,7 +229,8 @@ fn credentials(user: &str, password: &str) -> ApiResult<Vec<Upsertion>> {
         )));
     }
     let one = |scram: Scram| {
-        let (salt, iterations) = (random_bytes::<16>()?.to_vec(), Credential::ITERATIONS_MIN);
+        let salt = random_bytes::<16>()?.to_vec();
+        let iterations = Credential::ITERATIONS_MIN;
         let salted_password = scram.salted_password(password, &salt, iterations);
         Ok(Upsertion {
             user: user.to_owned(),

@@ -18,7 +18,10 @@ impl<T: serde::Serialize> IntoResponse for RegistryJson<T> {
     /// `Json` sets its own content type, so this replaces it afterwards.
     fn into_response(self) -> Response {
         let mut response = Json(self.0).into_response();
-        response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(CONTENT_TYPE));
+        response.headers_mut().insert(
+            header::CONTENT_TYPE,
+            header::HeaderValue::from_static(CONTENT_TYPE),
+        );
         response
     }
 }
@@ -36,7 +39,10 @@ pub struct RegistryError {
 impl RegistryError {
     /// Creates an error with a `code` of the registry.
     pub fn new(code: u32, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self {
+            code,
+            message: message.into(),
+        }
     }
 
     /// Creates error 42201 for a schema that is not valid.
@@ -47,9 +53,16 @@ impl RegistryError {
 
 impl IntoResponse for RegistryError {
     fn into_response(self) -> Response {
-        let digits = if self.code >= 1000 { self.code / 100 } else { self.code };
-        let status = u16::try_from(digits).ok().and_then(|digits| StatusCode::from_u16(digits).ok());
-        let mut response = RegistryJson(json!({"error_code": self.code, "message": self.message})).into_response();
+        let digits = if self.code >= 1000 {
+            self.code / 100
+        } else {
+            self.code
+        };
+        let status = u16::try_from(digits)
+            .ok()
+            .and_then(|digits| StatusCode::from_u16(digits).ok());
+        let mut response =
+            RegistryJson(json!({"error_code": self.code, "message": self.message})).into_response();
         *response.status_mut() = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         response
     }
@@ -65,7 +78,9 @@ impl From<SchemasError> for RegistryError {
     fn from(error: SchemasError) -> Self {
         match error {
             SchemasError::Metadata(error) => error.into(),
-            SchemasError::Other(error) => Self::new(u32::from(status(error.kind).as_u16()), error.message),
+            SchemasError::Other(error) => {
+                Self::new(u32::from(status(error.kind).as_u16()), error.message)
+            }
         }
     }
 }

@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 pub fn routes() -> Api {
     let schema = "{\"type\":\"object\"}";
-    let versions_doc = RouteDoc::new("List the subjects and versions that use a schema.").needs(Permission::Login);
+    let versions_doc =
+        RouteDoc::new("List the subjects and versions that use a schema.").needs(Permission::Login);
     Api::default()
         .get(
             "/schemas/types",
@@ -27,7 +28,9 @@ pub fn routes() -> Api {
         .get(
             "/schemas/ids/{id}",
             by_id,
-            RouteDoc::new("Get a schema by id.").needs(Permission::Login).registry_response(json!({"schema": schema})),
+            RouteDoc::new("Get a schema by id.")
+                .needs(Permission::Login)
+                .registry_response(json!({"schema": schema})),
         )
         .get(
             "/schemas/ids/{id}/schema",
@@ -50,7 +53,8 @@ pub fn routes() -> Api {
         )
 }
 
-/// Adds the schema type and references. Like the registry, it omits the type `AVRO` and an empty list of references.
+/// Adds the schema type and references. Like the registry, it omits the type `AVRO` and an empty
+/// list of references.
 pub fn add_type(json: &mut Value, content: &Schema) {
     match content.schema_type {
         SchemaType::Avro => {}
@@ -62,11 +66,23 @@ pub fn add_type(json: &mut Value, content: &Schema) {
     }
 }
 
-/// Finds a schema that the caller may see through one of its subjects. Deleted versions count: records still use them.
-fn visible_schema<'a>(image: &'a Image, caller: &Caller, id: i32) -> Result<&'a Arc<Schema>, RegistryError> {
-    let mut subjects = image.subjects().iter().filter(|(_, stored)| stored.versions.values().any(|one| one.id == id));
-    let is_visible = caller.may(Right::Admin) || subjects.any(|(name, _)| may_describe(caller, name));
-    image.schema(id).filter(|_| is_visible).ok_or_else(|| MetadataError::UnknownSchema { id }.into())
+/// Finds a schema that the caller may see through one of its subjects. Deleted versions count:
+/// records still use them.
+fn visible_schema<'a>(
+    image: &'a Image,
+    caller: &Caller,
+    id: i32,
+) -> Result<&'a Arc<Schema>, RegistryError> {
+    let mut subjects = image
+        .subjects()
+        .iter()
+        .filter(|(_, stored)| stored.versions.values().any(|one| one.id == id));
+    let is_visible =
+        caller.may(Right::Admin) || subjects.any(|(name, _)| may_describe(caller, name));
+    image
+        .schema(id)
+        .filter(|_| is_visible)
+        .ok_or_else(|| MetadataError::UnknownSchema { id }.into())
 }
 
 async fn types() -> RegistryJson<[&'static str; 2]> {
@@ -104,7 +120,12 @@ fn subject_versions(image: &Image, caller: &Caller, id: i32) -> Vec<(String, i32
             .map(move |(number, _)| (name.clone(), number))
             .collect::<Vec<_>>()
     };
-    image.subjects().iter().flat_map(of).filter(|(subject, _)| may_describe(caller, subject)).collect()
+    image
+        .subjects()
+        .iter()
+        .flat_map(of)
+        .filter(|(subject, _)| may_describe(caller, subject))
+        .collect()
 }
 
 async fn subjects(
@@ -114,7 +135,12 @@ async fn subjects(
 ) -> RegistryResult<Vec<String>> {
     let image = node.schemas.image();
     visible_schema(&image, &caller, id)?;
-    Ok(RegistryJson(subject_versions(&image, &caller, id).into_iter().map(|(subject, _)| subject).collect()))
+    Ok(RegistryJson(
+        subject_versions(&image, &caller, id)
+            .into_iter()
+            .map(|(subject, _)| subject)
+            .collect(),
+    ))
 }
 
 async fn versions(

@@ -24,15 +24,24 @@ use std::sync::Arc;
 const SCHEMA: &str = "{\"type\":\"object\"}";
 
 fn with_schema_body(doc: RouteDoc) -> RouteDoc {
-    doc.untyped_request("application/vnd.schemaregistry.v1+json", json!({"schema": SCHEMA, "schemaType": "JSON"}))
+    doc.untyped_request(
+        "application/vnd.schemaregistry.v1+json",
+        json!({"schema": SCHEMA, "schemaType": "JSON"}),
+    )
 }
 
 fn with_permanent(doc: RouteDoc) -> RouteDoc {
-    doc.query("permanent", "`true` permanently removes a soft-deleted subject or version.")
+    doc.query(
+        "permanent",
+        "`true` permanently removes a soft-deleted subject or version.",
+    )
 }
 
 fn with_deleted(doc: RouteDoc) -> RouteDoc {
-    doc.query("deleted", "`true` includes soft-deleted subjects and versions.")
+    doc.query(
+        "deleted",
+        "`true` includes soft-deleted subjects and versions.",
+    )
 }
 
 fn version_example() -> Value {
@@ -40,13 +49,19 @@ fn version_example() -> Value {
 }
 
 pub fn routes() -> Api {
-    subject_routes().merge(version_routes()).merge(compatibility_routes())
+    subject_routes()
+        .merge(version_routes())
+        .merge(compatibility_routes())
 }
 
 fn compatibility_routes() -> Api {
     let check_doc = |doc: RouteDoc| {
-        let verbose = with_schema_body(doc).query("verbose", "`true` adds the reasons for incompatibility.");
-        verbose.needs(DESCRIBE).unaudited().registry_response(json!({"is_compatible": true}))
+        let verbose =
+            with_schema_body(doc).query("verbose", "`true` adds the reasons for incompatibility.");
+        verbose
+            .needs(DESCRIBE)
+            .unaudited()
+            .registry_response(json!({"is_compatible": true}))
     };
     Api::default()
         .post(
@@ -68,12 +83,18 @@ fn subject_routes() -> Api {
         .needs(Permission::Login)
         .query("subjectPrefix", "List only subjects with this prefix.");
     Api::default()
-        .get("/subjects", list, with_deleted(list_doc).registry_response(json!(["orders-value"])))
+        .get(
+            "/subjects",
+            list,
+            with_deleted(list_doc).registry_response(json!(["orders-value"])),
+        )
         .post(
             "/subjects/{subject}",
             find,
             with_schema_body(
-                RouteDoc::new("Find the version of a subject that has this schema.").needs(DESCRIBE).unaudited(),
+                RouteDoc::new("Find the version of a subject that has this schema.")
+                    .needs(DESCRIBE)
+                    .unaudited(),
             )
             .registry_response(version_example()),
         )
@@ -96,7 +117,8 @@ fn version_routes() -> Api {
         .post(
             "/subjects/{subject}/versions",
             register,
-            with_schema_body(RouteDoc::new("Register a schema.").needs(WRITE)).registry_response(json!({"id": 1})),
+            with_schema_body(RouteDoc::new("Register a schema.").needs(WRITE))
+                .registry_response(json!({"id": 1})),
         )
         .get(
             "/subjects/{subject}/versions/{version}",
@@ -107,8 +129,10 @@ fn version_routes() -> Api {
         .delete(
             "/subjects/{subject}/versions/{version}",
             delete_version,
-            with_permanent(RouteDoc::new("Delete a version of a subject. Returns its number.").needs(DELETE))
-                .registry_response(json!(1)),
+            with_permanent(
+                RouteDoc::new("Delete a version of a subject. Returns its number.").needs(DELETE),
+            )
+            .registry_response(json!(1)),
         )
         .get(
             "/subjects/{subject}/versions/{version}/schema",
@@ -157,15 +181,20 @@ struct SchemaRequest {
 }
 
 impl SchemaRequest {
-    /// Refuses what can't be stored and must not be dropped: records with an imported id would be decoded with another
-    /// schema, and fields that a rule encrypts would be written as plain text.
+    /// Refuses what can't be stored and must not be dropped: records with an imported id would be
+    /// decoded with another schema, and fields that a rule encrypts would be written as plain text.
     fn check_storable(&self) -> Result<(), RegistryError> {
         if let Some(id) = self.id.filter(|id| *id > 0) {
-            let message =
-                format!("the schema can't get the id {id}, because the registry assigns ids: register it without one");
+            let message = format!(
+                "the schema can't get the id {id}, because the registry assigns ids: register it without one"
+            );
             return Err(RegistryError::new(42205, message));
         }
-        let mut lists = self.rule_set.as_object().into_iter().flat_map(|set| set.values());
+        let mut lists = self
+            .rule_set
+            .as_object()
+            .into_iter()
+            .flat_map(|set| set.values());
         if lists.any(|rules| rules.as_array().is_some_and(|rules| !rules.is_empty())) {
             let message = "the registry does not store rules (ruleSet), so clients would not apply them: register the schema without rules";
             return Err(RegistryError::new(42201, message));
@@ -181,10 +210,15 @@ struct ReferenceRequest {
     version: i32,
 }
 
-/// Parses a posted schema. Serializers send different content types, so the content type is ignored.
+/// Parses a posted schema. Serializers send different content types, so the content type is
+/// ignored.
 fn parse_schema(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, RegistryError> {
-    let request: SchemaRequest = serde_json::from_slice(body)
-        .map_err(|error| RegistryError::new(42201, format!("the body is not a schema to register: {error}")))?;
+    let request: SchemaRequest = serde_json::from_slice(body).map_err(|error| {
+        RegistryError::new(
+            42201,
+            format!("the body is not a schema to register: {error}"),
+        )
+    })?;
     let kind: SchemaType = request
         .schema_type
         .as_deref()
@@ -195,46 +229,86 @@ fn parse_schema(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, Re
         .references
         .unwrap_or_default()
         .into_iter()
-        .map(|one| Reference { name: one.name, subject: one.subject, version: one.version })
+        .map(|one| Reference {
+            name: one.name,
+            subject: one.subject,
+            version: one.version,
+        })
         .collect();
     for reference in &references {
-        caller.require(Right::Describe(topic_of(&reference.subject))).map_err(SchemasError::Other)?;
+        caller
+            .require(Right::Describe(topic_of(&reference.subject)))
+            .map_err(SchemasError::Other)?;
     }
     let parsed = Schema::parse(kind, &request.schema, &references, &*node.lookup);
     parsed.map_err(|error| RegistryError::invalid_schema(&error))
 }
 
 fn find_subject<'a>(image: &'a Image, name: &str) -> Result<&'a Arc<Subject>, RegistryError> {
-    let found = image.subject(name).filter(|subject| subject.latest().is_some());
-    found.ok_or_else(|| MetadataError::UnknownSubject { subject: name.to_owned() }.into())
+    let found = image
+        .subject(name)
+        .filter(|subject| subject.latest().is_some());
+    found.ok_or_else(|| {
+        MetadataError::UnknownSubject {
+            subject: name.to_owned(),
+        }
+        .into()
+    })
 }
 
 /// Parses a version: `latest`, `-1` or a number.
-fn find_version(image: &Image, name: &str, text: &str, deleted: bool) -> Result<(i32, SchemaVersion), RegistryError> {
+fn find_version(
+    image: &Image,
+    name: &str,
+    text: &str,
+    deleted: bool,
+) -> Result<(i32, SchemaVersion), RegistryError> {
     let found = match image.subject(name) {
         Some(stored) if deleted || stored.latest().is_some() => stored,
-        _ => return Err(MetadataError::UnknownSubject { subject: name.to_owned() }.into()),
+        _ => {
+            return Err(MetadataError::UnknownSubject {
+                subject: name.to_owned(),
+            }
+            .into());
+        }
     };
     if matches!(text, "latest" | "-1") {
-        return found.latest().ok_or_else(|| MetadataError::UnknownSubject { subject: name.to_owned() }.into());
+        return found.latest().ok_or_else(|| {
+            MetadataError::UnknownSubject {
+                subject: name.to_owned(),
+            }
+            .into()
+        });
     }
     let number = parse_version(text)?;
-    let state = found.versions.get(&number).filter(|state| deleted || !state.deleted);
-    state
-        .map(|state| (number, *state))
-        .ok_or_else(|| MetadataError::UnknownSchemaVersion { subject: name.to_owned(), version: number }.into())
+    let state = found
+        .versions
+        .get(&number)
+        .filter(|state| deleted || !state.deleted);
+    state.map(|state| (number, *state)).ok_or_else(|| {
+        MetadataError::UnknownSchemaVersion {
+            subject: name.to_owned(),
+            version: number,
+        }
+        .into()
+    })
 }
 
 fn parse_version(text: &str) -> Result<i32, RegistryError> {
     let number = text.parse::<i32>().ok().filter(|number| *number > 0);
     number.ok_or_else(|| {
-        RegistryError::new(42202, format!("{text:?} is not a version: expected a number from 1, or latest"))
+        RegistryError::new(
+            42202,
+            format!("{text:?} is not a version: expected a number from 1, or latest"),
+        )
     })
 }
 
 /// Response for one version. Like the registry, it omits the schema type `AVRO`.
 fn version_json(image: &Image, name: &str, version: i32, id: i32) -> Result<Value, RegistryError> {
-    let content = image.schema(id).ok_or(MetadataError::UnknownSchema { id })?;
+    let content = image
+        .schema(id)
+        .ok_or(MetadataError::UnknownSchema { id })?;
     let mut json = json!({"subject": name, "version": version, "id": id, "schema": content.text});
     super::schemas::add_type(&mut json, content);
     Ok(json)
@@ -249,7 +323,11 @@ async fn list(
     let seen = image.subjects().iter().filter(|(name, stored)| {
         name.starts_with(flags.prefix.as_str()) && (flags.deleted || stored.latest().is_some())
     });
-    RegistryJson(seen.filter(|(name, _)| may_describe(&caller, name)).map(|(name, _)| name.to_string()).collect())
+    RegistryJson(
+        seen.filter(|(name, _)| may_describe(&caller, name))
+            .map(|(name, _)| name.to_string())
+            .collect(),
+    )
 }
 
 async fn versions(
@@ -259,10 +337,17 @@ async fn versions(
 ) -> RegistryResult<Vec<i32>> {
     let image = node.schemas.image();
     if flags.deleted {
-        let stored = image.subject(&name).ok_or(MetadataError::UnknownSubject { subject: name })?;
+        let stored = image
+            .subject(&name)
+            .ok_or(MetadataError::UnknownSubject { subject: name })?;
         return Ok(RegistryJson(stored.versions.keys().copied().collect()));
     }
-    Ok(RegistryJson(find_subject(&image, &name)?.live().map(|(number, _)| number).collect()))
+    Ok(RegistryJson(
+        find_subject(&image, &name)?
+            .live()
+            .map(|(number, _)| number)
+            .collect(),
+    ))
 }
 
 async fn show(
@@ -281,7 +366,9 @@ async fn text(
 ) -> Result<String, RegistryError> {
     let image = node.schemas.image();
     let (_, state) = find_version(&image, &name, &version_text, false)?;
-    let content = image.schema(state.id).ok_or(MetadataError::UnknownSchema { id: state.id })?;
+    let content = image
+        .schema(state.id)
+        .ok_or(MetadataError::UnknownSchema { id: state.id })?;
     Ok(content.text.clone())
 }
 
@@ -292,9 +379,12 @@ async fn referenced_by(
     let image = node.schemas.image();
     let (number, _) = find_version(&image, &name, &version_text, false)?;
     let refers = |id: i32| {
-        image
-            .schema(id)
-            .is_some_and(|content| content.references.iter().any(|one| one.subject == name && one.version == number))
+        image.schema(id).is_some_and(|content| {
+            content
+                .references
+                .iter()
+                .any(|one| one.subject == name && one.version == number)
+        })
     };
     let mut ids: Vec<i32> = image
         .subjects()
@@ -303,7 +393,9 @@ async fn referenced_by(
         .collect();
     ids.sort_unstable();
     ids.dedup();
-    Ok(RegistryJson(ids.into_iter().filter(|id| refers(*id)).collect()))
+    Ok(RegistryJson(
+        ids.into_iter().filter(|id| refers(*id)).collect(),
+    ))
 }
 
 /// Finds the version of the subject with an equivalent schema, regardless of formatting.
@@ -329,20 +421,27 @@ async fn find(
     let image = node.schemas.image();
     find_subject(&image, &name)?;
     let schema = parse_schema(&node, &caller, &body)?;
-    let (number, id) = find_equivalent(&node, &image, &name, &schema)
-        .ok_or_else(|| RegistryError::new(40403, format!("schema not found in subject {name:?}")))?;
+    let (number, id) = find_equivalent(&node, &image, &name, &schema).ok_or_else(|| {
+        RegistryError::new(40403, format!("schema not found in subject {name:?}"))
+    })?;
     Ok(RegistryJson(version_json(&image, &name, number, id)?))
 }
 
 fn level(image: &Image, name: &str) -> Level {
-    let word = image.subject_compatibility(name).or_else(|| image.compatibility()).unwrap_or(COMPATIBILITY_DEFAULT);
+    let word = image
+        .subject_compatibility(name)
+        .or_else(|| image.compatibility())
+        .unwrap_or(COMPATIBILITY_DEFAULT);
     word.parse().unwrap_or_default()
 }
 
 /// Existing versions of the subject, oldest first.
 fn live_schemas(node: &Node, image: &Image, name: &str) -> Vec<Schema> {
     let stored = image.subject(name);
-    let ids = stored.iter().flat_map(|stored| stored.live()).map(|(_, state)| state.id);
+    let ids = stored
+        .iter()
+        .flat_map(|stored| stored.live())
+        .map(|(_, state)| state.id);
     ids.filter_map(|id| node.lookup.by_id(id))
         .filter_map(|registered| Schema::of(&registered, &*node.lookup).ok())
         .collect()
@@ -355,15 +454,19 @@ async fn register(
     body: Bytes,
 ) -> RegistryResult<Value> {
     let schema = parse_schema(&node, &caller, &body)?;
-    let body: SchemaRequest =
-        serde_json::from_slice(&body).map_err(|error| RegistryError::new(42201, error.to_string()))?;
+    let body: SchemaRequest = serde_json::from_slice(&body)
+        .map_err(|error| RegistryError::new(42201, error.to_string()))?;
     body.check_storable()?;
     for _ in 0..REGISTER_ATTEMPTS_MAX {
         let image = node.schemas.image();
         if let Some((_, id)) = find_equivalent(&node, &image, &name, &schema) {
             return Ok(RegistryJson(json!({"id": id})));
         }
-        let compatibility = Compatibility::check(level(&image, &name), &schema, &live_schemas(&node, &image, &name));
+        let compatibility = Compatibility::check(
+            level(&image, &name),
+            &schema,
+            &live_schemas(&node, &image, &name),
+        );
         if !compatibility.is_compatible() {
             let message = format!(
                 "schema being registered is incompatible with an earlier schema for subject {name:?}: {}",
@@ -371,16 +474,25 @@ async fn register(
             );
             return Err(RegistryError::new(409, message));
         }
-        let latest = image.subject(&name).and_then(|stored| stored.latest()).map(|(number, _)| number);
-        let request =
-            Register { subject: name.clone(), schema: to_stored(&schema, &body), checked_against: Some(latest) };
+        let latest = image
+            .subject(&name)
+            .and_then(|stored| stored.latest())
+            .map(|(number, _)| number);
+        let request = Register {
+            subject: name.clone(),
+            schema: to_stored(&schema, &body),
+            checked_against: Some(latest),
+        };
         match node.schemas.register(request).await {
             Ok(registered) => return Ok(RegistryJson(json!({"id": registered.id}))),
             Err(SchemasError::Metadata(MetadataError::SubjectChanged { .. })) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Err(RegistryError::new(409, format!("the subject {name:?} keeps changing; try again")))
+    Err(RegistryError::new(
+        409,
+        format!("the subject {name:?} keeps changing; try again"),
+    ))
 }
 
 fn to_stored(schema: &Schema, request: &SchemaRequest) -> StoredSchema {
@@ -393,7 +505,11 @@ fn to_stored(schema: &Schema, request: &SchemaRequest) -> StoredSchema {
         },
         text: schema.text().to_owned(),
         references: references
-            .map(|one| SchemaReference { name: one.name.clone(), subject: one.subject.clone(), version: one.version })
+            .map(|one| SchemaReference {
+                name: one.name.clone(),
+                subject: one.subject.clone(),
+                version: one.version,
+            })
             .collect(),
     }
 }
@@ -403,7 +519,9 @@ async fn delete(
     Path(name): Path<String>,
     Query(flags): Query<Flags>,
 ) -> RegistryResult<Vec<i32>> {
-    Ok(RegistryJson(node.schemas.delete_subject(&name, flags.permanent).await?))
+    Ok(RegistryJson(
+        node.schemas.delete_subject(&name, flags.permanent).await?,
+    ))
 }
 
 async fn delete_version(
@@ -411,9 +529,16 @@ async fn delete_version(
     Path((name, version_text)): Path<(String, String)>,
     Query(flags): Query<Flags>,
 ) -> RegistryResult<i32> {
-    let number =
-        if matches!(version_text.as_str(), "latest" | "-1") { None } else { Some(parse_version(&version_text)?) };
-    Ok(RegistryJson(node.schemas.delete_version(&name, number, flags.permanent).await?))
+    let number = if matches!(version_text.as_str(), "latest" | "-1") {
+        None
+    } else {
+        Some(parse_version(&version_text)?)
+    };
+    Ok(RegistryJson(
+        node.schemas
+            .delete_version(&name, number, flags.permanent)
+            .await?,
+    ))
 }
 
 async fn check(
@@ -426,8 +551,14 @@ async fn check(
     let image = node.schemas.image();
     let schema = parse_schema(&node, &caller, &body)?;
     let (_, state) = find_version(&image, &name, &version_text, false)?;
-    let before = node.lookup.by_id(state.id).and_then(|registered| Schema::of(&registered, &*node.lookup).ok());
-    Ok(compatibility_json(&Compatibility::check(level(&image, &name), &schema, before.as_slice()), flags.verbose))
+    let before = node
+        .lookup
+        .by_id(state.id)
+        .and_then(|registered| Schema::of(&registered, &*node.lookup).ok());
+    Ok(compatibility_json(
+        &Compatibility::check(level(&image, &name), &schema, before.as_slice()),
+        flags.verbose,
+    ))
 }
 
 async fn check_all(
@@ -441,7 +572,11 @@ async fn check_all(
     let schema = parse_schema(&node, &caller, &body)?;
     find_subject(&image, &name)?;
     Ok(compatibility_json(
-        &Compatibility::check(level(&image, &name), &schema, &live_schemas(&node, &image, &name)),
+        &Compatibility::check(
+            level(&image, &name),
+            &schema,
+            &live_schemas(&node, &image, &name),
+        ),
         flags.verbose,
     ))
 }
@@ -462,10 +597,17 @@ mod tests {
     fn explicit_id_and_rules_are_refused() {
         let is_storable = |mut request: Value| {
             request["schema"] = json!("{}");
-            serde_json::from_value::<SchemaRequest>(request).unwrap().check_storable().is_ok()
+            serde_json::from_value::<SchemaRequest>(request)
+                .unwrap()
+                .check_storable()
+                .is_ok()
         };
-        assert!(is_storable(json!({"id": -1, "ruleSet": {"domainRules": [], "migrationRules": null}})));
+        assert!(is_storable(
+            json!({"id": -1, "ruleSet": {"domainRules": [], "migrationRules": null}})
+        ));
         assert!(!is_storable(json!({"id": 100})));
-        assert!(!is_storable(json!({"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}})));
+        assert!(!is_storable(
+            json!({"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}})
+        ));
     }
 }

@@ -9,18 +9,28 @@ type Rows = fn(&Snapshot) -> Vec<Value>;
 
 pub(super) struct Definition {
     pub(super) name: &'static str,
-    /// One word per column: `name` for text, `name:int`, `name:list`, or `name=default` with the type of the default.
+    /// One word per column: `name` for text, `name:int`, `name:list`, or `name=default` with the
+    /// type of the default.
     pub(super) columns: &'static str,
-    /// Returns objects with the values that differ from the defaults. `None` for a table that is always empty.
+    /// Returns objects with the values that differ from the defaults. `None` for a table that is
+    /// always empty.
     pub(super) rows: Option<Rows>,
 }
 
 const fn table(name: &'static str, rows: Rows, columns: &'static str) -> Definition {
-    Definition { name, columns, rows: Some(rows) }
+    Definition {
+        name,
+        columns,
+        rows: Some(rows),
+    }
 }
 
 const fn empty(name: &'static str, columns: &'static str) -> Definition {
-    Definition { name, columns, rows: None }
+    Definition {
+        name,
+        columns,
+        rows: None,
+    }
 }
 
 pub(super) const DEFINITIONS: &[Definition] = &[
@@ -154,18 +164,30 @@ fn classes(snapshot: &Snapshot) -> Vec<Value> {
 }
 
 fn attributes(snapshot: &Snapshot) -> Vec<Value> {
-    columns(snapshot, |table, number, Column { name, data_type, modifier }, is_nullable| {
-        json!({
-            "attrelid": table.oid, "attname": name, "atttypid": data_type.oid(), "attlen": types::size(data_type),
-            "attnum": number, "attndims": i32::from(types::element(data_type).is_some()), "atttypmod": modifier,
-            "attnotnull": !is_nullable,
-        })
-    })
+    columns(
+        snapshot,
+        |table,
+         number,
+         Column {
+             name,
+             data_type,
+             modifier,
+         },
+         is_nullable| {
+            json!({
+                "attrelid": table.oid, "attname": name, "atttypid": data_type.oid(), "attlen": types::size(data_type),
+                "attnum": number, "attndims": i32::from(types::element(data_type).is_some()), "atttypmod": modifier,
+                "attnotnull": !is_nullable,
+            })
+        },
+    )
 }
 
 fn data_types(_: &Snapshot) -> Vec<Value> {
     let rows = |known: &types::Definition| {
-        let (scalar, array, name) = (&known.scalar, &known.array, known.scalar.name());
+        let scalar = &known.scalar;
+        let array = &known.array;
+        let name = known.scalar.name();
         [
             json!({
                 "oid": scalar.oid(), "typname": name, "typlen": types::size(scalar), "typcategory": known.category,
@@ -181,18 +203,26 @@ fn data_types(_: &Snapshot) -> Vec<Value> {
 }
 
 fn namespaces(_: &Snapshot) -> Vec<Value> {
-    NAMESPACES.map(|(oid, name)| json!({"oid": oid, "nspname": name})).into()
+    NAMESPACES
+        .map(|(oid, name)| json!({"oid": oid, "nspname": name}))
+        .into()
 }
 
 fn of_kind(snapshot: &Snapshot, kind: RelationKind, prefix: &str) -> Vec<Value> {
     let row = |Table { relation, .. }: &Table| {
-        let (name, owner) = (format!("{prefix}name"), format!("{prefix}owner"));
+        let name = format!("{prefix}name");
+        let owner = format!("{prefix}owner");
         json!({
             "schemaname": relation.schema, name: relation.name, owner: snapshot.settings.user,
             "definition": relation.definition,
         })
     };
-    snapshot.tables.values().filter(|table| table.relation.kind == kind).map(row).collect()
+    snapshot
+        .tables
+        .values()
+        .filter(|table| table.relation.kind == kind)
+        .map(row)
+        .collect()
 }
 
 /// Unlike PostgreSQL, the information schema lists materialized views, so that Grafana offers them.
@@ -205,15 +235,26 @@ fn standard_table(Table { relation, .. }: &Table) -> Value {
 }
 
 fn standard_columns(snapshot: &Snapshot) -> Vec<Value> {
-    columns(snapshot, |table, number, Column { name, data_type, modifier }, is_nullable| {
-        let (precision, scale) = types::precision_and_scale(*modifier).unzip();
-        let sql_name = types::element(data_type).map_or_else(|| types::sql_name(data_type, -1), |_| "ARRAY".to_owned());
-        json!({
-            "table_schema": table.relation.schema, "table_name": table.relation.name, "column_name": name,
-            "ordinal_position": number, "is_nullable": yes_or_no(is_nullable), "data_type": sql_name,
-            "numeric_precision": precision, "numeric_scale": scale, "udt_name": data_type.name(),
-        })
-    })
+    columns(
+        snapshot,
+        |table,
+         number,
+         Column {
+             name,
+             data_type,
+             modifier,
+         },
+         is_nullable| {
+            let (precision, scale) = types::precision_and_scale(*modifier).unzip();
+            let sql_name = types::element(data_type)
+                .map_or_else(|| types::sql_name(data_type, -1), |_| "ARRAY".to_owned());
+            json!({
+                "table_schema": table.relation.schema, "table_name": table.relation.name, "column_name": name,
+                "ordinal_position": number, "is_nullable": yes_or_no(is_nullable), "data_type": sql_name,
+                "numeric_precision": precision, "numeric_scale": scale, "udt_name": data_type.name(),
+            })
+        },
+    )
 }
 
 fn columns(snapshot: &Snapshot, row: fn(&Table, usize, &Column, bool) -> Value) -> Vec<Value> {

@@ -20,19 +20,32 @@ pub struct File {
 /// # Errors
 /// Fails if a file is missing or is not compressed with zstd, and names its path.
 pub fn files(folder: Option<&Path>) -> Result<Vec<File>, Error> {
-    TABLES.iter().map(|(table, embedded)| File::read(table, embedded, folder)).collect()
+    TABLES
+        .iter()
+        .map(|(table, embedded)| File::read(table, embedded, folder))
+        .collect()
 }
 
 impl File {
-    fn read(table: &'static str, embedded: &'static [u8], folder: Option<&Path>) -> Result<Self, Error> {
+    fn read(
+        table: &'static str,
+        embedded: &'static [u8],
+        folder: Option<&Path>,
+    ) -> Result<Self, Error> {
         let name = format!("{table}.csv.zst");
         let path = folder.map_or_else(|| name.clone().into(), |folder| folder.join(&name));
         let content = match folder {
             None => Cow::Borrowed(embedded),
-            Some(_) => Cow::Owned(std::fs::read(&path).map_err(|error| Error::file("read", &path, &error))?),
+            Some(_) => Cow::Owned(
+                std::fs::read(&path).map_err(|error| Error::file("read", &path, &error))?,
+            ),
         };
         let rows = rows(&content).map_err(|error| Error::file("decompress", &path, &error))?;
-        Ok(Self { table, content, rows })
+        Ok(Self {
+            table,
+            content,
+            rows,
+        })
     }
 
     pub fn name(&self) -> String {
@@ -73,8 +86,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let refused = || files(Some(folder.path())).err().unwrap().to_string();
         let path = folder.path().join("airlines.csv.zst");
-        assert!(refused().starts_with(&format!("can't read {}", path.display())), "{}", refused());
+        assert!(
+            refused().starts_with(&format!("can't read {}", path.display())),
+            "{}",
+            refused()
+        );
         std::fs::write(&path, "carrier,name\n").unwrap();
-        assert!(refused().starts_with(&format!("can't decompress {}", path.display())), "{}", refused());
+        assert!(
+            refused().starts_with(&format!("can't decompress {}", path.display())),
+            "{}",
+            refused()
+        );
     }
 }

@@ -48,7 +48,11 @@ impl Nodes {
             nodes.0.push(Process::start(folder, number, join).await?);
         }
         let safe = tokio::time::timeout(WAIT_MAX, wait_until_safe(&nodes.client(), count)).await;
-        safe.map_err(|_| Error::Node(format!("the nodes did not have all replicas within {WAIT_MAX:?}")))??;
+        safe.map_err(|_| {
+            Error::Node(format!(
+                "the nodes did not have all replicas within {WAIT_MAX:?}"
+            ))
+        })??;
         Ok(nodes)
     }
 
@@ -63,16 +67,22 @@ impl Nodes {
 
     /// Returns the addresses of all Kafka listeners.
     pub fn kafka(&self) -> String {
-        self.0.iter().map(|node| node.kafka.as_str()).collect::<Vec<_>>().join(",")
+        self.0
+            .iter()
+            .map(|node| node.kafka.as_str())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Kills the home node with SIGKILL, and waits until another node has taken over.
     pub async fn kill_home(&mut self) -> Result<Failover, Error> {
         let client = self.client();
-        let (killed, address) =
-            home(&client).await?.ok_or_else(|| Error::Node("the cluster has no home node".into()))?;
+        let (killed, address) = home(&client)
+            .await?
+            .ok_or_else(|| Error::Node("the cluster has no home node".into()))?;
         let node = self.0.iter_mut().find(|node| node.kafka == address);
-        let node = node.ok_or_else(|| Error::Node(format!("node {killed} is not one of the demo's")))?;
+        let node =
+            node.ok_or_else(|| Error::Node(format!("node {killed} is not one of the demo's")))?;
         node.child.kill().await?;
         let started_at = Instant::now();
         while started_at.elapsed() < WAIT_MAX {
@@ -91,14 +101,18 @@ impl Nodes {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(Error::Node(format!("no node took over from node {killed} within {WAIT_MAX:?}")))
+        Err(Error::Node(format!(
+            "no node took over from node {killed} within {WAIT_MAX:?}"
+        )))
     }
 }
 
 /// Returns the id and the Kafka address of the home node.
 async fn home(client: &Client) -> Result<Option<(i64, String)>, Error> {
     let nodes = rows(client.get("/v1/cluster").await?);
-    let home = nodes.iter().find(|node| node["home"] == true && node["fenced"] == false);
+    let home = nodes
+        .iter()
+        .find(|node| node["home"] == true && node["fenced"] == false);
     Ok(home.and_then(|node| Some((node["node"].as_i64()?, node["address"].as_str()?.to_owned()))))
 }
 
@@ -106,21 +120,51 @@ impl Process {
     async fn start(folder: &Path, number: usize, join: Option<String>) -> Result<Self, Error> {
         let data = folder.join(format!("node{number}"));
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["serve", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0", "--postgres", "off"]);
-        command.args(["--set", "cluster.listener=127.0.0.1:0", "--log", "error,openraft=off"]);
+        command.args([
+            "serve",
+            "--kafka",
+            "127.0.0.1:0",
+            "--http",
+            "127.0.0.1:0",
+            "--postgres",
+            "off",
+        ]);
+        command.args([
+            "--set",
+            "cluster.listener=127.0.0.1:0",
+            "--log",
+            "error,openraft=off",
+        ]);
         command.arg("--data-dir").arg(&data);
-        command.arg("--set").arg(format!("tier.url={}", folder.join("bucket").display()));
+        command
+            .arg("--set")
+            .arg(format!("tier.url={}", folder.join("bucket").display()));
         command.args(join.iter().flat_map(|address| ["--join", address]));
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut child = command.spawn()?;
-        let output = child.stdout.take().ok_or_else(|| Error::Local("the node has no output".to_owned()))?;
+        let output = child
+            .stdout
+            .take()
+            .ok_or_else(|| Error::Local("the node has no output".to_owned()))?;
         let mut lines = BufReader::new(output).lines();
-        let (mut kafka, mut cluster) = (String::new(), String::new());
+        let mut kafka = String::new();
+        let mut cluster = String::new();
         while let Some(line) = lines.next_line().await? {
             match line.split_once(' ') {
                 Some(("kafka", address)) => address.clone_into(&mut kafka),
                 Some(("cluster", address)) => address.clone_into(&mut cluster),
-                Some(("http", address)) => return Ok(Self { child, kafka, http: address.to_owned(), cluster, data }),
+                Some(("http", address)) => {
+                    return Ok(Self {
+                        child,
+                        kafka,
+                        http: address.to_owned(),
+                        cluster,
+                        data,
+                    });
+                }
                 _ => {}
             }
         }

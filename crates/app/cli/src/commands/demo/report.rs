@@ -15,7 +15,11 @@ impl Report {
     /// Starts the clock of the first step.
     pub fn start() -> Self {
         let now = Instant::now();
-        Self { start: now, last: now, steps: 0 }
+        Self {
+            start: now,
+            last: now,
+            steps: 0,
+        }
     }
 
     /// Prints a finished step with its duration.
@@ -32,7 +36,8 @@ impl Report {
     /// Prints a question, its query and the result.
     pub fn answer(&mut self, question: &str, sql: &str, table: &str) {
         println!("\n    {question} ({})", seconds(self.last.elapsed()));
-        sql.lines().for_each(|line| println!("      sql> {}", line.trim()));
+        sql.lines()
+            .for_each(|line| println!("      sql> {}", line.trim()));
         table.lines().for_each(|line| println!("      {line}"));
         self.last = Instant::now();
     }
@@ -43,7 +48,9 @@ impl Report {
         if kept {
             println!("The node runs until Ctrl-C. Try in another terminal:");
             println!("    export MILLSTREAM_HTTP={http}");
-            println!("    millstream sql -c 'SELECT carrier, count(*) FROM flights GROUP BY carrier ORDER BY 2 DESC'");
+            println!(
+                "    millstream sql -c 'SELECT carrier, count(*) FROM flights GROUP BY carrier ORDER BY 2 DESC'"
+            );
             println!("    millstream topic consume alerts -n 3");
             println!("    millstream function describe enrich");
             println!(
@@ -59,7 +66,10 @@ impl Report {
     /// Prints which files remain.
     pub fn end(&self, kept: Option<&Path>) {
         match kept {
-            Some(folder) => println!("The demo has ended. Its data is kept in {}.", folder.display()),
+            Some(folder) => println!(
+                "The demo has ended. Its data is kept in {}.",
+                folder.display()
+            ),
             None => println!("The demo has ended, and its temporary folder is removed."),
         }
     }

@@ -21,14 +21,26 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Interval at which the progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns a file's topic, its key column, and the columns that have the type `number` even if a row contains an integer.
+/// Returns a file's topic, its key column, and the columns that have the type `number` even if a
+/// row contains an integer.
 fn source(table: &str) -> (&str, &'static str, &'static [&'static str]) {
     match table {
         "airlines" => (table, "carrier", &[]),
         "airports" => (table, "faa", &["lat", "lon"]),
-        "weather" => {
-            (table, "origin", &["temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib"])
-        }
+        "weather" => (
+            table,
+            "origin",
+            &[
+                "temp",
+                "dewp",
+                "humid",
+                "wind_speed",
+                "wind_gust",
+                "precip",
+                "pressure",
+                "visib",
+            ],
+        ),
         _ => ("departures", "tailnum", &[]),
     }
 }
@@ -66,17 +78,32 @@ impl DemoRun {
         // The records are from 2013, so the default retention would delete them.
         let kept = json!({"retention.ms": "-1"});
         let cold = json!({"retention.ms": "-1", "remote.storage.enable": "true", "segment.bytes": "4194304"});
-        for (name, configs) in
-            [("departures", &kept), ("flights", &cold), ("cancelled", &kept), ("alerts", &kept), ("long_delays", &kept)]
-        {
-            self.post("/v1/topics", json!({"name": name, "partitions": PARTITIONS, "configs": configs})).await?;
+        for (name, configs) in [
+            ("departures", &kept),
+            ("flights", &cold),
+            ("cancelled", &kept),
+            ("alerts", &kept),
+            ("long_delays", &kept),
+        ] {
+            self.post(
+                "/v1/topics",
+                json!({"name": name, "partitions": PARTITIONS, "configs": configs}),
+            )
+            .await?;
         }
         for name in ["airlines", "airports", "weather"] {
-            self.post("/v1/topics", json!({"name": name, "partitions": 1, "configs": kept})).await?;
+            self.post(
+                "/v1/topics",
+                json!({"name": name, "partitions": 1, "configs": kept}),
+            )
+            .await?;
         }
         for (topic, schema) in SCHEMAS {
-            self.post(&format!("/subjects/{topic}-value/versions"), json!({"schemaType": "JSON", "schema": schema}))
-                .await?;
+            self.post(
+                &format!("/subjects/{topic}-value/versions"),
+                json!({"schemaType": "JSON", "schema": schema}),
+            )
+            .await?;
         }
         report.step("Topics and schemas", "8 topics; flights keeps its closed segments in an object store; 5 schemas registered, so 5 topics are tables");
         Ok(())
@@ -89,13 +116,19 @@ impl DemoRun {
             .request(Method::PUT, "/v1/components")
             .header("content-type", "application/wasm")
             .body(FUNCTION);
-        let uploaded: Value =
-            self.client.send(request).await?.json().await.map_err(|error| Error::Node(error.to_string()))?;
+        let uploaded: Value = self
+            .client
+            .send(request)
+            .await?
+            .json()
+            .await
+            .map_err(|error| Error::Node(error.to_string()))?;
         let spec = json!({
             "component": uploaded["hash"], "inputs": ["departures"], "outputs": ["flights", "cancelled"],
             "on_error": "dead-letter", "dead_letter_topic": "departures-rejected",
         });
-        self.post("/v1/functions", json!({"name": "enrich", "spec": spec})).await?;
+        self.post("/v1/functions", json!({"name": "enrich", "spec": spec}))
+            .await?;
         report.step(
             "A Wasm function",
             &format!(
@@ -106,14 +139,18 @@ impl DemoRun {
         let sql = "CREATE STREAM long_delays AS SELECT carrier, flight, route, dep_delay, time_hour FROM flights WHERE dep_delay > 120";
         self.post("/v1/streams", json!({"sql": sql})).await?;
         report.step("A continuous query", sql);
-        self.post("/v1/streams", json!({"sql": view::STATEMENT})).await?;
+        self.post("/v1/streams", json!({"sql": view::STATEMENT}))
+            .await?;
         report.step("A materialized view", view::STATEMENT);
         let rule = json!({"input": {"topic": "flights"}, "pattern": {"dep_delay": [{"numeric": [">", 600]}]}, "target": {"topic": "alerts"}});
-        self.post("/v1/rules", json!({"name": "very-late", "spec": rule})).await?;
-        report.step("A rule", "departures more than ten hours late go to the topic alerts");
+        self.post("/v1/rules", json!({"name": "very-late", "spec": rule}))
+            .await?;
+        report.step(
+            "A rule",
+            "departures more than ten hours late go to the topic alerts",
+        );
         let url = format!("file://{}", self.folder.join("lake").display());
-        let settings =
-            json!({"url": url, "format": "parquet", "path": "{topic}", "roll_records": 100_000, "roll_ms": 2_000});
+        let settings = json!({"url": url, "format": "parquet", "path": "{topic}", "roll_records": 100_000, "roll_ms": 2_000});
         self.post(
             "/v1/connectors",
             json!({"name": "lake", "type": "object-store", "topics": ["cancelled"], "settings": settings}),
@@ -129,15 +166,27 @@ impl DemoRun {
             let path = self.folder.join(file.name());
             file.write(&path)?;
             let (topic, key, numbers) = source(file.table);
-            let types: BTreeMap<&str, &str> = numbers.iter().map(|column| (*column, "number")).collect();
-            let settings = json!({"path": path, "null_values": ["", "NA"], "key": key, "types": types});
+            let types: BTreeMap<&str, &str> =
+                numbers.iter().map(|column| (*column, "number")).collect();
+            let settings =
+                json!({"path": path, "null_values": ["", "NA"], "key": key, "types": types});
             let connector = json!({"name": file.table, "type": "file", "topics": [topic], "settings": settings});
             self.post("/v1/connectors", connector).await?;
         }
         for file in &self.files {
-            self.wait_for_records("waiting for every row in the log", &[source(file.table).0], file.rows).await?;
+            self.wait_for_records(
+                "waiting for every row in the log",
+                &[source(file.table).0],
+                file.rows,
+            )
+            .await?;
         }
-        let of_file = |table: &str| self.files.iter().find(|file| file.table == table).map_or(0, |file| file.rows);
+        let of_file = |table: &str| {
+            self.files
+                .iter()
+                .find(|file| file.table == table)
+                .map_or(0, |file| file.rows)
+        };
         let departures = of_file("flights");
         let detail = format!(
             "{departures} departures, {} hours of weather, {} airlines and {} airports, read from zstd-compressed CSV",
@@ -155,7 +204,11 @@ impl DemoRun {
             self.count("departures-rejected").await?
         );
         report.step("Through the function", &detail);
-        for follower in ["stream-long_delays", "stream-late_airlines", "rule-very-late"] {
+        for follower in [
+            "stream-long_delays",
+            "stream-late_airlines",
+            "rule-very-late",
+        ] {
             self.wait_until_committed(follower).await?;
         }
         self.wait_until_idle("connectors").await?;
@@ -169,26 +222,38 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Kills the home node, if there are others. The sources have stored their positions by then, and everything else
-    /// goes on from committed transactions, so the answers are the same.
+    /// Kills the home node, if there are others. The sources have stored their positions by then,
+    /// and everything else goes on from committed transactions, so the answers are the same.
     async fn kill_home(&mut self, report: &mut Report) -> Result<(), Error> {
         if self.nodes.is_none() {
             return Ok(());
         }
         self.wait_until_idle("connectors").await?;
-        let Some(nodes) = &mut self.nodes else { return Ok(()) };
-        let Failover { killed, successor, took, data, client } = nodes.kill_home().await?;
+        let Some(nodes) = &mut self.nodes else {
+            return Ok(());
+        };
+        let Failover {
+            killed,
+            successor,
+            took,
+            data,
+            client,
+        } = nodes.kill_home().await?;
         (self.data, self.client) = (data, client);
         let detail = format!(
             "node {successor} took over after {:.1} s, and goes on with the function, the query and the rule",
             took.as_secs_f64()
         );
-        report.step(&format!("Node {killed}, which does the work, is killed"), &detail);
+        report.step(
+            &format!("Node {killed}, which does the work, is killed"),
+            &detail,
+        );
         Ok(())
     }
 
     fn parquet_files(&self) -> usize {
-        std::fs::read_dir(self.folder.join("lake/cancelled")).map_or(0, |entries| entries.flatten().count())
+        std::fs::read_dir(self.folder.join("lake/cancelled"))
+            .map_or(0, |entries| entries.flatten().count())
     }
 
     /// Waits until topics together hold `count` records.
@@ -196,8 +261,11 @@ impl DemoRun {
         let mut waited = Duration::ZERO;
         loop {
             let listed = rows(self.client.get("/v1/topics").await?);
-            let of_ours =
-                listed.iter().filter(|topic| topic["name"].as_str().is_some_and(|name| topics.contains(&name)));
+            let of_ours = listed.iter().filter(|topic| {
+                topic["name"]
+                    .as_str()
+                    .is_some_and(|name| topics.contains(&name))
+            });
             let records: i64 = of_ours.filter_map(|topic| topic["records"].as_i64()).sum();
             if records >= count {
                 return Ok(());
@@ -216,8 +284,17 @@ impl DemoRun {
     /// Counts a topic's records with SQL, because offsets also count transaction markers.
     async fn count(&self, topic: &str) -> Result<i64, Error> {
         let query = format!("SELECT count(*) AS n FROM \"{topic}\"");
-        let request = self.client.request(Method::POST, "/v1/sql").json(&json!({"query": query, "format": "json"}));
-        let answer = self.client.send(request).await?.text().await.map_err(|error| Error::Node(error.to_string()))?;
+        let request = self
+            .client
+            .request(Method::POST, "/v1/sql")
+            .json(&json!({"query": query, "format": "json"}));
+        let answer = self
+            .client
+            .send(request)
+            .await?
+            .text()
+            .await
+            .map_err(|error| Error::Node(error.to_string()))?;
         let row: Option<Value> = serde_json::from_str(answer.trim()).ok();
         let count = row.and_then(|row| row["n"].as_i64());
         count.ok_or_else(|| Error::Node(format!("{query}: unexpected response {answer:?}")))
@@ -229,14 +306,20 @@ impl DemoRun {
         let mut waited = Duration::ZERO;
         loop {
             let listed = rows(self.client.get("/v1/groups").await?);
-            let lag = listed.iter().find(|one| one["group"] == group.as_str()).and_then(|one| one["lag"].as_i64());
+            let lag = listed
+                .iter()
+                .find(|one| one["group"] == group.as_str())
+                .and_then(|one| one["lag"].as_i64());
             if lag == Some(0) {
                 return Ok(());
             }
             self.check_deployments().await?;
             if waited >= WAIT_MAX {
-                let lag = lag.map_or_else(|| "an unknown number of".to_owned(), |lag| lag.to_string());
-                return Err(Error::Node(format!("{deployment}: timed out after {WAIT_MAX:?} with {lag} records left")));
+                let lag =
+                    lag.map_or_else(|| "an unknown number of".to_owned(), |lag| lag.to_string());
+                return Err(Error::Node(format!(
+                    "{deployment}: timed out after {WAIT_MAX:?} with {lag} records left"
+                )));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
@@ -253,7 +336,10 @@ impl DemoRun {
             }
             self.check_deployments().await?;
             if waited >= WAIT_MAX {
-                return Err(Error::Node(format!("{kind}: timed out after {WAIT_MAX:?} with lag: {}", json!(listed))));
+                return Err(Error::Node(format!(
+                    "{kind}: timed out after {WAIT_MAX:?} with lag: {}",
+                    json!(listed)
+                )));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
@@ -266,7 +352,10 @@ impl DemoRun {
         for kind in ["functions", "streams", "connectors", "rules"] {
             for one in rows(self.client.get(&format!("/v1/{kind}")).await?) {
                 if one["state"] == "failed" {
-                    return Err(Error::Node(format!("{} of {kind} failed: {}", one["name"], one["error"])));
+                    return Err(Error::Node(format!(
+                        "{} of {kind} failed: {}",
+                        one["name"], one["error"]
+                    )));
                 }
             }
         }
@@ -275,9 +364,19 @@ impl DemoRun {
 
     /// Copies closed segments to the object store and deletes their local copies.
     async fn offload(&self, report: &mut Report) -> Result<(), Error> {
-        let done = self.post("/v1/tier/offload", json!({"topic": "flights", "drop_local": true})).await?;
+        let done = self
+            .post(
+                "/v1/tier/offload",
+                json!({"topic": "flights", "drop_local": true}),
+            )
+            .await?;
         let status = rows(self.client.get("/v1/tier").await?);
-        let sum = |field: &str| status.iter().filter_map(|row| row[field].as_u64()).sum::<u64>();
+        let sum = |field: &str| {
+            status
+                .iter()
+                .filter_map(|row| row[field].as_u64())
+                .sum::<u64>()
+        };
         let detail = format!(
             "{} segments copied now; flights: {:.1} MiB cold in {} segments, {:.1} MiB hot",
             done["segments"],
@@ -290,13 +389,23 @@ impl DemoRun {
     }
 
     async fn run_queries(&self, report: &mut Report) -> Result<(), Error> {
-        report.step("SQL over hot and cold", "the same topics, as tables; flights is read from the object store");
+        report.step(
+            "SQL over hot and cold",
+            "the same topics, as tables; flights is read from the object store",
+        );
         let before = self.object_store_reads().await?;
         for question in QUESTIONS {
-            let request =
-                self.client.request(Method::POST, "/v1/sql").json(&json!({"query": question.sql, "format": "table"}));
-            let table =
-                self.client.send(request).await?.text().await.map_err(|error| Error::Node(error.to_string()))?;
+            let request = self
+                .client
+                .request(Method::POST, "/v1/sql")
+                .json(&json!({"query": question.sql, "format": "table"}));
+            let table = self
+                .client
+                .send(request)
+                .await?
+                .text()
+                .await
+                .map_err(|error| Error::Node(error.to_string()))?;
             report.answer(question.text, question.sql, &table);
         }
         let reads = self.object_store_reads().await? - before;
@@ -310,9 +419,17 @@ impl DemoRun {
     /// Returns the number of read requests to the object store.
     async fn object_store_reads(&self) -> Result<i64, Error> {
         let request = self.client.request(Method::GET, "/metrics");
-        let metrics = self.client.send(request).await?.text().await.map_err(|error| Error::Node(error.to_string()))?;
+        let metrics = self
+            .client
+            .send(request)
+            .await?
+            .text()
+            .await
+            .map_err(|error| Error::Node(error.to_string()))?;
         let series = "millstream_tier_requests_total{operation=\"get\"} ";
-        let count = metrics.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
+        let count = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
         count.ok_or_else(|| Error::Node(format!("/metrics has no {series}")))
     }
 
@@ -324,7 +441,11 @@ impl DemoRun {
             let refused = |error: std::io::Error| Error::file("read", &folder, &error);
             for entry in std::fs::read_dir(&folder).map_err(refused)? {
                 let entry = entry.map_err(refused)?;
-                if entry.path().extension().is_some_and(|extension| extension == "log") {
+                if entry
+                    .path()
+                    .extension()
+                    .is_some_and(|extension| extension == "log")
+                {
                     bytes += entry.metadata().map_err(refused)?.len();
                 }
             }

@@ -27,9 +27,15 @@ pub fn data_folder(folder: &Path) -> Option<&Path> {
 }
 
 /// Lists the damage of the metadata and what a repair loses. Returns `None` if there is no damage.
-pub async fn check(runtime: &Runtime, data: &Path, output: Format) -> Result<Option<DamagedMetadata>, Error> {
+pub async fn check(
+    runtime: &Runtime,
+    data: &Path,
+    output: Format,
+) -> Result<Option<DamagedMetadata>, Error> {
     let failed = |error: millstream_quorum::Error| Error::Local(error.to_string());
-    let Some(metadata) = ClosedMetadata::open(runtime, data).await.map_err(failed)? else { return Ok(None) };
+    let Some(metadata) = ClosedMetadata::open(runtime, data).await.map_err(failed)? else {
+        return Ok(None);
+    };
     let damages = metadata.damages();
     if damages.is_empty() {
         return Ok(None);
@@ -38,7 +44,11 @@ pub async fn check(runtime: &Runtime, data: &Path, output: Format) -> Result<Opt
     print(output, &["file", "position", "bytes", "problem"], &rows)?;
     let found = topics(runtime, data).await?;
     for loss in metadata.losses(&found).map_err(failed)? {
-        print_result(output, &format!("a repair loses {loss}"), &json!({"lost": loss}))?;
+        print_result(
+            output,
+            &format!("a repair loses {loss}"),
+            &json!({"lost": loss}),
+        )?;
     }
     Ok(Some(DamagedMetadata { metadata, found }))
 }
@@ -51,7 +61,10 @@ impl DamagedMetadata {
     pub async fn repair(&self, runtime: &Runtime, output: Format) -> Result<(), Error> {
         let kept = self.metadata.repair(runtime, &self.found).await;
         for copy in kept.map_err(|error| Error::Local(error.to_string()))? {
-            let sentence = format!("the metadata were repaired; the old file is kept as {}", copy.display());
+            let sentence = format!(
+                "the metadata were repaired; the old file is kept as {}",
+                copy.display()
+            );
             print_result(output, &sentence, &json!({"copy": copy}))?;
         }
         Ok(())
@@ -61,17 +74,37 @@ impl DamagedMetadata {
 /// Topics whose partitions are in the data folder.
 async fn topics(runtime: &Runtime, data: &Path) -> Result<Vec<FoundTopic>, Error> {
     let failed = |error: millstream_storage::Error| Error::Local(error.to_string());
-    let entries = runtime.disk.read_dir(data).await.map_err(|error| Error::file("list", data, &error))?;
+    let entries = runtime
+        .disk
+        .read_dir(data)
+        .await
+        .map_err(|error| Error::file("list", data, &error))?;
     let mut topics = BTreeMap::new();
     for (folder, _) in &entries {
-        let Some((name, partition)) = parse_folder_name(folder) else { continue };
+        let Some((name, partition)) = parse_folder_name(folder) else {
+            continue;
+        };
         let path: PathBuf = data.join(folder);
-        let Some(id) = topic_of(&*runtime.disk, &path).await.map_err(failed)? else { continue };
-        let epoch = ClosedPartition::open(runtime, &path).await.map_err(failed)?.latest_epoch();
-        let options = options_of_lost_topic(name).iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let new = || FoundTopic { id, name: name.to_owned(), partitions: BTreeMap::new(), configs: options.collect() };
+        let Some(id) = topic_of(&*runtime.disk, &path).await.map_err(failed)? else {
+            continue;
+        };
+        let epoch = ClosedPartition::open(runtime, &path)
+            .await
+            .map_err(failed)?
+            .latest_epoch();
+        let options = options_of_lost_topic(name)
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let new = || FoundTopic {
+            id,
+            name: name.to_owned(),
+            partitions: BTreeMap::new(),
+            configs: options.collect(),
+        };
         let topic = topics.entry(id).or_insert_with(new);
-        topic.partitions.insert(partition, epoch.unwrap_or(LeaderEpoch::NONE));
+        topic
+            .partitions
+            .insert(partition, epoch.unwrap_or(LeaderEpoch::NONE));
     }
     Ok(topics.into_values().collect())
 }

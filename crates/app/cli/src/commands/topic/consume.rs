@@ -21,7 +21,8 @@ use tokio::time::Instant;
 
 /// Interval at which `--follow` checks that standard output is still open.
 const PIPE_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for which `--follow` tries to continue after an interruption, and the pause between two attempts.
+/// Time for which `--follow` tries to continue after an interruption, and the pause between two
+/// attempts.
 const RESUME_MAX: Duration = Duration::from_secs(60);
 const RESUME_PAUSE: Duration = Duration::from_millis(500);
 /// Duration of a response after which its failure counts as a new interruption.
@@ -43,28 +44,43 @@ Examples:
 
 /// Print committed records, one per line. Partitions are merged by time.
 ///
-/// Keys and values are decoded with their registered schemas, Avro as JSON. With `-o json` each line is a complete record that
-/// `topic produce --json` accepts without loss; bytes that are not text have the form `{"base64": "..."}`.
+/// Keys and values are decoded with their registered schemas, Avro as JSON. With `-o json` each
+/// line is a complete record that `topic produce --json` accepts without loss; bytes that are not
+/// text have the form `{"base64": "..."}`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{TOKENS}"))]
 pub struct Consume {
     /// The topic.
     name: String,
-    /// Stop after this many records. Without --from, --since or --follow the latest records of all partitions are printed.
+    /// Stop after this many records. Without --from, --since or --follow the latest records of all
+    /// partitions are printed.
     #[arg(long, short = 'n', value_name = "COUNT")]
     limit: Option<u64>,
-    /// Continue with new records as they arrive, also after a failover or a restart of the node within a minute.
+    /// Continue with new records as they arrive, also after a failover or a restart of the node
+    /// within a minute.
     #[arg(long, short = 'F')]
     follow: bool,
-    /// The first record: earliest, latest, an offset, -N for N before the end of each partition, or a time as for --since.
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, conflicts_with = "since")]
+    /// The first record: earliest, latest, an offset, -N for N before the end of each partition, or
+    /// a time as for --since.
+    #[arg(
+        long,
+        value_name = "POSITION",
+        allow_hyphen_values = true,
+        conflicts_with = "since"
+    )]
     from: Option<String>,
-    /// Only records of this time or later: an age (90s, 10m, 1h30m, 2d), a date or time (2026-01-31, 2026-01-31T12:00:00Z), or
-    /// seconds or milliseconds since the epoch.
+    /// Only records of this time or later: an age (90s, 10m, 1h30m, 2d), a date or time
+    /// (2026-01-31, 2026-01-31T12:00:00Z), or seconds or milliseconds since the epoch.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<String>,
-    /// Stop in each partition at the first record of this time or later. Takes the same forms as --since.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "follow")]
+    /// Stop in each partition at the first record of this time or later. Takes the same forms as
+    /// --since.
+    #[arg(
+        long,
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        conflicts_with = "follow"
+    )]
     until: Option<String>,
     /// Only these partitions, such as 2 or 0,2.
     #[arg(long, short, value_name = "NUMBERS")]
@@ -72,8 +88,8 @@ pub struct Consume {
     /// Only records with this key.
     #[arg(long, short, value_name = "TEXT", allow_hyphen_values = true)]
     key: Option<String>,
-    /// Only records that meet this SQL condition on the columns of the topic's table (DESCRIBE "orders" in
-    /// `millstream sql` lists them).
+    /// Only records that meet this SQL condition on the columns of the topic's table (DESCRIBE
+    /// "orders" in `millstream sql` lists them).
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
     /// Print each record with a format string, such as `%k %v %h`. --help lists the tokens.
@@ -82,7 +98,8 @@ pub struct Consume {
     /// Print the stored bytes of keys and values, without decoding them.
     #[arg(long, conflicts_with = "decode")]
     raw: bool,
-    /// With `-o json`: print JSON and Avro values as JSON instead of strings, so that `jq .value.amount` works.
+    /// With `-o json`: print JSON and Avro values as JSON instead of strings, so that
+    /// `jq .value.amount` works.
     #[arg(long)]
     decode: bool,
 }
@@ -105,9 +122,11 @@ struct RecordId {
     offset: i64,
 }
 
-/// Prints the records. With `--follow`, continues after an interruption at the first record that was not printed.
+/// Prints the records. With `--follow`, continues after an interruption at the first record that
+/// was not printed.
 pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<(), Error> {
-    let (mut writer, mut query) = (Writer::new(node.output, consume)?, consume.query(node.output));
+    let mut writer = Writer::new(node.output, consume)?;
+    let mut query = consume.query(node.output);
     let mut deadline = None;
     loop {
         let printed = tokio::select! {
@@ -115,11 +134,20 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
             () = wait_for_closed_stdout(), if consume.follow => return Err(Error::PipeClosed),
             never = backend.warn_if_unresponsive(), if consume.follow => match never {},
         };
-        let Err(Error::Unavailable(reason)) = &printed else { return printed };
-        let Some(position) = &writer.position else { return printed };
+        let Err(Error::Unavailable(reason)) = &printed else {
+            return printed;
+        };
+        let Some(position) = &writer.position else {
+            return printed;
+        };
         position.resume(&mut query);
-        query.limit = consume.limit.map(|limit| limit.saturating_sub(writer.records));
-        let has_recovered = writer.started_at.take().is_some_and(|at| at.elapsed() >= RECOVERED_AFTER);
+        query.limit = consume
+            .limit
+            .map(|limit| limit.saturating_sub(writer.records));
+        let has_recovered = writer
+            .started_at
+            .take()
+            .is_some_and(|at| at.elapsed() >= RECOVERED_AFTER);
         if has_recovered || deadline.is_none() {
             eprintln!("note: {reason}; trying to continue");
             deadline = Some(Instant::now() + RESUME_MAX);
@@ -132,16 +160,28 @@ pub async fn run(node: &Node, backend: &Backend, consume: &Consume) -> Result<()
 }
 
 /// Prints the response to one request.
-async fn print(backend: &Backend, query: &millstream_operations::Consume, writer: &mut Writer) -> Result<(), Error> {
+async fn print(
+    backend: &Backend,
+    query: &millstream_operations::Consume,
+    writer: &mut Writer,
+) -> Result<(), Error> {
     let mut body = backend.read(&writer.topic, query).await?;
     let mut partial: Vec<u8> = Vec::new();
     while let Some(piece) = body.next().await {
         partial.extend_from_slice(&piece?);
-        let Some(end) = partial.iter().rposition(|byte| *byte == b'\n') else { continue };
+        let Some(end) = partial.iter().rposition(|byte| *byte == b'\n') else {
+            continue;
+        };
         let lines: Vec<u8> = partial.drain(..=end).collect();
         writer.write(&lines)?;
     }
-    if partial.is_empty() { Ok(()) } else { Err(Error::Node("the records were cut off within a line".to_owned())) }
+    if partial.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::Node(
+            "the records were cut off within a line".to_owned(),
+        ))
+    }
 }
 
 impl Consume {
@@ -170,14 +210,25 @@ impl Consume {
     }
 }
 
-/// Returns when the reader has closed our standard output, so that `consume --follow | head -1` ends without another record.
+/// Returns when the reader has closed our standard output, so that `consume --follow | head -1`
+/// ends without another record.
 async fn wait_for_closed_stdout() {
     loop {
         tokio::time::sleep(PIPE_INTERVAL).await;
         let stdout = std::io::stdout();
         let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
-        let polled = poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
-        if polled.is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
+        let polled = poll(
+            &mut watched,
+            Some(&Timespec {
+                tv_sec: 0,
+                tv_nsec: 0,
+            }),
+        );
+        if polled.is_ok()
+            && watched[0]
+                .revents()
+                .intersects(PollFlags::ERR | PollFlags::HUP)
+        {
             return;
         }
     }
@@ -222,7 +273,11 @@ impl Writer {
     }
 
     fn start(&mut self, position: ReadPosition) -> Result<(), Error> {
-        if self.position.as_ref().is_some_and(|earlier| earlier.topic_id != position.topic_id) {
+        if self
+            .position
+            .as_ref()
+            .is_some_and(|earlier| earlier.topic_id != position.topic_id)
+        {
             let topic = &self.topic;
             return Err(Error::Node(format!(
                 "topic {topic:?} was deleted and created again; repeat the command to read the new topic"
@@ -236,12 +291,17 @@ impl Writer {
     fn write(&mut self, lines: &[u8]) -> Result<(), Error> {
         let mut out = Vec::with_capacity(lines.len());
         let mut outcome = Ok(());
-        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+        for line in lines
+            .split(|byte| *byte == b'\n')
+            .filter(|line| !line.is_empty())
+        {
             if !line.starts_with(b"{\"partition\"") {
                 match parse(line) {
                     Ok(Message::Notice { message }) => eprintln!("note: {message}"),
                     Ok(Message::Start(position)) => self.start(position)?,
-                    Ok(Message::Error { kind, message }) => outcome = Err(Error::of_kind(kind, message)),
+                    Ok(Message::Error { kind, message }) => {
+                        outcome = Err(Error::of_kind(kind, message))
+                    }
                     Err(error) => outcome = Err(error),
                 }
                 continue;
@@ -259,8 +319,14 @@ impl Writer {
                 template => {
                     let record: Record = parse(line)?;
                     match template {
-                        Some(template) => template.write(&self.topic, &record, self.is_terminal, &mut out),
-                        None => csv_row(&record, !std::mem::replace(&mut self.has_heading, true), &mut out)?,
+                        Some(template) => {
+                            template.write(&self.topic, &record, self.is_terminal, &mut out)
+                        }
+                        None => csv_row(
+                            &record,
+                            !std::mem::replace(&mut self.has_heading, true),
+                            &mut out,
+                        )?,
                     }
                 }
             }
@@ -273,24 +339,46 @@ impl Writer {
 }
 
 fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(line)
-        .map_err(|error| Error::Node(format!("the node sent a record that can't be parsed: {error}")))
+    serde_json::from_slice(line).map_err(|error| {
+        Error::Node(format!(
+            "the node sent a record that can't be parsed: {error}"
+        ))
+    })
 }
 
 fn csv_row(record: &Record, with_heading: bool, out: &mut Vec<u8>) -> Result<(), Error> {
     let mut writer = csv::Writer::from_writer(out);
     let failed = |error: csv::Error| Error::Local(error.to_string());
     if with_heading {
-        writer.write_record(["partition", "offset", "timestamp", "key", "value", "headers"]).map_err(failed)?;
+        writer
+            .write_record([
+                "partition",
+                "offset",
+                "timestamp",
+                "key",
+                "value",
+                "headers",
+            ])
+            .map_err(failed)?;
     }
     let text = |content: &Content| {
         let bytes = content.0.as_deref().unwrap_or_default();
         std::str::from_utf8(bytes).map_or_else(|_| STANDARD.encode(bytes), str::to_owned)
     };
-    let headers: Vec<String> = record.headers.iter().map(|(name, value)| format!("{name}={}", text(value))).collect();
-    let numbers = [record.partition.to_string(), record.offset.to_string(), record.timestamp.to_string()];
+    let headers: Vec<String> = record
+        .headers
+        .iter()
+        .map(|(name, value)| format!("{name}={}", text(value)))
+        .collect();
+    let numbers = [
+        record.partition.to_string(),
+        record.offset.to_string(),
+        record.timestamp.to_string(),
+    ];
     let texts = [text(&record.key), text(&record.value), headers.join(",")];
-    writer.write_record(numbers.iter().chain(&texts)).map_err(failed)?;
+    writer
+        .write_record(numbers.iter().chain(&texts))
+        .map_err(failed)?;
     writer.flush()?;
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `millstream topic produce`: appends records from lines, from files, or from the output of `topic consume -o json`.
+//! `millstream topic produce`: appends records from lines, from files, or from the output of
+//! `topic consume -o json`.
 
 use super::record::NewRecord;
 use super::sender::{Sender, record_count_text};
@@ -41,8 +42,9 @@ the exit code is 1."#;
 
 /// Append records: lines of standard input, or whole files.
 ///
-/// If a schema is registered under `<topic>-value`, the command reads values as JSON, checks them against the newest version, and stores them
-/// in the format of the schema: Avro after the schema's id. All replicas in sync acknowledge each record (acks=all).
+/// If a schema is registered under `<topic>-value`, the command reads values as JSON, checks them
+/// against the newest version, and stores them in the format of the schema: Avro after the schema's
+/// id. All replicas in sync acknowledge each record (acks=all).
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Produce {
@@ -54,7 +56,8 @@ pub struct Produce {
     /// Read complete records in the format of `topic consume -o json`, one per line.
     #[arg(long, short = 'J', conflicts_with_all = ["key_separator", "tombstone"])]
     json: bool,
-    /// The separator between key and value in a line, such as : or \t. Without it the whole line is the value.
+    /// The separator between key and value in a line, such as : or \t. Without it the whole line is
+    /// the value.
     #[arg(long, short = 'K', value_name = "TEXT")]
     key_separator: Option<String>,
     /// The key of every record that does not bring its own.
@@ -63,10 +66,12 @@ pub struct Produce {
     /// A header of every record. Can be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// The partition [default: by the key's hash; records without a key share one partition per request].
+    /// The partition [default: by the key's hash; records without a key share one partition per
+    /// request].
     #[arg(long, short)]
     partition: Option<i32>,
-    /// The timestamp of every record, such as 2026-01-31T12:00:00Z, or 1h for an hour ago [default: now].
+    /// The timestamp of every record, such as 2026-01-31T12:00:00Z, or 1h for an hour ago [default:
+    /// now].
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     timestamp: Option<String>,
     /// Append a tombstone for each empty value, which deletes the key from a compacted topic.
@@ -89,26 +94,43 @@ pub async fn run(node: &Node, backend: &Backend, produce: &Produce) -> Result<()
     } else {
         for (index, file) in produce.files.iter().enumerate() {
             match read(file).await {
-                Ok(content) => sender.push(index, content.len(), defaults.record(None, Some(&content))).await?,
+                Ok(content) => {
+                    sender
+                        .push(index, content.len(), defaults.record(None, Some(&content)))
+                        .await?
+                }
                 Err(error) => sender.fail(index, &error.to_string()),
             }
         }
     }
     sender.send().await?;
-    let Sender { appended, failed, has_schema_mismatch, has_unknown_outcome, .. } = sender;
+    let Sender {
+        appended,
+        failed,
+        has_schema_mismatch,
+        has_unknown_outcome,
+        ..
+    } = sender;
     print_result(
         node.output,
         &format!("{}: {} appended", produce.name, record_count_text(appended)),
         &json!({"appended": appended, "failed": failed}),
     )?;
-    let hint = if has_schema_mismatch { "; --raw writes values without the schema" } else { "" };
+    let hint = if has_schema_mismatch {
+        "; --raw writes values without the schema"
+    } else {
+        ""
+    };
     match failed {
         0 => Ok(()),
         _ if has_unknown_outcome => Err(Error::Node(format!(
             "{} not acknowledged; those with an unknown outcome may still appear, so sending them again can duplicate them",
             record_count_text(failed)
         ))),
-        _ => Err(Error::Node(format!("{} not appended, for the reasons above{hint}", record_count_text(failed)))),
+        _ => Err(Error::Node(format!(
+            "{} not appended, for the reasons above{hint}",
+            record_count_text(failed)
+        ))),
     }
 }
 
@@ -123,10 +145,19 @@ async fn read(file: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// Sends the lines of standard input in batches. No line waits longer than [`LINGER`].
-async fn send_lines(produce: &Produce, defaults: &Defaults, sender: &mut Sender<'_>) -> Result<(), Error> {
-    let separator = produce.key_separator.as_ref().map(|text| text.replace("\\t", "\t"));
+async fn send_lines(
+    produce: &Produce,
+    defaults: &Defaults,
+    sender: &mut Sender<'_>,
+) -> Result<(), Error> {
+    let separator = produce
+        .key_separator
+        .as_ref()
+        .map(|text| text.replace("\\t", "\t"));
     let mut input = BufReader::with_capacity(64 << 10, tokio::io::stdin());
-    let (mut line, mut number, mut due) = (Vec::new(), 0, None);
+    let mut line = Vec::new();
+    let mut number = 0;
+    let mut due = None;
     loop {
         let read = tokio::select! {
             biased;
@@ -151,14 +182,19 @@ async fn send_lines(produce: &Produce, defaults: &Defaults, sender: &mut Sender<
             line.clear();
             continue;
         }
-        let record =
-            if produce.json { defaults.parse_json_line(&line) } else { Ok(defaults.line(separator.as_deref(), &line)) };
+        let record = if produce.json {
+            defaults.parse_json_line(&line)
+        } else {
+            Ok(defaults.line(separator.as_deref(), &line))
+        };
         match record {
             Ok(record) => sender.push(number, line.len(), record).await?,
             Err(reason) => sender.fail(number, &reason),
         }
         line.clear();
-        due = sender.has_pending().then(|| due.unwrap_or_else(|| Instant::now() + LINGER));
+        due = sender
+            .has_pending()
+            .then(|| due.unwrap_or_else(|| Instant::now() + LINGER));
     }
 }
 
@@ -176,15 +212,27 @@ impl Defaults {
     fn from_options(produce: &Produce) -> Result<Self, Error> {
         let header = |text: &String| match text.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), bytes_to_json(value.as_bytes()))),
-            None => Err(Error::Usage(format!("{text:?} is no header: expected NAME=VALUE, for example source=web"))),
+            None => Err(Error::Usage(format!(
+                "{text:?} is no header: expected NAME=VALUE, for example source=web"
+            ))),
         };
         let now = Runtime::real().clock.now();
-        let time = produce.timestamp.as_deref().map(|text| parse_time(text, now)).transpose();
+        let time = produce
+            .timestamp
+            .as_deref()
+            .map(|text| parse_time(text, now))
+            .transpose();
         Ok(Self {
             key: produce.key.clone(),
-            headers: produce.headers.iter().map(header).collect::<Result<_, _>>()?,
+            headers: produce
+                .headers
+                .iter()
+                .map(header)
+                .collect::<Result<_, _>>()?,
             partition: produce.partition,
-            timestamp: time.map_err(|error| Error::Usage(error.message))?.map(|time| time.0),
+            timestamp: time
+                .map_err(|error| Error::Usage(error.message))?
+                .map(|time| time.0),
             tombstone: produce.tombstone,
             raw: produce.raw,
         })
@@ -193,7 +241,9 @@ impl Defaults {
     fn record(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> NewRecord {
         let value = value.filter(|value| !(self.tombstone && value.is_empty()));
         NewRecord {
-            key: key.or(self.key.as_deref().map(str::as_bytes)).map(bytes_to_json),
+            key: key
+                .or(self.key.as_deref().map(str::as_bytes))
+                .map(bytes_to_json),
             value: value.map_or_else(|| RawValue::NULL.to_owned(), bytes_to_json),
             headers: millstream_operations::Headers(self.headers.clone()),
             partition: self.partition,
@@ -202,9 +252,15 @@ impl Defaults {
     }
 
     fn line(&self, separator: Option<&str>, line: &[u8]) -> NewRecord {
-        let separator = separator.map(str::as_bytes).filter(|separator| !separator.is_empty());
-        let found =
-            separator.and_then(|text| Some((line.windows(text.len()).position(|part| part == text)?, text.len())));
+        let separator = separator
+            .map(str::as_bytes)
+            .filter(|separator| !separator.is_empty());
+        let found = separator.and_then(|text| {
+            Some((
+                line.windows(text.len()).position(|part| part == text)?,
+                text.len(),
+            ))
+        });
         match found {
             Some((at, length)) => self.record(Some(&line[..at]), Some(&line[at + length..])),
             None => self.record(None, Some(line)),
@@ -217,7 +273,9 @@ impl Defaults {
         if !self.raw {
             record.check_not_truncated()?;
         }
-        record.key = record.key.or_else(|| self.key.as_ref().map(|key| bytes_to_json(key.as_bytes())));
+        record.key = record
+            .key
+            .or_else(|| self.key.as_ref().map(|key| bytes_to_json(key.as_bytes())));
         record.headers.0.extend(self.headers.iter().cloned());
         record.partition = self.partition.or(record.partition);
         record.timestamp = self.timestamp.or(record.timestamp);

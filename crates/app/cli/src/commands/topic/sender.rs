@@ -53,7 +53,8 @@ struct FailedRecord {
 
 impl<'a> Sender<'a> {
     pub fn new(appender: Appender<'a>, schema: Option<&'static str>, files: &'a [PathBuf]) -> Self {
-        let (pending, origins) = (Vec::new(), Vec::new());
+        let pending = Vec::new();
+        let origins = Vec::new();
         Self {
             appender,
             schema,
@@ -73,8 +74,14 @@ impl<'a> Sender<'a> {
         !self.pending.is_empty()
     }
 
-    /// Adds the record of line or file `origin`. Sends the pending records first if the batch is full.
-    pub async fn push(&mut self, origin: usize, bytes: usize, record: NewRecord) -> Result<(), Error> {
+    /// Adds the record of line or file `origin`. Sends the pending records first if the batch is
+    /// full.
+    pub async fn push(
+        &mut self,
+        origin: usize,
+        bytes: usize,
+        record: NewRecord,
+    ) -> Result<(), Error> {
         if self.bytes + bytes > REQUEST_BYTES || self.pending.len() >= REQUEST_RECORDS {
             self.send().await?;
         }
@@ -86,22 +93,37 @@ impl<'a> Sender<'a> {
 
     /// Sends the pending records. Reports and counts records that the node refuses.
     pub async fn send(&mut self) -> Result<(), Error> {
-        let (records, origins) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.origins));
+        let records = std::mem::take(&mut self.pending);
+        let origins = std::mem::take(&mut self.origins);
         self.bytes = 0;
-        let (Some(first), Some(last)) = (origins.first(), origins.last()) else { return Ok(()) };
-        let body = Request { records: &records, schema: self.schema, partial: true };
+        let (Some(first), Some(last)) = (origins.first(), origins.last()) else {
+            return Ok(());
+        };
+        let body = Request {
+            records: &records,
+            schema: self.schema,
+            partial: true,
+        };
         let answer: Result<Response, Error> = match self.appender.append(&body).await {
             Err(Error::Node(message)) => {
-                origins.iter().for_each(|origin| self.fail(*origin, &message));
+                origins
+                    .iter()
+                    .for_each(|origin| self.fail(*origin, &message));
                 return Ok(());
             }
             outcome => outcome,
         };
         let answer = answer.map_err(|error| {
             let from = self.describe_origin(*first);
-            let to = if first == last { String::new() } else { format!(" to {}", self.describe_origin(*last)) };
+            let to = if first == last {
+                String::new()
+            } else {
+                format!(" to {}", self.describe_origin(*last))
+            };
             let appended = record_count_text(self.appended);
-            Error::Node(format!("{appended} appended; {from}{to} may not be appended: {error}"))
+            Error::Node(format!(
+                "{appended} appended; {from}{to} may not be appended: {error}"
+            ))
         })?;
         self.appended += answer.appended;
         if let Some(warning) = answer.warning.filter(|_| !self.has_warned) {
@@ -115,7 +137,10 @@ impl<'a> Sender<'a> {
     }
 
     fn describe_origin(&self, origin: usize) -> String {
-        self.files.get(origin).map_or_else(|| format!("line {origin}"), |file| file.display().to_string())
+        self.files.get(origin).map_or_else(
+            || format!("line {origin}"),
+            |file| file.display().to_string(),
+        )
     }
 
     /// Reports why a line or file was not appended.
@@ -129,5 +154,9 @@ impl<'a> Sender<'a> {
 
 /// `1 record`, `2 records`.
 pub fn record_count_text(records: usize) -> String {
-    if records == 1 { "1 record".to_owned() } else { format!("{records} records") }
+    if records == 1 {
+        "1 record".to_owned()
+    } else {
+        format!("{records} records")
+    }
 }

@@ -60,7 +60,11 @@ struct Fields<'a> {
 
 impl Template {
     pub fn parse(format: &str) -> Result<Self, Error> {
-        let mut parser = Parser { rest: format, has_newline: false, suppresses_newline: false };
+        let mut parser = Parser {
+            rest: format,
+            has_newline: false,
+            suppresses_newline: false,
+        };
         let mut parts = parser.parts()?;
         if !parser.has_newline && !parser.suppresses_newline {
             parts.push(Part::Text(b"\n".to_vec()));
@@ -70,11 +74,25 @@ impl Template {
 
     /// Appends a record to `out`. For a terminal, bytes that are not UTF-8 are encoded as base64.
     pub fn write(&self, topic: &str, record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
-        self.fill(&Fields { topic, record, key: &record.key, value: &record.value }, is_terminal, out);
+        self.fill(
+            &Fields {
+                topic,
+                record,
+                key: &record.key,
+                value: &record.value,
+            },
+            is_terminal,
+            out,
+        );
     }
 
     fn fill(&self, fields: &Fields<'_>, is_terminal: bool, out: &mut Vec<u8>) {
-        let Fields { topic, record, key, value } = *fields;
+        let Fields {
+            topic,
+            record,
+            key,
+            value,
+        } = *fields;
         for part in &self.0 {
             // Writes to a `Vec` do not fail.
             let _ = match part {
@@ -96,7 +114,16 @@ impl Template {
                 Part::EachHeader(each) => {
                     for (name, value) in &record.headers {
                         let name = Content::text(name);
-                        each.fill(&Fields { topic, record, key: &name, value }, is_terminal, out);
+                        each.fill(
+                            &Fields {
+                                topic,
+                                record,
+                                key: &name,
+                                value,
+                            },
+                            is_terminal,
+                            out,
+                        );
                     }
                     Ok(())
                 }
@@ -108,7 +135,10 @@ impl Template {
 /// Formats a timestamp as RFC 3339, or as the number if it is outside the calendar's range.
 pub fn time(millis: i64) -> String {
     let time = DateTime::from_timestamp_millis(millis);
-    time.map_or_else(|| millis.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+    time.map_or_else(
+        || millis.to_string(),
+        |time| time.to_rfc3339_opts(SecondsFormat::Millis, true),
+    )
 }
 
 /// Writes headers in kcat's format: `a=1,b=2`, with NULL for null.
@@ -127,17 +157,25 @@ fn headers(record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
 }
 
 fn size(content: &Content) -> i64 {
-    content.0.as_ref().map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
+    content
+        .0
+        .as_ref()
+        .map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
 impl Encoding {
     fn encode(self, content: &Content, is_terminal: bool) -> Vec<u8> {
         let bytes = content.0.as_deref().unwrap_or_default();
         match self {
-            Self::Raw if is_terminal && std::str::from_utf8(bytes).is_err() => STANDARD.encode(bytes).into_bytes(),
+            Self::Raw if is_terminal && std::str::from_utf8(bytes).is_err() => {
+                STANDARD.encode(bytes).into_bytes()
+            }
             Self::Raw => bytes.to_vec(),
             Self::Base64 => STANDARD.encode(bytes).into_bytes(),
-            Self::Hex => bytes.iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect(),
+            Self::Hex => bytes
+                .iter()
+                .flat_map(|byte| format!("{byte:02x}").into_bytes())
+                .collect(),
         }
     }
 }
@@ -204,7 +242,11 @@ impl Parser<'_> {
             Some('h') => match self.braces()? {
                 None => Part::Headers,
                 Some(inner) => {
-                    let mut parser = Parser { rest: inner, has_newline: false, suppresses_newline: false };
+                    let mut parser = Parser {
+                        rest: inner,
+                        has_newline: false,
+                        suppresses_newline: false,
+                    };
                     let parts = parser.parts()?;
                     self.has_newline |= parser.has_newline;
                     Part::EachHeader(Template(parts))
@@ -221,7 +263,11 @@ impl Parser<'_> {
 {TOKENS}"
                 )));
             }
-            None => return Err(Error::Usage("the format ends in a single %: write %% for a percent sign".to_owned())),
+            None => {
+                return Err(Error::Usage(
+                    "the format ends in a single %: write %% for a percent sign".to_owned(),
+                ));
+            }
         })
     }
 
@@ -230,13 +276,17 @@ impl Parser<'_> {
             None => Ok(Encoding::Raw),
             Some("hex") => Ok(Encoding::Hex),
             Some("base64") => Ok(Encoding::Base64),
-            Some(other) => Err(Error::Usage(format!("{{{other}}} is not an encoding: expected {{hex}} or {{base64}}"))),
+            Some(other) => Err(Error::Usage(format!(
+                "{{{other}}} is not an encoding: expected {{hex}} or {{base64}}"
+            ))),
         }
     }
 
     /// Returns the text in braces if an opening brace follows.
     fn braces(&mut self) -> Result<Option<&str>, Error> {
-        let Some(inner) = self.rest.strip_prefix('{') else { return Ok(None) };
+        let Some(inner) = self.rest.strip_prefix('{') else {
+            return Ok(None);
+        };
         let mut depth = 1;
         for (at, character) in inner.char_indices() {
             depth += match character {
@@ -249,7 +299,9 @@ impl Parser<'_> {
                 return Ok(Some(&inner[..at]));
             }
         }
-        Err(Error::Usage(format!("the format has an opening brace that is not closed: {{{inner}")))
+        Err(Error::Usage(format!(
+            "the format has an opening brace that is not closed: {{{inner}"
+        )))
     }
 
     fn escape(&mut self, text: &mut Vec<u8>) -> Result<(), Error> {
@@ -262,9 +314,14 @@ impl Parser<'_> {
             Some('r') => text.push(b'\r'),
             Some('c') => self.suppresses_newline = true,
             Some('x') => {
-                let byte = self.rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+                let byte = self
+                    .rest
+                    .get(..2)
+                    .and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 let byte = byte.ok_or_else(|| {
-                    Error::Usage("\\x in the format needs two hexadecimal digits, as in \\x1f".to_owned())
+                    Error::Usage(
+                        "\\x in the format needs two hexadecimal digits, as in \\x1f".to_owned(),
+                    )
                 })?;
                 self.has_newline |= byte == b'\n';
                 self.rest = &self.rest[2..];
@@ -285,13 +342,21 @@ mod tests {
         let record = r#"{"partition":2,"offset":41,"timestamp":1700000000123,"key":"ada","value":{"base64":"/wA="},
             "headers":[["a","1"],["b",null]]}"#;
         let mut out = Vec::new();
-        Template::parse(format).unwrap().write("orders", &serde_json::from_str(record).unwrap(), true, &mut out);
+        Template::parse(format).unwrap().write(
+            "orders",
+            &serde_json::from_str(record).unwrap(),
+            true,
+            &mut out,
+        );
         String::from_utf8(out).unwrap()
     }
 
     #[test]
     fn every_token_is_written() {
-        assert_eq!(render("%t %p %o %k %K %S %T %H %%"), "orders 2 41 ada 3 2 1700000000123 2 %\n");
+        assert_eq!(
+            render("%t %p %o %k %K %S %T %H %%"),
+            "orders 2 41 ada 3 2 1700000000123 2 %\n"
+        );
         assert_eq!(render("%h %d"), "a=1,b=NULL 2023-11-14T22:13:20.123Z\n");
         assert_eq!(render("%s %v{hex} %k{base64}"), "/wA= ff00 YWRh\n");
         assert_eq!(render("%h{[%k:%v]}"), "[a:1][b:]\n");
@@ -301,10 +366,20 @@ mod tests {
 
     #[test]
     fn an_unknown_token_is_refused_with_the_list_of_tokens() {
-        for (format, words) in
-            [("%z", "%k     key"), ("%", "%%"), ("%v{hx}", "{hex}"), ("%h{%k", "not closed"), ("\\xg", "\\x1f")]
-        {
-            assert!(Template::parse(format).unwrap_err().to_string().contains(words), "{format}");
+        for (format, words) in [
+            ("%z", "%k     key"),
+            ("%", "%%"),
+            ("%v{hx}", "{hex}"),
+            ("%h{%k", "not closed"),
+            ("\\xg", "\\x1f"),
+        ] {
+            assert!(
+                Template::parse(format)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(words),
+                "{format}"
+            );
         }
     }
 }

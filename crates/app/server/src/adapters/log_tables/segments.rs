@@ -41,21 +41,29 @@ pub struct Row<'a> {
     pub cold: Option<&'a Segment>,
 }
 
-/// Merges local and remote segments in offset order. Segments with the same offsets and size are one row. Others stay
-/// separate, because a new leader may have rolled its segments at different offsets.
+/// Merges local and remote segments in offset order. Segments with the same offsets and size are
+/// one row. Others stay separate, because a new leader may have rolled its segments at different
+/// offsets.
 pub fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
-    let is_copy =
-        |one: &LocalSegment, other: &Segment| (one.base, one.next, one.size) == (other.base, other.end, other.bytes());
+    let is_copy = |one: &LocalSegment, other: &Segment| {
+        (one.base, one.next, one.size) == (other.base, other.end, other.bytes())
+    };
     let time = |largest: TimestampMs| (largest != TimestampMs::NONE).then_some(largest);
     let cold_rows = cold.iter().map(|segment| Row {
         base: segment.base,
         next: segment.end,
         bytes: segment.bytes(),
         max_timestamp: time(segment.max_timestamp),
-        state: if local.iter().any(|one| is_copy(one, segment)) { State::Both } else { State::Cold },
+        state: if local.iter().any(|one| is_copy(one, segment)) {
+            State::Both
+        } else {
+            State::Cold
+        },
         cold: Some(segment),
     });
-    let only_local = local.iter().filter(|one| !cold.iter().any(|segment| is_copy(one, segment)));
+    let only_local = local
+        .iter()
+        .filter(|one| !cold.iter().any(|segment| is_copy(one, segment)));
     let local_rows = only_local.map(|one| Row {
         base: one.base,
         next: one.next,
@@ -85,7 +93,11 @@ mod tests {
     }
 
     fn cold(base: i64, end: i64) -> Segment {
-        let log = Object { name: "segments/x.log".into(), bytes: (end - base) as u64, crc32c: 0 };
+        let log = Object {
+            name: "segments/x.log".into(),
+            bytes: (end - base) as u64,
+            crc32c: 0,
+        };
         Segment {
             id: uuid::Uuid::nil(),
             base: Offset(base),
@@ -102,15 +114,31 @@ mod tests {
     fn local_and_remote_copy_are_one_row() {
         let cold = [cold(0, 10), cold(10, 25)];
         let rows = merge(&[local(10, 25), local(25, 30)], &cold);
-        let seen: Vec<_> = rows.iter().map(|row| (row.base.0, row.next.0, row.state, row.cold.is_some())).collect();
-        assert_eq!(seen, [(0, 10, State::Cold, true), (10, 25, State::Both, true), (25, 30, State::Hot, false)]);
-        assert_eq!((rows[0].max_timestamp, rows[2].max_timestamp), (Some(TimestampMs(9)), None));
+        let seen: Vec<_> = rows
+            .iter()
+            .map(|row| (row.base.0, row.next.0, row.state, row.cold.is_some()))
+            .collect();
+        assert_eq!(
+            seen,
+            [
+                (0, 10, State::Cold, true),
+                (10, 25, State::Both, true),
+                (25, 30, State::Hot, false)
+            ]
+        );
+        assert_eq!(
+            (rows[0].max_timestamp, rows[2].max_timestamp),
+            (Some(TimestampMs(9)), None)
+        );
     }
 
     #[test]
     fn segments_with_other_boundaries_stay_separate() {
         let cold = [cold(0, 10)];
-        let states: Vec<State> = merge(&[local(0, 8), local(8, 12)], &cold).iter().map(|row| row.state).collect();
+        let states: Vec<State> = merge(&[local(0, 8), local(8, 12)], &cold)
+            .iter()
+            .map(|row| row.state)
+            .collect();
         assert_eq!(states, [State::Hot, State::Cold, State::Hot]);
     }
 }

@@ -13,7 +13,15 @@ fn get_in_sync(image: &mut Image, isr: &[i32]) {
 /// A topic of a single node, after two nodes have joined and got replicas.
 fn growing(options: &[(&str, &str)]) -> Image {
     let mut image = cluster(1);
-    topic(&mut image, Layout::Counts { partitions: 1, replication_factor: AUTOMATIC, draw: 1 }, options);
+    topic(
+        &mut image,
+        Layout::Counts {
+            partitions: 1,
+            replication_factor: AUTOMATIC,
+            draw: 1,
+        },
+        options,
+    );
     [2, 3].into_iter().for_each(|id| add_node(&mut image, id));
     let grown = GrowReplicas.decide(&image);
     commit(&mut image, grown);
@@ -28,7 +36,12 @@ fn remove(image: &mut Image, id: i32) {
 
 #[test]
 fn the_default_is_two_from_three_replicas_on() {
-    for (replicas, expected) in [(&[1][..], 1), (&[1, 2], 1), (&[1, 2, 3], 2), (&[1, 2, 3, 4], 2)] {
+    for (replicas, expected) in [
+        (&[1][..], 1),
+        (&[1, 2], 1),
+        (&[1, 2, 3], 2),
+        (&[1, 2, 3, 4], 2),
+    ] {
         let mut image = cluster(4);
         topic(&mut image, assigned(&[replicas]), &[]);
         assert_eq!(min_isr(&image), expected, "{replicas:?}");
@@ -37,13 +50,23 @@ fn the_default_is_two_from_three_replicas_on() {
 
 #[test]
 fn a_setting_wins_up_to_the_number_of_replicas() {
-    for (replicas, setting, expected) in [(&[1, 2, 3][..], "1", 1), (&[1, 2, 3], "3", 3), (&[1], "2", 1)] {
+    for (replicas, setting, expected) in [
+        (&[1, 2, 3][..], "1", 1),
+        (&[1, 2, 3], "3", 3),
+        (&[1], "2", 1),
+    ] {
         let mut image = cluster(3);
-        topic(&mut image, assigned(&[replicas]), &[("min.insync.replicas", setting)]);
+        topic(
+            &mut image,
+            assigned(&[replicas]),
+            &[("min.insync.replicas", setting)],
+        );
         assert_eq!(min_isr(&image), expected, "{replicas:?} {setting}");
     }
     let options = [("min.insync.replicas".to_owned(), "1".to_owned())];
-    let mut image = cluster(3).on_node(None, std::sync::Arc::new(options.into())).unwrap();
+    let mut image = cluster(3)
+        .on_node(None, std::sync::Arc::new(options.into()))
+        .unwrap();
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     assert_eq!(min_isr(&image), 1, "an option of the node");
 }
@@ -54,13 +77,18 @@ fn an_added_replica_counts_once_it_has_been_in_sync() {
         let mut image = growing(options);
         assert_eq!((state(&image).replicas.len(), min_isr(&image)), (3, 1));
         let mut restored = Image::default();
-        restored.replay_all(&image.records().collect::<Vec<_>>()).unwrap();
+        restored
+            .replay_all(&image.records().collect::<Vec<_>>())
+            .unwrap();
         assert_eq!(restored, image, "a snapshot keeps the added replicas");
         get_in_sync(&mut image, &[1, 2]);
         assert_eq!(min_isr(&image), with_two);
         get_in_sync(&mut image, &[1, 2, 3]);
         get_in_sync(&mut image, &[1]);
-        assert_eq!((min_isr(&image), leadership(&image)), (2, (1, vec![1], vec![2, 3])));
+        assert_eq!(
+            (min_isr(&image), leadership(&image)),
+            (2, (1, vec![1], vec![2, 3]))
+        );
     }
 }
 
@@ -75,7 +103,10 @@ fn a_replacement_keeps_the_minimum() {
     get_in_sync(&mut image, &[1, 2]);
     add_node(&mut image, 4);
     remove(&mut image, 3);
-    assert_eq!((&state(&image).adding[..], min_isr(&image)), (&[BrokerId(4)][..], 1));
+    assert_eq!(
+        (&state(&image).adding[..], min_isr(&image)),
+        (&[BrokerId(4)][..], 1)
+    );
 }
 
 #[test]
@@ -84,5 +115,8 @@ fn a_cluster_that_shrinks_to_two_nodes_needs_one() {
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     stop(&mut image, 2);
     remove(&mut image, 3);
-    assert_eq!((min_isr(&image), leadership(&image)), (1, (1, vec![1], vec![])));
+    assert_eq!(
+        (min_isr(&image), leadership(&image)),
+        (1, (1, vec![1], vec![]))
+    );
 }

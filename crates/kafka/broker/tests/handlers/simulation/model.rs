@@ -19,15 +19,23 @@ impl ModelProducer {
 
     /// Records that the batch in flight was appended at `base`.
     pub fn answered(&mut self, base: i64) {
-        assert_eq!(base, i64::from(self.sequence()), "a batch is where its producer's order puts it");
+        assert_eq!(
+            base,
+            i64::from(self.sequence()),
+            "a batch is where its producer's order puts it"
+        );
         self.acked.extend(self.pending.take().unwrap());
     }
 
-    /// Checks the log: it must contain all acknowledged values, exactly once and in order, then the batch in flight or
-    /// nothing.
+    /// Checks the log: it must contain all acknowledged values, exactly once and in order, then the
+    /// batch in flight or nothing.
     pub fn check(&self, log: &[String], context: &str) {
         let known = self.acked.len();
-        assert!(log.len() >= known, "{context}: {} of {known} acknowledged records are there", log.len());
+        assert!(
+            log.len() >= known,
+            "{context}: {} of {known} acknowledged records are there",
+            log.len()
+        );
         assert_eq!(log[..known], self.acked, "{context}");
         assert!(
             log.len() == known || Some(&log[known..]) == self.pending.as_deref(),

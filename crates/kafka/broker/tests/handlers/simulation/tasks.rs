@@ -1,4 +1,5 @@
-//! Tasks of the simulated node: a function that marks the records it reads, and a connector that reads numbered lines.
+//! Tasks of the simulated node: a function that marks the records it reads, and a connector that
+//! reads numbered lines.
 
 use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::topics::LogTopics;
@@ -7,8 +8,9 @@ use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_task::{
-    Config, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Guarantee, Host, Kind, Operator,
-    OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceOutput, SourcePlan, SourceWorker, StartAt, Work,
+    Config, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Guarantee, Host, Kind,
+    Operator, OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceOutput, SourcePlan,
+    SourceWorker, StartAt, Work,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;
@@ -25,7 +27,10 @@ const BETWEEN_LINES: Duration = Duration::from_millis(40);
 const LINES_AT_ONCE: u64 = 3;
 
 fn key(kind: DeploymentKind) -> DeploymentKey {
-    DeploymentKey { kind, name: "one".into() }
+    DeploymentKey {
+        kind,
+        name: "one".into(),
+    }
 }
 
 /// Runs the tasks on `node`, and deploys them if necessary.
@@ -36,10 +41,20 @@ pub async fn start(node: &Node) -> Host {
         coordinator: node.coordinator.clone(),
         runtime: node.runtime.clone(),
     };
-    let store = Arc::new(QuorumDeployments::follow(node.quorum.clone(), &node.runtime.tasks));
+    let store = Arc::new(QuorumDeployments::follow(
+        node.quorum.clone(),
+        &node.runtime.tasks,
+    ));
     let runtime = node.runtime.clone();
-    let host =
-        Host::new(Ports { runtime, topics: Arc::new(topics), store, metrics: Metrics::new() }, Config::default());
+    let host = Host::new(
+        Ports {
+            runtime,
+            topics: Arc::new(topics),
+            store,
+            metrics: Metrics::new(),
+        },
+        Config::default(),
+    );
     host.register(Arc::new(Marks));
     host.register(Arc::new(Numbered(node.runtime.clock.clone())));
     host.start();
@@ -88,7 +103,10 @@ impl Operator for Marks {
             output.records.push(-1, None, Some(&marked), []);
             output.inputs.push(at);
         }
-        Ok(Outcome { outputs: vec![output], failures: Vec::new() })
+        Ok(Outcome {
+            outputs: vec![output],
+            failures: Vec::new(),
+        })
     }
 }
 
@@ -118,7 +136,10 @@ impl Kind for Numbered {
             tasks: vec!["0".into()],
             worker: Box::new(move |_, position| {
                 let next = position.as_ref().and_then(Value::as_u64).unwrap_or(0);
-                Ok(Box::new(Reader { next, clock: clock.clone() }))
+                Ok(Box::new(Reader {
+                    next,
+                    clock: clock.clone(),
+                }))
             }),
         }))
     }
@@ -139,6 +160,10 @@ impl SourceWorker for Reader {
         }
         self.next += LINES_AT_ONCE;
         let outputs = vec![SourceOutput { topic: 0, records }];
-        Ok(SourceBatch { outputs, position: Some(json!(self.next)), ..SourceBatch::default() })
+        Ok(SourceBatch {
+            outputs,
+            position: Some(json!(self.next)),
+            ..SourceBatch::default()
+        })
     }
 }

@@ -59,19 +59,27 @@ async fn attempt(
         return Ok(Outcome::Cancelled);
     }
     let handle = Partitions(shared.clone()).ready(id, READY_LIMIT).await?;
-    let (partition, from) = (&handle.0, handle.0.folder.clone());
+    let partition = &handle.0;
+    let from = handle.0.folder.clone();
     if Arc::ptr_eq(&from, target) {
         return Ok(Outcome::Cancelled);
     }
     check_online(partition, target)?;
-    let Some(unique) = shared.folders.id_of(target).map(|id| id.0.as_u128()) else { return Ok(Outcome::Cancelled) };
+    let Some(unique) = shared.folders.id_of(target).map(|id| id.0.as_u128()) else {
+        return Ok(Outcome::Cancelled);
+    };
     {
-        // Register the copy before creating it, because copies that belong to no running move are deleted.
+        // Register the copy before creating it, because copies that belong to no running move are
+        // deleted.
         let _open_guard = shared.open_lock.lock().await;
         *this_move.copy_in.lock() = Some(target.index);
     }
     let copied = async {
-        let copy = partition.log.copy_into(&target.path, unique).await.map_err(|error| partition.failed(error))?;
+        let copy = partition
+            .log
+            .copy_into(&target.path, unique)
+            .await
+            .map_err(|error| partition.failed(error))?;
         copy_and_swap(shared, &handle, copy, (this_move, target)).await
     };
     let outcome = copied.await;
@@ -91,7 +99,11 @@ async fn attempt(
 }
 
 fn check_online(partition: &Partition, target: &Folder) -> Result<(), Error> {
-    let offline = |cause| Error::FolderOffline { name: partition.name.clone(), path: target.path.clone(), cause };
+    let offline = |cause| Error::FolderOffline {
+        name: partition.name.clone(),
+        path: target.path.clone(),
+        cause,
+    };
     target.failure().map_or(Ok(()), |cause| Err(offline(cause)))
 }
 
@@ -102,11 +114,19 @@ async fn copy_and_swap(
     mut copy: LogCopy,
     (this_move, target): (&Arc<Move>, &Arc<Folder>),
 ) -> Result<Outcome, Error> {
-    let (shutdown, mut targets) = (shared.tasks.shutdown(), this_move.target.subscribe());
-    let has_other_target = |now: &Option<Arc<Folder>>| !now.as_ref().is_some_and(|now| Arc::ptr_eq(now, target));
+    let shutdown = shared.tasks.shutdown();
+    let mut targets = this_move.target.subscribe();
+    let has_other_target =
+        |now: &Option<Arc<Folder>>| !now.as_ref().is_some_and(|now| Arc::ptr_eq(now, target));
     let may_begin = async {
         let copy_lock = shared.moves.copy_lock.lock().await;
-        (copy_lock, shared.cleaners.pause(&*shared.runtime.clock, handle.id()).await)
+        (
+            copy_lock,
+            shared
+                .cleaners
+                .pause(&*shared.runtime.clock, handle.id())
+                .await,
+        )
     };
     let (_copy_guard, _compaction_pause) = tokio::select! {
         biased;
@@ -115,8 +135,14 @@ async fn copy_and_swap(
         ready = may_begin => ready,
     };
     loop {
-        // This runs outside of the I/O threads, because each piece is read and written synchronously.
-        let pass = catch_up(shared.clone(), copy, handle.0.clone(), (this_move.clone(), target.clone()));
+        // This runs outside of the I/O threads, because each piece is read and written
+        // synchronously.
+        let pass = catch_up(
+            shared.clone(),
+            copy,
+            handle.0.clone(),
+            (this_move.clone(), target.clone()),
+        );
         let (back, left) = match shared.runtime.compute.run(pass).await {
             Ok(done) => done,
             Err(_) if shutdown.is_requested() => return Ok(Outcome::Stopped),
@@ -150,7 +176,8 @@ async fn catch_up(
     (copy, left)
 }
 
-/// Replaces the log by the copy. Waiting appends and users of old handles are redirected to the new log.
+/// Replaces the log by the copy. Waiting appends and users of old handles are redirected to the new
+/// log.
 async fn swap(
     shared: &Arc<Shared>,
     partition: &Arc<Partition>,
@@ -160,7 +187,9 @@ async fn swap(
     // The lock prevents concurrent opening, assignment and deletion of partitions.
     let _open_guard = shared.open_lock.lock().await;
     let topic = shared.image.borrow().topic(partition.id.topic).cloned();
-    let Some(topic) = topic.filter(|_| partition.check_open().is_ok()) else { return Ok(Outcome::Reopened) };
+    let Some(topic) = topic.filter(|_| partition.check_open().is_ok()) else {
+        return Ok(Outcome::Reopened);
+    };
     if !this_move.has_target(target) {
         return Ok(Outcome::Cancelled);
     }
@@ -169,25 +198,38 @@ async fn swap(
     let paused = writer::pause(partition).await;
     let producers = producers::encode_state(partition);
     partition.is_moving.store(true, Ordering::Release);
-    let finished = maintenance::run_on_disk_pool(shared, async move { copy.finish(producers).await }).await;
+    let finished =
+        maintenance::run_on_disk_pool(shared, async move { copy.finish(producers).await }).await;
     let left = match finished {
         Some(Ok(left)) => left,
         outcome => {
             partition.is_moving.store(false, Ordering::Release);
             let lost = || Error::io(&target.path, io::Error::other("the copy did not end"));
-            return Err(outcome.and_then(Result::err).map_or_else(lost, |error| partition.failed(error)));
+            return Err(outcome
+                .and_then(Result::err)
+                .map_or_else(lost, |error| partition.failed(error)));
         }
     };
     // From here on the copy is the replica, whatever happens.
-    let (id, index) = (partition.id, partition.id.partition);
+    let id = partition.id;
+    let index = partition.id.partition;
     shared.moves.unpromoted.lock().insert(id);
-    shared.folders.set_location(id, ReplicaLocation::In(target.index));
-    shared.high_watermarks.lock().insert((topic.name.to_string(), index.0), partition.bounds().high_watermark);
+    shared
+        .folders
+        .set_location(id, ReplicaLocation::In(target.index));
+    shared.high_watermarks.lock().insert(
+        (topic.name.to_string(), index.0),
+        partition.bounds().high_watermark,
+    );
     shared.cleaners.save_offset(partition, target);
     shared.partitions.write().remove(&id);
     partition.close();
-    open::run_in_batches(shared, vec![(topic, index)], PartitionOperation::Open(ShutdownState::Known(Recovery::CLEAN)))
-        .await;
+    open::run_in_batches(
+        shared,
+        vec![(topic, index)],
+        PartitionOperation::Open(ShutdownState::Known(Recovery::CLEAN)),
+    )
+    .await;
     if needs_scrub && let Ok(moved) = Partitions(shared.clone()).get(id) {
         moved.0.log.mark_unchecked();
     }
@@ -198,10 +240,15 @@ async fn swap(
 }
 
 /// Writes the new location to the first data folder, then deletes the old folder.
-async fn clean_up(shared: &Arc<Shared>, id: TopicPartition, (from, to): (&Arc<Folder>, &Arc<Folder>), left: PathBuf) {
+async fn clean_up(
+    shared: &Arc<Shared>,
+    id: TopicPartition,
+    (from, to): (&Arc<Folder>, &Arc<Folder>),
+    left: PathBuf,
+) {
     if shared.moves.unpromoted.lock().contains(&id) {
-        // The copy still has its temporary name, so the old folder's name is the only proof that the copy is the
-        // replica.
+        // The copy still has its temporary name, so the old folder's name is the only proof that
+        // the copy is the replica.
         return;
     }
     remains::delete_old_folders(shared, &[left]).await;

@@ -45,7 +45,11 @@ impl Traces {
 
     /// Follows the moves of a replica that was last known in `at` and was not found there.
     pub(super) fn follow(&self, replica: TopicPartition, at: DirectoryId) -> DirectoryId {
-        let next = |at: DirectoryId| self.old_folders.iter().find(|left| left.replica == replica && left.from == at);
+        let next = |at: DirectoryId| {
+            self.old_folders
+                .iter()
+                .find(|left| left.replica == replica && left.from == at)
+        };
         // Limits the number of steps, because the moves may form a cycle.
         let steps = self.old_folders.iter().scan(at, |at, _| {
             *at = next(*at)?.to;
@@ -68,8 +72,8 @@ pub(super) enum CopyDecision {
     Discard,
 }
 
-/// Decides about a copy. `seen` is the folder in which the replica was found. `place` is its recorded location;
-/// a replica without a recorded location is in the first folder.
+/// Decides about a copy. `seen` is the folder in which the replica was found. `place` is its
+/// recorded location; a replica without a recorded location is in the first folder.
 pub(super) fn decide(
     copy: &FutureLog,
     seen: Option<usize>,
@@ -79,8 +83,12 @@ pub(super) fn decide(
     match (seen, place.unwrap_or(ReplicaLocation::In(0))) {
         (Some(folder), _) if folder == copy.folder => CopyDecision::Discard,
         (Some(_), _) => CopyDecision::Restart,
-        (None, ReplicaLocation::In(folder)) if folder == copy.folder && copy.is_complete => CopyDecision::Promote,
-        (None, ReplicaLocation::In(folder)) if folder != copy.folder && !is_online(folder) => CopyDecision::Wait,
+        (None, ReplicaLocation::In(folder)) if folder == copy.folder && copy.is_complete => {
+            CopyDecision::Promote
+        }
+        (None, ReplicaLocation::In(folder)) if folder != copy.folder && !is_online(folder) => {
+            CopyDecision::Wait
+        }
         (None, ReplicaLocation::MissingFolder(_)) => CopyDecision::Wait,
         (None, ReplicaLocation::In(_) | ReplicaLocation::Duplicated(..)) => CopyDecision::Discard,
     }
@@ -92,7 +100,8 @@ mod tests {
     use millstream_types::{PartitionIndex, TopicId};
     use uuid::Uuid;
 
-    const REPLICA: TopicPartition = TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0));
+    const REPLICA: TopicPartition =
+        TopicPartition::new(TopicId(Uuid::from_u128(1)), PartitionIndex(0));
 
     const fn id(number: u128) -> DirectoryId {
         DirectoryId(Uuid::from_u128(number))
@@ -100,8 +109,16 @@ mod tests {
 
     #[test]
     fn following_moves_ends_despite_cycles() {
-        let left = |from, to| OldFolder { replica: REPLICA, from: id(from), to: id(to), path: PathBuf::new() };
-        let mut traces = Traces { copies: Vec::new(), old_folders: vec![left(2, 3), left(1, 2), left(7, 8)] };
+        let left = |from, to| OldFolder {
+            replica: REPLICA,
+            from: id(from),
+            to: id(to),
+            path: PathBuf::new(),
+        };
+        let mut traces = Traces {
+            copies: Vec::new(),
+            old_folders: vec![left(2, 3), left(1, 2), left(7, 8)],
+        };
         assert_eq!(traces.follow(REPLICA, id(1)), id(3));
         assert_eq!(traces.follow(REPLICA, id(3)), id(3));
         traces.old_folders.push(left(3, 1));
@@ -110,21 +127,51 @@ mod tests {
 
     #[test]
     fn a_copy_is_promoted_only_at_the_recorded_location() {
-        let copy = |is_complete| FutureLog { replica: REPLICA, folder: 1, path: PathBuf::new(), is_complete };
+        let copy = |is_complete| FutureLog {
+            replica: REPLICA,
+            folder: 1,
+            path: PathBuf::new(),
+            is_complete,
+        };
         let whole = |seen, place| decide(&copy(true), seen, place, |folder| folder != 2);
-        assert_eq!(whole(None, Some(ReplicaLocation::In(1))), CopyDecision::Promote);
-        assert_eq!(decide(&copy(false), None, Some(ReplicaLocation::In(1)), |_| true), CopyDecision::Discard);
-        assert_eq!(whole(Some(0), Some(ReplicaLocation::In(0))), CopyDecision::Restart);
-        assert_eq!(whole(Some(1), Some(ReplicaLocation::In(1))), CopyDecision::Discard, "it has got its place");
+        assert_eq!(
+            whole(None, Some(ReplicaLocation::In(1))),
+            CopyDecision::Promote
+        );
+        assert_eq!(
+            decide(&copy(false), None, Some(ReplicaLocation::In(1)), |_| true),
+            CopyDecision::Discard
+        );
+        assert_eq!(
+            whole(Some(0), Some(ReplicaLocation::In(0))),
+            CopyDecision::Restart
+        );
+        assert_eq!(
+            whole(Some(1), Some(ReplicaLocation::In(1))),
+            CopyDecision::Discard,
+            "it has got its place"
+        );
         assert_eq!(
             whole(None, Some(ReplicaLocation::In(2))),
             CopyDecision::Wait,
             "the replica may be there, or have left"
         );
-        assert_eq!(whole(None, Some(ReplicaLocation::MissingFolder(id(9)))), CopyDecision::Wait);
-        assert_eq!(whole(None, Some(ReplicaLocation::In(0))), CopyDecision::Discard);
+        assert_eq!(
+            whole(None, Some(ReplicaLocation::MissingFolder(id(9)))),
+            CopyDecision::Wait
+        );
+        assert_eq!(
+            whole(None, Some(ReplicaLocation::In(0))),
+            CopyDecision::Discard
+        );
         assert_eq!(whole(None, None), CopyDecision::Discard);
-        let in_first = FutureLog { folder: 0, ..copy(true) };
-        assert_eq!(decide(&in_first, None, None, |_| true), CopyDecision::Promote);
+        let in_first = FutureLog {
+            folder: 0,
+            ..copy(true)
+        };
+        assert_eq!(
+            decide(&in_first, None, None, |_| true),
+            CopyDecision::Promote
+        );
     }
 }

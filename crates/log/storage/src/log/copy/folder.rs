@@ -10,7 +10,11 @@ use std::path::{Path, PathBuf};
 
 /// Returns the folder in the data directory `dir` that a partition is copied to.
 #[must_use]
-pub fn copy_folder(dir: &Path, (topic, partition): (&str, PartitionIndex), unique: u128) -> PathBuf {
+pub fn copy_folder(
+    dir: &Path,
+    (topic, partition): (&str, PartitionIndex),
+    unique: u128,
+) -> PathBuf {
     dir.join(names::future_folder_name(topic, partition, unique))
 }
 
@@ -20,7 +24,9 @@ pub fn copy_folder(dir: &Path, (topic, partition): (&str, PartitionIndex), uniqu
 /// I/O errors.
 pub async fn is_complete_copy(disk: &dyn Disk, folder: &Path) -> Result<bool, Error> {
     let checkpoint = Checkpoint::path(folder);
-    disk.exists(&checkpoint).await.map_err(Error::io("look for", &checkpoint))
+    disk.exists(&checkpoint)
+        .await
+        .map_err(Error::io("look for", &checkpoint))
 }
 
 /// Deletes a copy, if it exists.
@@ -28,17 +34,25 @@ pub async fn is_complete_copy(disk: &dyn Disk, folder: &Path) -> Result<bool, Er
 /// # Errors
 /// I/O errors.
 pub async fn discard_copy(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
-    if !disk.exists(folder).await.map_err(Error::io("look for", folder))? {
+    if !disk
+        .exists(folder)
+        .await
+        .map_err(Error::io("look for", folder))?
+    {
         return Ok(());
     }
     // The checkpoint marks a complete copy, so it must be removed first.
     remove(disk, &Checkpoint::path(folder)).await?;
-    disk.sync_dir(folder).await.map_err(Error::io("sync", folder))?;
-    disk.remove_dir_all(folder).await.map_err(Error::io("remove", folder))
+    disk.sync_dir(folder)
+        .await
+        .map_err(Error::io("sync", folder))?;
+    disk.remove_dir_all(folder)
+        .await
+        .map_err(Error::io("remove", folder))
 }
 
-/// Renames the copy with `unique` in its name to the partition's folder name and syncs the rename. Does nothing if that
-/// has already happened.
+/// Renames the copy with `unique` in its name to the partition's folder name and syncs the rename.
+/// Does nothing if that has already happened.
 ///
 /// # Errors
 /// I/O errors.
@@ -50,8 +64,14 @@ pub async fn promote_copy(
 ) -> Result<(), Error> {
     let from = copy_folder(dir, (topic, partition), unique);
     let to = dir.join(names::folder_name(topic, partition));
-    if disk.exists(&from).await.map_err(Error::io("look for", &from))? {
-        disk.rename(&from, &to).await.map_err(Error::io("rename", &from))?;
+    if disk
+        .exists(&from)
+        .await
+        .map_err(Error::io("look for", &from))?
+    {
+        disk.rename(&from, &to)
+            .await
+            .map_err(Error::io("rename", &from))?;
     }
     disk.sync_dir(dir).await.map_err(Error::io("sync", dir))
 }
@@ -61,8 +81,14 @@ pub async fn promote_copy(
 /// # Errors
 /// I/O errors.
 pub async fn empty_moved(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
-    let entries = disk.read_dir(folder).await.map_err(Error::io("list", folder))?;
-    for (name, _) in entries.iter().filter(|(name, _)| name != partition_metadata::NAME) {
+    let entries = disk
+        .read_dir(folder)
+        .await
+        .map_err(Error::io("list", folder))?;
+    for (name, _) in entries
+        .iter()
+        .filter(|(name, _)| name != partition_metadata::NAME)
+    {
         remove(disk, &folder.join(name)).await?;
     }
     Ok(())

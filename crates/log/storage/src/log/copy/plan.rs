@@ -35,7 +35,12 @@ pub enum Step {
 /// Returns the steps that make the copy equal to the log. `log` must be in offset order.
 pub fn plan(log: &[SourceSegment], copied: &BTreeMap<Offset, Copied>) -> Vec<Step> {
     let there: BTreeSet<Offset> = log.iter().map(|segment| segment.base).collect();
-    let mut steps: Vec<Step> = copied.keys().filter(|base| !there.contains(base)).copied().map(Step::Drop).collect();
+    let mut steps: Vec<Step> = copied
+        .keys()
+        .filter(|base| !there.contains(base))
+        .copied()
+        .map(Step::Drop)
+        .collect();
     for segment in log {
         let known = copied.get(&segment.base);
         if known.is_none_or(|known| known.size < segment.size) {
@@ -51,7 +56,9 @@ pub fn plan(log: &[SourceSegment], copied: &BTreeMap<Offset, Copied>) -> Vec<Ste
 /// Returns the number of bytes that are missing in the copy.
 pub fn missing(log: &[SourceSegment], copied: &BTreeMap<Offset, Copied>) -> u64 {
     let of = |segment: &SourceSegment| copied.get(&segment.base).map_or(0, |known| known.size);
-    log.iter().map(|segment| segment.size.saturating_sub(of(segment))).sum()
+    log.iter()
+        .map(|segment| segment.size.saturating_sub(of(segment)))
+        .sum()
 }
 
 #[cfg(test)]
@@ -59,12 +66,21 @@ mod tests {
     use super::*;
 
     const fn wanted(base: i64, size: u64, is_closed: bool) -> SourceSegment {
-        SourceSegment { base: Offset(base), size, next: Offset(base + 5), is_closed }
+        SourceSegment {
+            base: Offset(base),
+            size,
+            next: Offset(base + 5),
+            is_closed,
+        }
     }
 
     #[test]
     fn the_plan_covers_only_grown_closed_and_deleted_segments() {
-        let log = [wanted(10, 100, true), wanted(20, 0, true), wanted(30, 50, false)];
+        let log = [
+            wanted(10, 100, true),
+            wanted(20, 0, true),
+            wanted(30, 50, false),
+        ];
         let mut copied = BTreeMap::new();
         let [first, empty, active] = [Offset(10), Offset(20), Offset(30)];
         let all = [
@@ -74,11 +90,26 @@ mod tests {
             Step::Indexes(empty),
             Step::Records(active),
         ];
-        assert_eq!((plan(&log, &copied), missing(&log, &copied)), (all.to_vec(), 150));
-        for (base, size, has_indexes) in [(0, 70, true), (10, 100, true), (20, 0, false), (30, 20, false)] {
+        assert_eq!(
+            (plan(&log, &copied), missing(&log, &copied)),
+            (all.to_vec(), 150)
+        );
+        for (base, size, has_indexes) in [
+            (0, 70, true),
+            (10, 100, true),
+            (20, 0, false),
+            (30, 20, false),
+        ] {
             copied.insert(Offset(base), Copied { size, has_indexes });
         }
-        let rest = [Step::Drop(Offset(0)), Step::Indexes(empty), Step::Records(active)];
-        assert_eq!((plan(&log, &copied), missing(&log, &copied)), (rest.to_vec(), 30));
+        let rest = [
+            Step::Drop(Offset(0)),
+            Step::Indexes(empty),
+            Step::Records(active),
+        ];
+        assert_eq!(
+            (plan(&log, &copied), missing(&log, &copied)),
+            (rest.to_vec(), 30)
+        );
     }
 }

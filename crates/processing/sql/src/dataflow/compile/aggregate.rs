@@ -11,12 +11,20 @@ use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::{AggregateFunction, NullTreatment};
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, SortExpr, lit};
 
-const SUPPORTED: &str = "use count, sum, avg, min, max, bool_and, bool_or, first_value or last_value";
+const SUPPORTED: &str =
+    "use count, sum, avg, min, max, bool_and, bool_or, first_value or last_value";
 
 impl Compiler<'_> {
     pub(super) fn aggregate(&mut self, plan: &Aggregate, input: usize) -> Result<Compiled> {
-        if plan.group_expr.iter().any(|key| matches!(key, Expr::GroupingSet(_))) {
-            return Err(self.refuse("ROLLUP, CUBE or GROUPING SETS", "combine one SELECT per grouping with UNION ALL"));
+        if plan
+            .group_expr
+            .iter()
+            .any(|key| matches!(key, Expr::GroupingSet(_)))
+        {
+            return Err(self.refuse(
+                "ROLLUP, CUBE or GROUPING SETS",
+                "combine one SELECT per grouping with UNION ALL",
+            ));
         }
         let mut keys: Vec<Expr> = Vec::new();
         for key in &plan.group_expr {
@@ -24,104 +32,183 @@ impl Compiler<'_> {
             keys.extend((!keys.contains(key)).then(|| key.clone()));
         }
         let (grouping, windows) = self.grouping(&keys, input)?;
-        let accumulators =
-            plan.aggr_expr.iter().map(|call| self.accumulator(call, plan, input)).collect::<Result<Vec<_>>>()?;
+        let accumulators = plan
+            .aggr_expr
+            .iter()
+            .map(|call| self.accumulator(call, plan, input))
+            .collect::<Result<Vec<_>>>()?;
         let below = self.inherit(input);
         let properties = Properties {
             is_append_only: grouping.is_final || (below.is_append_only && accumulators.is_empty()),
             grows_with_records: false,
             reads_records: below.reads_records,
             keys: unique_keys(keys.len(), &windows),
-            times: windows.into_iter().map(|(index, time)| (column(&plan.schema, index), time)).collect(),
+            times: windows
+                .into_iter()
+                .map(|(index, time)| (column(&plan.schema, index), time))
+                .collect(),
         };
-        Ok((Operator::Aggregate(aggregate::Aggregate { table: self.new_table(), grouping, accumulators }), properties))
+        Ok((
+            Operator::Aggregate(aggregate::Aggregate {
+                table: self.new_table(),
+                grouping,
+                accumulators,
+            }),
+            properties,
+        ))
     }
 
     fn accumulator(&mut self, call: &Expr, plan: &Aggregate, input: usize) -> Result<Accumulator> {
         let Expr::AggregateFunction(call) = unaliased(call) else {
             return Err(self.refuse(&call.to_string(), SUPPORTED));
         };
-        let (schema, params) = (self.schema(input), &call.params);
+        let schema = self.schema(input);
+        let params = &call.params;
         let (function, arguments) = self.function(call, plan)?;
         let is_distinct = params.distinct && !matches!(function, Function::First(_));
         Ok(Accumulator {
             function,
-            skips_nulls: arguments.len() == 1 || params.null_treatment == Some(NullTreatment::IgnoreNulls),
+            skips_nulls: arguments.len() == 1
+                || params.null_treatment == Some(NullTreatment::IgnoreNulls),
             distinct: is_distinct.then(|| codec(&arguments, schema)).transpose()?,
             arguments: self.expressions(&arguments, schema)?,
-            filter: params.filter.as_ref().map(|filter| self.expression(filter, schema)).transpose()?,
+            filter: params
+                .filter
+                .as_ref()
+                .map(|filter| self.expression(filter, schema))
+                .transpose()?,
             table: self.new_table(),
             is_append_only: self.drafts[input].properties.is_append_only,
         })
     }
 
     /// Returns the function of a call, and its sort keys followed by its value.
-    fn function(&self, call: &AggregateFunction, plan: &Aggregate) -> Result<(Function, Vec<Expr>)> {
+    fn function(
+        &self,
+        call: &AggregateFunction,
+        plan: &Aggregate,
+    ) -> Result<(Function, Vec<Expr>)> {
         let schema: &DFSchema = plan.input.schema();
-        let (name, order) = (call.func.name(), &call.params.order_by);
+        let name = call.func.name();
+        let order = &call.params.order_by;
         let value = match call.params.args.as_slice() {
             [] => lit(true),
             [value] => value.clone(),
-            _ => return Err(self.refuse(&format!("the aggregate {name} with several arguments"), SUPPORTED)),
+            _ => {
+                return Err(self.refuse(
+                    &format!("the aggregate {name} with several arguments"),
+                    SUPPORTED,
+                ));
+            }
         };
-        let (ascending, descending) = (value.clone().sort(true, false), value.clone().sort(false, false));
+        let ascending = value.clone().sort(true, false);
+        let descending = value.clone().sort(false, false);
         let order: Vec<SortExpr> = match name {
             "count" => return Ok((Function::Count, vec![value])),
             "sum" | "avg" => return Ok((self.sum(name, &value.get_type(schema)?)?, vec![value])),
             "min" | "bool_and" => vec![ascending],
             "max" | "bool_or" => vec![descending],
             "first_value" | "last_value" if order.is_empty() => {
-                return Err(
-                    self.refuse(&format!("{name} without an order"), &format!("write {name}(x ORDER BY _offset)"))
-                );
+                return Err(self.refuse(
+                    &format!("{name} without an order"),
+                    &format!("write {name}(x ORDER BY _offset)"),
+                ));
             }
-            "first_value" => order.iter().cloned().chain(tie_breakers(call, plan)).chain([ascending]).collect(),
-            "last_value" => {
-                order.iter().map(SortExpr::reverse).chain(tie_breakers(call, plan)).chain([ascending]).collect()
-            }
+            "first_value" => order
+                .iter()
+                .cloned()
+                .chain(tie_breakers(call, plan))
+                .chain([ascending])
+                .collect(),
+            "last_value" => order
+                .iter()
+                .map(SortExpr::reverse)
+                .chain(tie_breakers(call, plan))
+                .chain([ascending])
+                .collect(),
             _ => return Err(self.refuse(&format!("the aggregate {name}"), SUPPORTED)),
         };
-        Ok((Function::First(ordered_codec(&order, schema)?), order.into_iter().map(|sort| sort.expr).collect()))
+        Ok((
+            Function::First(ordered_codec(&order, schema)?),
+            order.into_iter().map(|sort| sort.expr).collect(),
+        ))
     }
 
     fn sum(&self, name: &str, argument: &DataType) -> Result<Function> {
         let is_average = name == "avg";
         match argument {
-            DataType::Decimal128(_, scale) => Ok(Function::ExactSum { is_average, scale: *scale }),
-            DataType::Duration(_) => Ok(Function::ExactSum { is_average, scale: 0 }),
-            integer if integer.is_integer() && !is_average => Ok(Function::ExactSum { is_average, scale: 0 }),
+            DataType::Decimal128(_, scale) => Ok(Function::ExactSum {
+                is_average,
+                scale: *scale,
+            }),
+            DataType::Duration(_) => Ok(Function::ExactSum {
+                is_average,
+                scale: 0,
+            }),
+            integer if integer.is_integer() && !is_average => Ok(Function::ExactSum {
+                is_average,
+                scale: 0,
+            }),
             float if float.is_floating() => Ok(Function::FloatSum { is_average }),
-            other => Err(self.refuse(&format!("{name} of the type {other}"), "cast it to NUMERIC or DOUBLE PRECISION")),
+            other => Err(self.refuse(
+                &format!("{name} of the type {other}"),
+                "cast it to NUMERIC or DOUBLE PRECISION",
+            )),
         }
     }
 }
 
 pub(super) fn ordered_codec(order: &[SortExpr], schema: &DFSchema) -> Result<Codec> {
-    let field = |sort: &SortExpr| Ok((sort.expr.get_type(schema)?, SortOptions::new(!sort.asc, sort.nulls_first)));
+    let field = |sort: &SortExpr| {
+        Ok((
+            sort.expr.get_type(schema)?,
+            SortOptions::new(!sort.asc, sort.nulls_first),
+        ))
+    };
     Codec::ordered(order.iter().map(field).collect::<Result<_>>()?)
 }
 
-/// Returns the values of the earlier calls with the same function and order, so that all of them choose the same row among
-/// rows that tie. DISTINCT ON depends on this.
+/// Returns the values of the earlier calls with the same function and order, so that all of them
+/// choose the same row among rows that tie. DISTINCT ON depends on this.
 fn tie_breakers(call: &AggregateFunction, plan: &Aggregate) -> Vec<SortExpr> {
     let mut values = Vec::new();
     for other in &plan.aggr_expr {
-        let Expr::AggregateFunction(other) = unaliased(other) else { continue };
+        let Expr::AggregateFunction(other) = unaliased(other) else {
+            continue;
+        };
         if other == call {
             break;
         }
-        let (ours, theirs) = (&call.params, &other.params);
-        if other.func.name() == call.func.name() && ours.order_by == theirs.order_by && ours.filter == theirs.filter {
-            values.extend(theirs.args.iter().map(|value| value.clone().sort(true, false)));
+        let ours = &call.params;
+        let theirs = &other.params;
+        if other.func.name() == call.func.name()
+            && ours.order_by == theirs.order_by
+            && ours.filter == theirs.filter
+        {
+            values.extend(
+                theirs
+                    .args
+                    .iter()
+                    .map(|value| value.clone().sort(true, false)),
+            );
         }
     }
     values
 }
 
-/// The group keys are unique, and stay unique if either the start or the end of a hopping window is left out.
+/// The group keys are unique, and stay unique if either the start or the end of a hopping window is
+/// left out.
 fn unique_keys(count: usize, windows: &[(usize, Time)]) -> Vec<Vec<usize>> {
-    let edges = |time: &Time| windows.iter().filter(|other| time.hop.is_some() && other.1.hop == time.hop).count();
-    let implied = windows.iter().filter(|window| edges(&window.1) > 1).map(|window| Some(window.0));
+    let edges = |time: &Time| {
+        windows
+            .iter()
+            .filter(|other| time.hop.is_some() && other.1.hop == time.hop)
+            .count()
+    };
+    let implied = windows
+        .iter()
+        .filter(|window| edges(&window.1) > 1)
+        .map(|window| Some(window.0));
     [None]
         .into_iter()
         .chain(implied)

@@ -1,4 +1,5 @@
-//! Finds the conditions of a join that limit how far apart in time two matching rows (partners) can be.
+//! Finds the conditions of a join that limit how far apart in time two matching rows (partners) can
+//! be.
 
 use super::Compiler;
 use super::time::{Time, TimeFunction, time_function};
@@ -6,7 +7,8 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, Join, Operator};
 
-/// One time expression for each side, with `low_ms <= right - left <= high_ms` for all matching pairs of rows.
+/// One time expression for each side, with `low_ms <= right - left <= high_ms` for all matching
+/// pairs of rows.
 pub(super) struct TimeBound {
     pub(super) sides: [(Expr, Time); 2],
     pub(super) low_ms: i64,
@@ -17,7 +19,10 @@ impl TimeBound {
     /// Returns for each side the lag after which a row can neither change nor find a new partner.
     pub(super) fn lags_ms(&self) -> [i64; 2] {
         let [left, right] = self.sides.each_ref().map(|side| side.1.lag_ms);
-        [left.max(right + self.high_ms), right.max(left - self.low_ms)]
+        [
+            left.max(right + self.high_ms),
+            right.max(left - self.low_ms),
+        ]
     }
 }
 
@@ -29,41 +34,86 @@ struct Limit<'a> {
 }
 
 impl Compiler<'_> {
-    /// Returns all windows that are join keys. Without any, returns the first interval in the join condition.
-    pub(super) fn bounds(&self, join: &Join, inputs: [usize; 2], pair: &DFSchema) -> Vec<TimeBound> {
-        let equal = join.on.iter().filter_map(|(left, right)| self.bound([left, right], inputs, (0, 0)));
-        let windows: Vec<TimeBound> = equal.filter(|bound| bound.sides.iter().all(|side| side.1.is_window)).collect();
+    /// Returns all windows that are join keys. Without any, returns the first interval in the join
+    /// condition.
+    pub(super) fn bounds(
+        &self,
+        join: &Join,
+        inputs: [usize; 2],
+        pair: &DFSchema,
+    ) -> Vec<TimeBound> {
+        let equal = join
+            .on
+            .iter()
+            .filter_map(|(left, right)| self.bound([left, right], inputs, (0, 0)));
+        let windows: Vec<TimeBound> = equal
+            .filter(|bound| bound.sides.iter().all(|side| side.1.is_window))
+            .collect();
         if !windows.is_empty() {
             return windows;
         }
         let conditions = join.filter.iter().flat_map(split_conjunction);
-        let limits: Vec<Limit<'_>> = conditions.filter_map(|condition| self.limit(condition, inputs, pair)).collect();
-        let interval = limits.iter().filter(|limit| limit.is_upper).find_map(|high| {
-            let low = limits.iter().find(|low| !low.is_upper && low.times == high.times)?;
-            self.bound(high.times, inputs, (low.distance_ms, high.distance_ms))
-        });
+        let limits: Vec<Limit<'_>> = conditions
+            .filter_map(|condition| self.limit(condition, inputs, pair))
+            .collect();
+        let interval = limits
+            .iter()
+            .filter(|limit| limit.is_upper)
+            .find_map(|high| {
+                let low = limits
+                    .iter()
+                    .find(|low| !low.is_upper && low.times == high.times)?;
+                self.bound(high.times, inputs, (low.distance_ms, high.distance_ms))
+            });
         interval.into_iter().collect()
     }
 
-    fn bound(&self, times: [&Expr; 2], inputs: [usize; 2], (low_ms, high_ms): (i64, i64)) -> Option<TimeBound> {
+    fn bound(
+        &self,
+        times: [&Expr; 2],
+        inputs: [usize; 2],
+        (low_ms, high_ms): (i64, i64),
+    ) -> Option<TimeBound> {
         let side = |index: usize| {
-            let time = self.time_of(inputs[index], times[index]).filter(|time| time.closes)?;
+            let time = self
+                .time_of(inputs[index], times[index])
+                .filter(|time| time.closes)?;
             Some((times[index].clone().unalias_nested().data, time))
         };
-        Some(TimeBound { sides: [side(0)?, side(1)?], low_ms, high_ms })
+        Some(TimeBound {
+            sides: [side(0)?, side(1)?],
+            low_ms,
+            high_ms,
+        })
     }
 
-    fn limit<'a>(&self, condition: &'a Expr, inputs: [usize; 2], pair: &DFSchema) -> Option<Limit<'a>> {
-        let Expr::BinaryExpr(comparison) = condition else { return None };
+    fn limit<'a>(
+        &self,
+        condition: &'a Expr,
+        inputs: [usize; 2],
+        pair: &DFSchema,
+    ) -> Option<Limit<'a>> {
+        let Expr::BinaryExpr(comparison) = condition else {
+            return None;
+        };
         let (earlier, later) = match comparison.op {
             Operator::Lt | Operator::LtEq => (&comparison.left, &comparison.right),
             Operator::Gt | Operator::GtEq => (&comparison.right, &comparison.left),
             _ => return None,
         };
-        let ((earlier, earlier_ms), (later, later_ms)) = (split_shift(earlier, pair), split_shift(later, pair));
+        let (earlier, earlier_ms) = split_shift(earlier, pair);
+        let (later, later_ms) = split_shift(later, pair);
         match (self.side_of(earlier, inputs)?, self.side_of(later, inputs)?) {
-            (0, 1) => Some(Limit { times: [earlier, later], is_upper: false, distance_ms: earlier_ms - later_ms }),
-            (1, 0) => Some(Limit { times: [later, earlier], is_upper: true, distance_ms: later_ms - earlier_ms }),
+            (0, 1) => Some(Limit {
+                times: [earlier, later],
+                is_upper: false,
+                distance_ms: earlier_ms - later_ms,
+            }),
+            (1, 0) => Some(Limit {
+                times: [later, earlier],
+                is_upper: true,
+                distance_ms: later_ms - earlier_ms,
+            }),
             _ => None,
         }
     }

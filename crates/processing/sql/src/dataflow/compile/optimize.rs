@@ -1,4 +1,5 @@
-//! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their row alone.
+//! Optimizes the plan of a continuous query, and refuses expressions that do not depend on their
+//! row alone.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -13,12 +14,25 @@ const SKIPPED_RULE: &str = "single_distinct_aggregation_to_group_by";
 pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
     let mut state = state.clone();
     // All subqueries must become joins.
-    state.config_mut().options_mut().optimizer.enable_physical_uncorrelated_scalar_subquery = false;
-    let analyzed = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    state
+        .config_mut()
+        .options_mut()
+        .optimizer
+        .enable_physical_uncorrelated_scalar_subquery = false;
+    let analyzed =
+        state
+            .analyzer()
+            .execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
     check(&analyzed, check_repeatable)?;
     check(&analyzed, check_single_row)?;
-    let rules = state.optimizers().iter().filter(|rule| rule.name() != SKIPPED_RULE).cloned().collect();
-    // Generated names must not depend on other queries, because they can be part of the fingerprint.
+    let rules = state
+        .optimizers()
+        .iter()
+        .filter(|rule| rule.name() != SKIPPED_RULE)
+        .cloned()
+        .collect();
+    // Generated names must not depend on other queries, because they can be part of the
+    // fingerprint.
     state.mark_start_execution();
     let optimized = Optimizer::with_rules(rules).optimize(analyzed, &state, |_, _| {})?;
     check(&optimized, check_no_subquery)?;
@@ -26,23 +40,30 @@ pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<Logic
 }
 
 fn check(plan: &LogicalPlan, check: fn(&Expr) -> Result<TreeNodeRecursion>) -> Result<()> {
-    plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(check))).map(drop)
+    plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(check)))
+        .map(drop)
 }
 
 fn check_repeatable(expr: &Expr) -> Result<TreeNodeRecursion> {
-    let Expr::ScalarFunction(call) = expr else { return Ok(TreeNodeRecursion::Continue) };
+    let Expr::ScalarFunction(call) = expr else {
+        return Ok(TreeNodeRecursion::Continue);
+    };
     if call.func.signature().volatility == Volatility::Immutable {
         return Ok(TreeNodeRecursion::Continue);
     }
-    let instead =
-        "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";
-    Err(unsupported(&format!("{}() in a continuous query", call.func.name()), instead).into())
+    let instead = "its value changes without any input; use a column such as _timestamp, or call it in a query over the result";
+    Err(unsupported(
+        &format!("{}() in a continuous query", call.func.name()),
+        instead,
+    )
+    .into())
 }
 
-/// Refuses a scalar subquery that can return several rows. SQL requires an error then, but the optimizer turns the
-/// subquery into a join, which would duplicate the outer row.
+/// Refuses a scalar subquery that can return several rows. SQL requires an error then, but the
+/// optimizer turns the subquery into a join, which would duplicate the outer row.
 fn check_single_row(expr: &Expr) -> Result<TreeNodeRecursion> {
-    if matches!(expr, Expr::ScalarSubquery(scalar) if scalar.subquery.max_rows().is_none_or(|rows| rows > 1)) {
+    if matches!(expr, Expr::ScalarSubquery(scalar) if scalar.subquery.max_rows().is_none_or(|rows| rows > 1))
+    {
         let what = "a scalar subquery that can have several rows in a continuous query";
         return Err(unsupported(what, "use an aggregate such as max in it").into());
     }
@@ -50,8 +71,15 @@ fn check_single_row(expr: &Expr) -> Result<TreeNodeRecursion> {
 }
 
 fn check_no_subquery(expr: &Expr) -> Result<TreeNodeRecursion> {
-    if matches!(expr, Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)) {
-        return Err(unsupported("this form of subquery in a continuous query", "write it as a join").into());
+    if matches!(
+        expr,
+        Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)
+    ) {
+        return Err(unsupported(
+            "this form of subquery in a continuous query",
+            "write it as a join",
+        )
+        .into());
     }
     Ok(TreeNodeRecursion::Continue)
 }

@@ -1,4 +1,5 @@
-//! Last step of the compiler: checks the options against the query, and determines the types and the key of the result.
+//! Last step of the compiler: checks the options against the query, and determines the types and
+//! the key of the result.
 
 use super::{Compiler, DraftNode, Properties, column, nullable};
 use crate::Error;
@@ -12,7 +13,8 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{DFSchema, Result};
 use std::sync::Arc;
 
-const NO_TOPIC: &str = "the query reads no topic, or its condition is never true; name a topic after FROM";
+const NO_TOPIC: &str =
+    "the query reads no topic, or its condition is never true; name a topic after FROM";
 const ONE_TOPIC: &str = "a stream reads the records of exactly one topic, and can join them with latest(...) of others; \
     use CREATE MATERIALIZED VIEW for anything else";
 const NO_LATENESS: &str = "emit = 'final' and retention need to know when a window closes; add the option lateness, such as lateness = '1 minute'";
@@ -37,9 +39,15 @@ impl Compiler<'_> {
             inputs: draft.inputs,
         };
         let operator = retention.map_or(Operator::Union, Operator::Retention);
-        let last = Node { operator, inputs: vec![root], schema: schema.clone() };
+        let last = Node {
+            operator,
+            inputs: vec![root],
+            schema: schema.clone(),
+        };
         Ok(Program {
-            codec: (!properties.is_append_only).then(|| Codec::of(&schema)).transpose()?,
+            codec: (!properties.is_append_only)
+                .then(|| Codec::of(&schema))
+                .transpose()?,
             key: key(properties),
             nodes: self.drafts.into_iter().map(node).chain([last]).collect(),
             sources: self.sources,
@@ -50,34 +58,68 @@ impl Compiler<'_> {
     }
 
     fn retention(&mut self, root: usize) -> Result<Option<Retention>> {
-        let Some(retention_ms) = self.options.retention_ms else { return Ok(None) };
-        let (schema, mut expiry) = (self.schema(root), Expiry::default());
+        let Some(retention_ms) = self.options.retention_ms else {
+            return Ok(None);
+        };
+        let schema = self.schema(root);
+        let mut expiry = Expiry::default();
         for expr in (0..schema.fields().len()).map(|index| column(schema, index)) {
             if let Some(mut time) = self.time_of(root, &expr).filter(|time| time.is_window)
                 && self.apply_requirements(&mut time)?
             {
-                let lag_ms = time.lag_ms.saturating_add(if time.is_retained { 0 } else { retention_ms });
+                let lag_ms =
+                    time.lag_ms
+                        .saturating_add(if time.is_retained { 0 } else { retention_ms });
                 expiry.0.push((self.expression(&expr, schema)?, lag_ms));
             }
         }
-        Ok(Some(Retention { table: self.new_table(), codec: Codec::of(schema.as_arrow())?, expiry }))
+        Ok(Some(Retention {
+            table: self.new_table(),
+            codec: Codec::of(schema.as_arrow())?,
+            expiry,
+        }))
     }
 
     fn check(&self, result: &Properties, retention: Option<&Retention>) -> Result<()> {
-        if self.drafts.iter().any(|draft| matches!(&draft.operator, Operator::TopN(top) if top.limit.is_none())) {
+        if self
+            .drafts
+            .iter()
+            .any(|draft| matches!(&draft.operator, Operator::TopN(top) if top.limit.is_none()))
+        {
             return Err(self.refuse_window());
         }
-        let (emit, has_lateness) = (self.options.emit, self.options.lateness_ms.is_some());
+        let emit = self.options.emit;
+        let has_lateness = self.options.lateness_ms.is_some();
         let problems = [
             (self.sources.is_empty(), NO_TOPIC),
-            (emit == Emit::Stream && self.sources.iter().filter(|source| !source.is_latest).count() != 1, ONE_TOPIC),
-            (!has_lateness && (emit == Emit::Final || retention.is_some()), NO_LATENESS),
+            (
+                emit == Emit::Stream
+                    && self
+                        .sources
+                        .iter()
+                        .filter(|source| !source.is_latest)
+                        .count()
+                        != 1,
+                ONE_TOPIC,
+            ),
+            (
+                !has_lateness && (emit == Emit::Final || retention.is_some()),
+                NO_LATENESS,
+            ),
             (has_lateness && self.event_times.is_empty(), NO_EVENT_TIME),
             (emit == Emit::Final && !result.is_append_only, NOT_FINAL),
-            (retention.is_some_and(|retention| retention.expiry.is_never()), NO_WINDOW),
+            (
+                retention.is_some_and(|retention| retention.expiry.is_never()),
+                NO_WINDOW,
+            ),
         ];
         let problem = problems.into_iter().find(|problem| problem.0);
-        problem.map_or(Ok(()), |(_, reason)| Err(Error::Invalid { reason: reason.to_owned() }.into()))
+        problem.map_or(Ok(()), |(_, reason)| {
+            Err(Error::Invalid {
+                reason: reason.to_owned(),
+            }
+            .into())
+        })
     }
 
     fn finish_sources(&mut self) -> Result<()> {
@@ -108,8 +150,19 @@ fn key(result: Properties) -> Key {
 
 /// Returns a schema without the alternative representations of text and bytes.
 fn plain_schema(schema: &DFSchema) -> SchemaRef {
-    let plain = |field: &Arc<Field>| field.as_ref().clone().with_data_type(plain_type(field.data_type()));
-    Arc::new(Schema::new(nullable(schema).fields().iter().map(plain).collect::<Vec<_>>()))
+    let plain = |field: &Arc<Field>| {
+        field
+            .as_ref()
+            .clone()
+            .with_data_type(plain_type(field.data_type()))
+    };
+    Arc::new(Schema::new(
+        nullable(schema)
+            .fields()
+            .iter()
+            .map(plain)
+            .collect::<Vec<_>>(),
+    ))
 }
 
 fn plain_type(data_type: &DataType) -> DataType {

@@ -17,25 +17,49 @@ use std::any::Any;
 impl Compiler<'_> {
     pub(super) fn scan(&mut self, scan: &TableScan) -> Result<Compiled> {
         let provider = source_as_provider(&scan.source).ok();
-        let topic = provider.as_ref().and_then(|provider| topic_of(provider.as_ref()));
-        let Some((table, is_latest)) = topic.filter(|(table, _)| table.layout.rows == Rows::Valid) else {
-            return Err(
-                self.refuse(&format!("reading {}", scan.table_name), "read topics, latest(topic) or other views")
-            );
+        let topic = provider
+            .as_ref()
+            .and_then(|provider| topic_of(provider.as_ref()));
+        let Some((table, is_latest)) = topic.filter(|(table, _)| table.layout.rows == Rows::Valid)
+        else {
+            return Err(self.refuse(
+                &format!("reading {}", scan.table_name),
+                "read topics, latest(topic) or other views",
+            ));
         };
-        let (source, layout, schema) = (self.source(table, is_latest), &table.layout, scan.projected_schema.as_arrow());
-        let columns = schema.fields().iter().map(|field| layout.schema.index_of(field.name()));
+        let source = self.source(table, is_latest);
+        let layout = &table.layout;
+        let schema = scan.projected_schema.as_arrow();
+        let columns = schema
+            .fields()
+            .iter()
+            .map(|field| layout.schema.index_of(field.name()));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let mut latest = None;
-        if let Some(index) = layout.parts.iter().position(|part| is_latest && *part == Part::Key) {
+        if let Some(index) = layout
+            .parts
+            .iter()
+            .position(|part| is_latest && *part == Part::Key)
+        {
             let key = layout.schema.field(index);
-            let (keys, rows) = (Codec::new([key.data_type().clone()])?, Codec::of(schema)?);
-            latest = Some(Latest { table: self.new_table(), key_column: key.name().clone(), keys, rows });
+            let keys = Codec::new([key.data_type().clone()])?;
+            let rows = Codec::of(schema)?;
+            latest = Some(Latest {
+                table: self.new_table(),
+                key_column: key.name().clone(),
+                keys,
+                rows,
+            });
             self.sources[source].projection.push(index);
         }
         self.sources[source].projection.extend(&columns);
-        let of_view = provider.as_ref().and_then(|provider| view_key(provider.as_ref(), scan));
-        let keys = of_view.or_else(|| unique_key(layout, &columns, is_latest)).into_iter().collect();
+        let of_view = provider
+            .as_ref()
+            .and_then(|provider| view_key(provider.as_ref(), scan));
+        let keys = of_view
+            .or_else(|| unique_key(layout, &columns, is_latest))
+            .into_iter()
+            .collect();
         let grows_with_records = !is_latest;
         let properties = Properties {
             is_append_only: grows_with_records,
@@ -48,32 +72,64 @@ impl Compiler<'_> {
     }
 
     fn source(&mut self, table: &TopicTable, is_latest: bool) -> usize {
-        let (topic, layout) = (table.topic.name.clone(), table.layout.clone());
+        let topic = table.topic.name.clone();
+        let layout = table.layout.clone();
         let is_same = |source: &Source| {
-            source.topic == topic && source.is_latest == is_latest && source.layout.schema == layout.schema
+            source.topic == topic
+                && source.is_latest == is_latest
+                && source.layout.schema == layout.schema
         };
         self.sources.iter().position(is_same).unwrap_or_else(|| {
-            self.sources.push(Source { topic, layout, projection: Vec::new(), is_latest, event_time: None });
+            self.sources.push(Source {
+                topic,
+                layout,
+                projection: Vec::new(),
+                is_latest,
+                event_time: None,
+            });
             self.sources.len() - 1
         })
     }
 }
 
-/// Returns the topic behind a table provider, and true if only the newest record of each key counts.
+/// Returns the topic behind a table provider, and true if only the newest record of each key
+/// counts.
 fn topic_of(provider: &dyn Any) -> Option<(&TopicTable, bool)> {
-    let latest = provider.downcast_ref::<LatestTable>().map(|latest| (&latest.table, true));
-    let view = provider.downcast_ref::<ViewTable>().map(|view| (view.table.as_ref(), view.has_key()));
-    latest.or(view).or_else(|| Some((provider.downcast_ref::<TopicTable>()?, false)))
+    let latest = provider
+        .downcast_ref::<LatestTable>()
+        .map(|latest| (&latest.table, true));
+    let view = provider
+        .downcast_ref::<ViewTable>()
+        .map(|view| (view.table.as_ref(), view.has_key()));
+    latest
+        .or(view)
+        .or_else(|| Some((provider.downcast_ref::<TopicTable>()?, false)))
 }
 
 /// Returns the positions of the key columns of a view, if the scan reads them.
 fn view_key(provider: &dyn Any, scan: &TableScan) -> Option<Vec<usize>> {
-    let view = provider.downcast_ref::<ViewTable>().filter(|view| view.has_key())?;
-    view.key_columns().iter().map(|name| scan.projected_schema.as_arrow().index_of(name).ok()).collect()
+    let view = provider
+        .downcast_ref::<ViewTable>()
+        .filter(|view| view.has_key())?;
+    view.key_columns()
+        .iter()
+        .map(|name| scan.projected_schema.as_arrow().index_of(name).ok())
+        .collect()
 }
 
 /// Returns the positions in `columns` that identify a row, if the scan reads them.
 fn unique_key(layout: &Layout, columns: &[usize], is_latest: bool) -> Option<Vec<usize>> {
-    let parts: &[Part] = if is_latest { &[Part::Key] } else { &[Part::Partition, Part::Offset] };
-    parts.iter().map(|part| columns.iter().position(|column| layout.parts[*column] == *part)).collect()
+    let parts: &[Part] = if is_latest {
+        &[Part::Key]
+    } else {
+        &[Part::Partition, Part::Offset]
+    };
+    parts
+        .iter()
+        .map(|part| {
+            columns
+                .iter()
+                .position(|column| layout.parts[*column] == *part)
+        })
+        .collect()
 }

@@ -12,34 +12,70 @@ use datafusion::logical_expr::{Expr, Unnest};
 
 impl Compiler<'_> {
     pub(super) fn values(&mut self, rows: &[Vec<Expr>], schema: &DFSchema) -> Result<Compiled> {
-        let (schema, empty) = (nullable(schema), DFSchema::empty());
+        let schema = nullable(schema);
+        let empty = DFSchema::empty();
         let one_row = Delta::new(empty.inner(), Vec::new(), vec![1])?;
         let mut parts = Vec::new();
         for row in rows {
             let mut columns = one_row.evaluate_all(&self.expressions(row, &empty)?)?;
-            columns.extend(schema.fields().iter().skip(row.len()).map(|field| new_null_array(field.data_type(), 1)));
+            columns.extend(
+                schema
+                    .fields()
+                    .iter()
+                    .skip(row.len())
+                    .map(|field| new_null_array(field.data_type(), 1)),
+            );
             parts.push(one_row.with_columns(&schema, columns)?);
         }
-        let keys = if rows.len() > 1 { Vec::new() } else { vec![Vec::new()] };
-        let properties = Properties { is_append_only: true, keys, ..Properties::default() };
-        Ok((Operator::Values(Delta::concat(&schema, parts)?, self.new_table()), properties))
+        let keys = if rows.len() > 1 {
+            Vec::new()
+        } else {
+            vec![Vec::new()]
+        };
+        let properties = Properties {
+            is_append_only: true,
+            keys,
+            ..Properties::default()
+        };
+        Ok((
+            Operator::Values(Delta::concat(&schema, parts)?, self.new_table()),
+            properties,
+        ))
     }
 
     pub(super) fn filter(&mut self, condition: &Expr, input: usize) -> Result<Compiled> {
         let mut properties = self.inherit(input);
         for conjunct in split_conjunction(condition) {
             if let Some((row_number, 1)) = self.limit_row_number(conjunct, input) {
-                properties.keys.iter_mut().for_each(|key| key.retain(|column| *column != row_number));
+                properties
+                    .keys
+                    .iter_mut()
+                    .for_each(|key| key.retain(|column| *column != row_number));
             }
         }
-        Ok((Operator::Filter(self.expression(condition, self.schema(input))?), properties))
+        Ok((
+            Operator::Filter(self.expression(condition, self.schema(input))?),
+            properties,
+        ))
     }
 
     pub(super) fn project(&self, exprs: &[Expr], input: usize) -> Result<Compiled> {
-        let (schema, mut properties) = (self.schema(input), self.inherit(input));
-        let position = |index: &usize| exprs.iter().position(|expr| column_index(expr, schema) == Some(*index));
-        properties.keys = properties.keys.iter().filter_map(|key| key.iter().map(position).collect()).collect();
-        Ok((Operator::Project(self.expressions(exprs, schema)?), properties))
+        let schema = self.schema(input);
+        let mut properties = self.inherit(input);
+        let position = |index: &usize| {
+            exprs
+                .iter()
+                .position(|expr| column_index(expr, schema) == Some(*index))
+        };
+        properties.keys = properties
+            .keys
+            .iter()
+            .filter_map(|key| key.iter().map(position).collect())
+            .collect();
+        Ok((
+            Operator::Project(self.expressions(exprs, schema)?),
+            properties,
+        ))
     }
 
     pub(super) fn union(&self, inputs: &[usize]) -> Result<Compiled> {
@@ -50,8 +86,13 @@ impl Compiler<'_> {
             reads_records: parts().any(|part| part.reads_records),
             ..Properties::default()
         };
-        if self.options.emit == Emit::Stream && parts().any(|part| part.reads_records != properties.reads_records) {
-            return Err(self.refuse("UNION of a topic and a table", "use CREATE MATERIALIZED VIEW"));
+        if self.options.emit == Emit::Stream
+            && parts().any(|part| part.reads_records != properties.reads_records)
+        {
+            return Err(self.refuse(
+                "UNION of a topic and a table",
+                "use CREATE MATERIALIZED VIEW",
+            ));
         }
         Ok((Operator::Union, properties))
     }
@@ -64,9 +105,21 @@ impl Compiler<'_> {
             [(index, list)] if is_plain && list.depth == 1 && is_list(*index) => *index,
             _ => return Err(self.refuse("unnest of anything but one array", USE_A_QUERY)),
         };
-        let start = self.time_of(input, &column(schema, index)).map(|time| time.of_hop(self.drafts.len()));
-        let times = start.map(|time| (column(&unnest.schema, index), time)).into_iter().collect();
-        let properties = Properties { keys: Vec::new(), times, ..self.inherit(input) };
-        Ok((Operator::Unnest(unnest::Unnest { column: index }), properties))
+        let start = self
+            .time_of(input, &column(schema, index))
+            .map(|time| time.of_hop(self.drafts.len()));
+        let times = start
+            .map(|time| (column(&unnest.schema, index), time))
+            .into_iter()
+            .collect();
+        let properties = Properties {
+            keys: Vec::new(),
+            times,
+            ..self.inherit(input)
+        };
+        Ok((
+            Operator::Unnest(unnest::Unnest { column: index }),
+            properties,
+        ))
     }
 }

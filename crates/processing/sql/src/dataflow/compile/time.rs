@@ -1,7 +1,7 @@
 //! Finds the expressions that follow event time, and how far they can be behind the watermark.
 //!
-//! A statement does not declare its event time. The compiler traces each window and each time bound of a join down to an
-//! expression over a topic, which becomes the event time of that topic.
+//! A statement does not declare its event time. The compiler traces each window and each time bound
+//! of a join down to an expression over a topic, which becomes the event time of that topic.
 
 use super::{Compiler, column};
 use crate::dataflow::Emit;
@@ -33,7 +33,8 @@ pub(super) struct Time {
     pub(super) is_retained: bool,
     /// Node of the hopping window of which this is the start or the end.
     pub(super) hop: Option<usize>,
-    /// Changes that [`Compiler::apply_requirements`] must make to upstream nodes so that `lag_ms` is guaranteed.
+    /// Changes that [`Compiler::apply_requirements`] must make to upstream nodes so that `lag_ms`
+    /// is guaranteed.
     pub(super) requirements: Vec<Requirement>,
 }
 
@@ -41,8 +42,14 @@ pub(super) struct Time {
 pub(super) enum Requirement {
     /// A source must use this expression as its event time and drop late rows.
     EventTime { source: usize, time: Expr },
-    /// A side of a join must forget the rows of closed windows, so that the table no longer corrects them.
-    Forget { join: usize, side: usize, time: Expr, lag_ms: i64 },
+    /// A side of a join must forget the rows of closed windows, so that the table no longer
+    /// corrects them.
+    Forget {
+        join: usize,
+        side: usize,
+        time: Expr,
+        lag_ms: i64,
+    },
 }
 
 /// A function of a time.
@@ -56,15 +63,24 @@ pub(super) enum TimeFunction {
 
 impl Time {
     pub(super) fn of_hop(self, node: usize) -> Self {
-        Self { hop: Some(node), ..self }
+        Self {
+            hop: Some(node),
+            ..self
+        }
     }
 
     fn apply_function(self, time_function: TimeFunction) -> Self {
         match time_function {
-            TimeFunction::Shift(shift_ms) => Self { lag_ms: self.lag_ms - shift_ms, ..self },
-            TimeFunction::Bin(size_ms) => {
-                Self { lag_ms: self.lag_ms + size_ms - 1, is_window: true, hop: None, ..self }
-            }
+            TimeFunction::Shift(shift_ms) => Self {
+                lag_ms: self.lag_ms - shift_ms,
+                ..self
+            },
+            TimeFunction::Bin(size_ms) => Self {
+                lag_ms: self.lag_ms + size_ms - 1,
+                is_window: true,
+                hop: None,
+                ..self
+            },
         }
     }
 
@@ -81,28 +97,51 @@ impl Time {
 }
 
 impl Compiler<'_> {
-    /// Traces an expression over the output of a node. Returns `None` if it does not follow event time.
+    /// Traces an expression over the output of a node. Returns `None` if it does not follow event
+    /// time.
     pub(super) fn time_of(&self, node: usize, expr: &Expr) -> Option<Time> {
-        let (draft, schema, expr) = (&self.drafts[node], self.schema(node), expr.clone().unalias_nested().data);
-        let known = |expr: &Expr| draft.properties.times.iter().find(|time| time.0 == *expr).map(|time| time.1.clone());
+        let draft = &self.drafts[node];
+        let schema = self.schema(node);
+        let expr = expr.clone().unalias_nested().data;
+        let known = |expr: &Expr| {
+            draft
+                .properties
+                .times
+                .iter()
+                .find(|time| time.0 == *expr)
+                .map(|time| time.1.clone())
+        };
         if let Some(time) = strip_functions(&expr, schema, &known) {
             return Some(time);
         }
-        let below =
-            |input: usize| self.time_of(input, &substitute(&expr, schema, &|index| column(self.schema(input), index))?);
+        let below = |input: usize| {
+            self.time_of(
+                input,
+                &substitute(&expr, schema, &|index| column(self.schema(input), index))?,
+            )
+        };
         match (&draft.operator, draft.plan) {
             (Operator::Scan(scan), _) if scan.latest.is_none() => {
                 strip_functions(&expr, schema, &|expr| event_time(scan.source, expr, schema))
             }
-            (_, LogicalPlan::Projection(plan)) => {
-                self.time_of(draft.inputs[0], &substitute(&expr, schema, &|index| plan.expr[index].clone())?)
-            }
-            (Operator::Filter(_) | Operator::Union, _) => {
-                draft.inputs.iter().map(|input| below(*input)).reduce(|all, one| Some(all?.union(one?)))?
-            }
+            (_, LogicalPlan::Projection(plan)) => self.time_of(
+                draft.inputs[0],
+                &substitute(&expr, schema, &|index| plan.expr[index].clone())?,
+            ),
+            (Operator::Filter(_) | Operator::Union, _) => draft
+                .inputs
+                .iter()
+                .map(|input| below(*input))
+                .reduce(|all, one| Some(all?.union(one?)))?,
             (Operator::Unnest(unnest), _) => {
-                let reads_element = expr.column_refs().contains(column(schema, unnest.column).try_as_col()?);
-                if reads_element { None } else { below(draft.inputs[0]) }
+                let reads_element = expr
+                    .column_refs()
+                    .contains(column(schema, unnest.column).try_as_col()?);
+                if reads_element {
+                    None
+                } else {
+                    below(draft.inputs[0])
+                }
             }
             (Operator::Join(join), _) => {
                 let side = self.side_of(&expr, [draft.inputs[0], draft.inputs[1]])?;
@@ -114,7 +153,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Applies `time.needs`, so that the lag is guaranteed. Returns whether this time can be used to expire state.
+    /// Applies `time.needs`, so that the lag is guaranteed. Returns whether this time can be used
+    /// to expire state.
     pub(super) fn apply_requirements(&mut self, time: &mut Time) -> Result<bool> {
         if self.options.lateness_ms.is_none() {
             return Ok(false);
@@ -123,8 +163,14 @@ impl Compiler<'_> {
             match need {
                 Requirement::EventTime { source, time } => self.set_event_time(source, &time)?,
                 Requirement::Forget { .. } if !time.closes => {}
-                Requirement::Forget { join, side, time, lag_ms } => {
-                    let time = self.expression(&time, self.schema(self.drafts[join].inputs[side]))?;
+                Requirement::Forget {
+                    join,
+                    side,
+                    time,
+                    lag_ms,
+                } => {
+                    let time =
+                        self.expression(&time, self.schema(self.drafts[join].inputs[side]))?;
                     if let Operator::Join(join) = &mut self.drafts[join].operator {
                         join.sides[side].expiry.0.push((time, lag_ms));
                     }
@@ -137,11 +183,19 @@ impl Compiler<'_> {
     /// Returns the side of a join that has all columns of an expression.
     pub(super) fn side_of(&self, expr: &Expr, inputs: [usize; 2]) -> Option<usize> {
         let columns = expr.column_refs();
-        let has_all = |input: &usize| columns.iter().all(|column| self.schema(*input).has_column(column));
-        inputs.iter().position(has_all).filter(|_| !columns.is_empty())
+        let has_all = |input: &usize| {
+            columns
+                .iter()
+                .all(|column| self.schema(*input).has_column(column))
+        };
+        inputs
+            .iter()
+            .position(has_all)
+            .filter(|_| !columns.is_empty())
     }
 
-    /// Traces a time through a join with a table. A change of the table also corrects old windows, until they are final or deleted.
+    /// Traces a time through a join with a table. A change of the table also corrects old windows,
+    /// until they are final or deleted.
     fn time_through_table_join(&self, join: usize, side: usize, expr: Expr) -> Option<Time> {
         let mut time = self.time_of(self.drafts[join].inputs[side], &expr)?;
         let is_single = time.is_window && !expr.get_type(self.schema(join)).ok()?.is_nested();
@@ -149,11 +203,17 @@ impl Compiler<'_> {
             (Emit::Final, _) if is_single => {}
             (_, Some(_)) if is_single && time.is_retained => {}
             (_, Some(retention_ms)) if is_single => {
-                (time.lag_ms, time.is_retained) = (time.lag_ms + retention_ms.min(LENGTH_MS_MAX), true)
+                (time.lag_ms, time.is_retained) =
+                    (time.lag_ms + retention_ms.min(LENGTH_MS_MAX), true)
             }
             _ => time.closes = false,
         }
-        time.requirements.push(Requirement::Forget { join, side, time: expr, lag_ms: time.lag_ms });
+        time.requirements.push(Requirement::Forget {
+            join,
+            side,
+            time: expr,
+            lag_ms: time.lag_ms,
+        });
         Some(time)
     }
 
@@ -162,36 +222,59 @@ impl Compiler<'_> {
             let instead = "leave out lateness, or use windows in UTC and convert them in a query over the view";
             return Err(self.refuse("a local time as event time", instead));
         }
-        let first = self.event_times.entry(source).or_insert_with(|| time.clone());
+        let first = self
+            .event_times
+            .entry(source)
+            .or_insert_with(|| time.clone());
         if first == time {
             return Ok(());
         }
-        let what = format!("a second event time for {:?} ({time} beside {first})", self.sources[source].topic);
-        Err(self.refuse(&what, "use one time for all windows and joins of a topic, or leave out lateness"))
+        let what = format!(
+            "a second event time for {:?} ({time} beside {first})",
+            self.sources[source].topic
+        );
+        Err(self.refuse(
+            &what,
+            "use one time for all windows and joins of a topic, or leave out lateness",
+        ))
     }
 }
 
 /// A local time is ahead of the clock or behind it, and goes back when summer time ends.
 fn changes_zone(expr: &Expr) -> bool {
-    let Expr::ScalarFunction(call) = expr else { return false };
-    let zone = call.args.first().and_then(|zone| zone.as_literal()?.try_as_str()?);
+    let Expr::ScalarFunction(call) = expr else {
+        return false;
+    };
+    let zone = call
+        .args
+        .first()
+        .and_then(|zone| zone.as_literal()?.try_as_str()?);
     call.name() == "timezone" && !zone.is_some_and(|zone| zone.eq_ignore_ascii_case("utc"))
 }
 
 /// Splits off the outermost function of a time, if its effect is bounded.
-pub(super) fn time_function<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(TimeFunction, &'a Expr)> {
+pub(super) fn time_function<'a>(
+    expr: &'a Expr,
+    schema: &DFSchema,
+) -> Option<(TimeFunction, &'a Expr)> {
     let (time_function, inner): (TimeFunction, &Expr) = match expr {
-        Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => (TimeFunction::Bin(DAY_MS), &cast.expr),
+        Expr::Cast(cast) if *cast.field.data_type() == DataType::Date32 => {
+            (TimeFunction::Bin(DAY_MS), &cast.expr)
+        }
         Expr::Cast(cast) if utc_unit(expr, schema)? >= utc_unit(&cast.expr, schema)? => {
             (TimeFunction::Shift(0), &cast.expr)
         }
         Expr::BinaryExpr(sum) => match (interval_ms(&sum.left), sum.op, interval_ms(&sum.right)) {
             (None, Arithmetic::Plus, Some(shift_ms)) => (TimeFunction::Shift(shift_ms), &sum.left),
-            (None, Arithmetic::Minus, Some(shift_ms)) => (TimeFunction::Shift(-shift_ms), &sum.left),
+            (None, Arithmetic::Minus, Some(shift_ms)) => {
+                (TimeFunction::Shift(-shift_ms), &sum.left)
+            }
             (Some(shift_ms), Arithmetic::Plus, None) => (TimeFunction::Shift(shift_ms), &sum.right),
             _ => return None,
         },
-        Expr::ScalarFunction(call) => bin(call).map(|(size_ms, inner)| (TimeFunction::Bin(size_ms), inner))?,
+        Expr::ScalarFunction(call) => {
+            bin(call).map(|(size_ms, inner)| (TimeFunction::Bin(size_ms), inner))?
+        }
         _ => return None,
     };
     let (TimeFunction::Shift(length_ms) | TimeFunction::Bin(length_ms)) = time_function;
@@ -200,7 +283,11 @@ pub(super) fn time_function<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<(Ti
 }
 
 /// Strips the outer functions of a time until `base` recognizes the remaining expression.
-fn strip_functions(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Option<Time>) -> Option<Time> {
+fn strip_functions(
+    expr: &Expr,
+    schema: &DFSchema,
+    base: &dyn Fn(&Expr) -> Option<Time>,
+) -> Option<Time> {
     base(expr).or_else(|| {
         time_function(expr, schema).and_then(|(time_function, inner)| {
             Some(strip_functions(inner, schema, base)?.apply_function(time_function))
@@ -209,9 +296,21 @@ fn strip_functions(expr: &Expr, schema: &DFSchema, base: &dyn Fn(&Expr) -> Optio
 }
 
 fn event_time(source: usize, expr: &Expr, schema: &DFSchema) -> Option<Time> {
-    let is_time = time_function(expr, schema).is_none() && expr.any_column_refs() && utc_unit(expr, schema).is_some();
-    let requirements = is_time.then(|| vec![Requirement::EventTime { source, time: unnormalize_col(expr.clone()) }])?;
-    Some(Time { lag_ms: 1, closes: true, requirements, ..Time::default() })
+    let is_time = time_function(expr, schema).is_none()
+        && expr.any_column_refs()
+        && utc_unit(expr, schema).is_some();
+    let requirements = is_time.then(|| {
+        vec![Requirement::EventTime {
+            source,
+            time: unnormalize_col(expr.clone()),
+        }]
+    })?;
+    Some(Time {
+        lag_ms: 1,
+        closes: true,
+        requirements,
+        ..Time::default()
+    })
 }
 
 /// Returns the maximum window size of a binning function, and its time argument.
@@ -219,7 +318,9 @@ fn bin(call: &ScalarFunction) -> Option<(i64, &Expr)> {
     if let Some(hop) = call.func.inner().downcast_ref::<HopStarts>() {
         return Some((hop.size_ms, call.args.first()?));
     }
-    let [size, time, origin @ ..] = call.args.as_slice() else { return None };
+    let [size, time, origin @ ..] = call.args.as_slice() else {
+        return None;
+    };
     let size_ms = match (call.func.name(), size.as_literal()?) {
         ("date_bin", ScalarValue::IntervalMonthDayNano(Some(size))) if size.months > 0 => {
             i64::from(size.months) * MONTH_MS_MAX
@@ -248,17 +349,24 @@ fn unit_ms(unit: &str) -> Option<i64> {
 
 /// Returns the unit of a timestamp whose days all have 24 hours.
 fn utc_unit(expr: &Expr, schema: &DFSchema) -> Option<TimeUnit> {
-    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else { return None };
+    let DataType::Timestamp(unit, zone) = expr.get_type(schema).ok()? else {
+        return None;
+    };
     matches!(zone.as_deref(), None | Some(UTC | "UTC" | "+00")).then_some(unit)
 }
 
 /// Replaces each column of `schema` in an expression.
 fn substitute(expr: &Expr, schema: &DFSchema, replacement: &dyn Fn(usize) -> Expr) -> Option<Expr> {
     let replaced = expr.clone().transform_up(|expr| match &expr {
-        Expr::Column(column) => Ok(Transformed::yes(replacement(schema.index_of_column(column)?))),
+        Expr::Column(column) => Ok(Transformed::yes(replacement(
+            schema.index_of_column(column)?,
+        ))),
         _ => Ok(Transformed::no(expr)),
     });
-    let (replaced, mut nodes) = (replaced.ok()?.data, 0_usize..);
-    let is_large = replaced.exists(|_| Ok(nodes.next() == Some(TRACED_NODES_MAX))).ok()?;
+    let replaced = replaced.ok()?.data;
+    let mut nodes = 0_usize..;
+    let is_large = replaced
+        .exists(|_| Ok(nodes.next() == Some(TRACED_NODES_MAX)))
+        .ok()?;
     (!is_large).then_some(replaced)
 }

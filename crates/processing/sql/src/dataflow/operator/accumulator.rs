@@ -1,4 +1,5 @@
-//! Aggregate functions that support retraction. The state of a function for one group is a cell of bytes.
+//! Aggregate functions that support retraction. The state of a function for one group is a cell of
+//! bytes.
 
 use super::BatchGroups;
 use super::float_sum::FloatSum;
@@ -19,8 +20,8 @@ pub(crate) enum Function {
     ExactSum { is_average: bool, scale: i8 },
     /// `sum` or `avg` of floats. The cell is a [`FloatSum`].
     FloatSum { is_average: bool },
-    /// `min`, `max`, `first_value` and similar: the last argument of the row that is first in the order of the codec. The
-    /// cell is that row.
+    /// `min`, `max`, `first_value` and similar: the last argument of the row that is first in the
+    /// order of the codec. The cell is that row.
     First(Codec),
 }
 
@@ -55,7 +56,12 @@ impl Accumulator {
     ) -> Result<()> {
         let (arguments, mut contributions) = self.contributions(input, grouped)?;
         if let Some(codec) = &self.distinct {
-            self.keep_distinct(&codec.encode_keys(&arguments)?, &mut contributions, grouped, store);
+            self.keep_distinct(
+                &codec.encode_keys(&arguments)?,
+                &mut contributions,
+                grouped,
+                store,
+            );
         }
         match &self.function {
             Function::Count => add_counts(&contributions, cells),
@@ -74,7 +80,9 @@ impl Accumulator {
                     );
                 }
                 for (group, cell) in cells.iter_mut().enumerate() {
-                    let first = store.bucket(grouped.slot(self.table, group)).and_then(|bucket| bucket.iter().next());
+                    let first = store
+                        .bucket(grouped.slot(self.table, group))
+                        .and_then(|bucket| bucket.iter().next());
                     *cell = Blob::from_slice(first.unwrap_or_default().0);
                 }
             }
@@ -85,38 +93,68 @@ impl Accumulator {
     /// Returns the result for each cell.
     pub(super) fn finish(&self, cells: &[&[u8]], result: &DataType) -> Result<ArrayRef> {
         match &self.function {
-            Function::Count => Ok(Arc::new(Int64Array::from_iter_values(cells.iter().map(|cell| number(cell))))),
-            Function::ExactSum { is_average, scale } => finish_exact(cells, *is_average, *scale, result),
+            Function::Count => Ok(Arc::new(Int64Array::from_iter_values(
+                cells.iter().map(|cell| number(cell)),
+            ))),
+            Function::ExactSum { is_average, scale } => {
+                finish_exact(cells, *is_average, *scale, result)
+            }
             Function::FloatSum { is_average } => {
                 let sums = cells.iter().map(|cell| FloatSum::read(cell));
                 Ok(Arc::new(
-                    sums.map(|sum| if *is_average { sum.average() } else { sum.total() }).collect::<Float64Array>(),
+                    sums.map(|sum| {
+                        if *is_average {
+                            sum.average()
+                        } else {
+                            sum.total()
+                        }
+                    })
+                    .collect::<Float64Array>(),
                 ))
             }
             Function::First(codec) => {
-                let columns = codec.decode(cells.iter().copied().filter(|cell| !cell.is_empty()))?;
+                let columns =
+                    codec.decode(cells.iter().copied().filter(|cell| !cell.is_empty()))?;
                 let mut rows = 0_u32..;
-                let rows: UInt32Array =
-                    cells.iter().map(|cell| if cell.is_empty() { None } else { rows.next() }).collect();
+                let rows: UInt32Array = cells
+                    .iter()
+                    .map(|cell| if cell.is_empty() { None } else { rows.next() })
+                    .collect();
                 Ok(take(&columns[self.arguments.len() - 1], &rows, None)?)
             }
         }
     }
 
     /// Evaluates the arguments for the rows that pass the filter.
-    fn contributions(&self, input: &Delta, grouped: &BatchGroups) -> Result<(Vec<ArrayRef>, Vec<Contribution>)> {
-        let (mut input, mut groups) = (Cow::Borrowed(input), Cow::Borrowed(grouped.groups.group_of_row.as_slice()));
+    fn contributions(
+        &self,
+        input: &Delta,
+        grouped: &BatchGroups,
+    ) -> Result<(Vec<ArrayRef>, Vec<Contribution>)> {
+        let mut input = Cow::Borrowed(input);
+        let mut groups = Cow::Borrowed(grouped.groups.group_of_row.as_slice());
         if let Some(filter) = &self.filter {
             let rows = input.matching(filter)?;
             groups = rows.iter().map(|row| groups[*row]).collect();
             input = Cow::Owned(input.take(&rows)?);
         }
         let arguments = input.evaluate_all(&self.arguments)?;
-        let contribution =
-            |(row, (group, weight)): (usize, (&usize, &i64))| Contribution { row, group: *group, weight: *weight };
-        let mut contributions: Vec<Contribution> =
-            groups.iter().zip(&input.weights).enumerate().map(contribution).collect();
-        if let Some(nulls) = arguments.last().filter(|_| self.skips_nulls).and_then(|value| value.logical_nulls()) {
+        let contribution = |(row, (group, weight)): (usize, (&usize, &i64))| Contribution {
+            row,
+            group: *group,
+            weight: *weight,
+        };
+        let mut contributions: Vec<Contribution> = groups
+            .iter()
+            .zip(&input.weights)
+            .enumerate()
+            .map(contribution)
+            .collect();
+        if let Some(nulls) = arguments
+            .last()
+            .filter(|_| self.skips_nulls)
+            .and_then(|value| value.logical_nulls())
+        {
             contributions.retain(|contribution| nulls.is_valid(contribution.row));
         }
         Ok((arguments, contributions))
@@ -149,13 +187,19 @@ impl Accumulator {
 
 fn add_counts(contributions: &[Contribution], cells: &mut [Blob]) {
     let mut counts: Vec<i64> = cells.iter().map(|cell| number(cell)).collect();
-    contributions.iter().for_each(|contribution| counts[contribution.group] += contribution.weight);
-    cells.iter_mut().zip(counts).for_each(|(cell, count)| *cell = Blob::from_slice(&count.to_le_bytes()));
+    contributions
+        .iter()
+        .for_each(|contribution| counts[contribution.group] += contribution.weight);
+    cells
+        .iter_mut()
+        .zip(counts)
+        .for_each(|(cell, count)| *cell = Blob::from_slice(&count.to_le_bytes()));
 }
 
 fn keep_first(rows: &EncodedRows, contributions: &[Contribution], cells: &mut [Blob]) {
     for contribution in contributions {
-        let (row, cell) = (rows.get(contribution.row), &mut cells[contribution.group]);
+        let row = rows.get(contribution.row);
+        let cell = &mut cells[contribution.group];
         if cell.is_empty() || row < cell.as_slice() {
             cell.clear();
             cell.extend_from_slice(row);
@@ -168,9 +212,14 @@ fn add_floats(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Bl
     let values = values.as_primitive::<Float64Type>();
     let mut sums: Vec<FloatSum> = cells.iter().map(|cell| FloatSum::read(cell)).collect();
     for contribution in contributions {
-        sums[contribution.group].add(values.value(contribution.row), contribution.weight).ok_or_else(out_of_range)?;
+        sums[contribution.group]
+            .add(values.value(contribution.row), contribution.weight)
+            .ok_or_else(out_of_range)?;
     }
-    cells.iter_mut().zip(sums).for_each(|(cell, sum)| *cell = sum.write());
+    cells
+        .iter_mut()
+        .zip(sums)
+        .for_each(|(cell, sum)| *cell = sum.write());
     Ok(())
 }
 
@@ -182,8 +231,12 @@ fn add_exact(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blo
     let mut sums: Vec<(i64, i128)> = cells.iter().map(|cell| read_exact(cell)).collect();
     for contribution in contributions {
         let (count, sum) = &mut sums[contribution.group];
-        let product = values.value(contribution.row).checked_mul(contribution.weight.into());
-        *sum = product.and_then(|product| sum.checked_add(product)).ok_or_else(out_of_range)?;
+        let product = values
+            .value(contribution.row)
+            .checked_mul(contribution.weight.into());
+        *sum = product
+            .and_then(|product| sum.checked_add(product))
+            .ok_or_else(out_of_range)?;
         *count += contribution.weight;
     }
     for (cell, (count, sum)) in cells.iter_mut().zip(sums) {
@@ -194,10 +247,20 @@ fn add_exact(values: &ArrayRef, contributions: &[Contribution], cells: &mut [Blo
 }
 
 fn read_exact(cell: &[u8]) -> (i64, i128) {
-    (number(cell), after_number(cell).first_chunk().map_or(0, |sum| i128::from_le_bytes(*sum)))
+    (
+        number(cell),
+        after_number(cell)
+            .first_chunk()
+            .map_or(0, |sum| i128::from_le_bytes(*sum)),
+    )
 }
 
-fn finish_exact(cells: &[&[u8]], is_average: bool, scale: i8, result: &DataType) -> Result<ArrayRef> {
+fn finish_exact(
+    cells: &[&[u8]],
+    is_average: bool,
+    scale: i8,
+    result: &DataType,
+) -> Result<ArrayRef> {
     let (precision, result_scale) = match result {
         DataType::Decimal128(precision, scale) => (*precision, *scale),
         _ => (DECIMAL128_MAX_PRECISION, 0),
@@ -205,13 +268,19 @@ fn finish_exact(cells: &[&[u8]], is_average: bool, scale: i8, result: &DataType)
     let factor = 10_i128.pow(result_scale.abs_diff(scale).into());
     let values = cells.iter().map(|cell| match read_exact(cell) {
         (0, _) => Ok(None),
-        (count, sum) if is_average => Ok(Some(sum.checked_mul(factor).ok_or_else(out_of_range)? / i128::from(count))),
+        (count, sum) if is_average => Ok(Some(
+            sum.checked_mul(factor).ok_or_else(out_of_range)? / i128::from(count),
+        )),
         (_, sum) => Ok(Some(sum)),
     });
     let values = Decimal128Array::from(values.collect::<Result<Vec<_>>>()?);
     let values = Arc::new(values.with_precision_and_scale(precision, result_scale)?);
     values.validate_decimal_precision(precision)?;
-    if matches!(result, DataType::Decimal128(..)) { Ok(values) } else { conform(values, &DataType::Int64) }
+    if matches!(result, DataType::Decimal128(..)) {
+        Ok(values)
+    } else {
+        conform(values, &DataType::Int64)
+    }
 }
 
 fn out_of_range() -> DataFusionError {

@@ -1,6 +1,7 @@
 //! GROUP BY. A batch reads and writes each group that it touches once.
 //!
-//! The value of a group is its number of rows, followed by one cell per accumulator, each with its length.
+//! The value of a group is its number of rows, followed by one cell per accumulator, each with its
+//! length.
 
 use super::accumulator::Accumulator;
 use super::{Grouping, Step};
@@ -25,25 +26,47 @@ impl Aggregate {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         let grouped = self.grouping.split(input)?;
         let mut counts = grouped.groups.sums(&input.weights);
-        let mut cells: Vec<Vec<Blob>> = self.accumulators.iter().map(|_| Vec::with_capacity(counts.len())).collect();
+        let mut cells: Vec<Vec<Blob>> = self
+            .accumulators
+            .iter()
+            .map(|_| Vec::with_capacity(counts.len()))
+            .collect();
         for (group, count) in counts.iter_mut().enumerate() {
-            let value = step.store.get(grouped.slot(self.table, group), &[]).unwrap_or_default();
+            let value = step
+                .store
+                .get(grouped.slot(self.table, group), &[])
+                .unwrap_or_default();
             *count += number(value);
             let mut rest = after_number(value);
-            cells.iter_mut().for_each(|cells| cells.push(Blob::from_slice(next_cell(&mut rest))));
+            cells
+                .iter_mut()
+                .for_each(|cells| cells.push(Blob::from_slice(next_cell(&mut rest))));
         }
         for (accumulator, cells) in self.accumulators.iter().zip(&mut cells) {
             accumulator.update(input, &grouped, cells, step.store)?;
         }
-        let (mut value, mut changes) = (Vec::new(), Vec::new());
+        let mut value = Vec::new();
+        let mut changes = Vec::new();
         for (group, count) in counts.into_iter().enumerate() {
-            write_group(count, cells.iter().map(|cells| cells[group].as_slice()), &mut value);
+            write_group(
+                count,
+                cells.iter().map(|cells| cells[group].as_slice()),
+                &mut value,
+            );
             let slot = grouped.slot(self.table, group);
             let new = (count != 0 || self.grouping.keys.is_empty()).then_some(value.as_slice());
             if !self.grouping.is_final {
-                let (old, new) = (step.store.get(slot, &[]).map(after_number), new.map(after_number));
-                let change = |(cells, weight): (Option<&[u8]>, i64)| Some(Change::new(slot.key, cells?, weight));
-                changes.extend([(old, -1), (new, 1)].into_iter().filter(|_| old != new).filter_map(change));
+                let old = step.store.get(slot, &[]).map(after_number);
+                let new = new.map(after_number);
+                let change = |(cells, weight): (Option<&[u8]>, i64)| {
+                    Some(Change::new(slot.key, cells?, weight))
+                };
+                changes.extend(
+                    [(old, -1), (new, 1)]
+                        .into_iter()
+                        .filter(|_| old != new)
+                        .filter_map(change),
+                );
             }
             step.store.set(slot, &[], new);
         }
@@ -66,27 +89,48 @@ impl Aggregate {
             step.store.expire(accumulator.table, watermark_ms);
         }
         let panes = step.store.expire(self.table, watermark_ms);
-        let groups = panes.iter().filter(|_| self.grouping.is_final).flat_map(|pane| pane.entries());
-        self.emit(&groups.map(|(key, _, value)| Change::new(key, after_number(value), 1)).collect::<Vec<_>>(), step)
+        let groups = panes
+            .iter()
+            .filter(|_| self.grouping.is_final)
+            .flat_map(|pane| pane.entries());
+        self.emit(
+            &groups
+                .map(|(key, _, value)| Change::new(key, after_number(value), 1))
+                .collect::<Vec<_>>(),
+            step,
+        )
     }
 
     fn emit(&self, changes: &[Change<'_>], step: &mut Step<'_>) -> Result<()> {
         if changes.is_empty() {
             return Ok(());
         }
-        let mut columns = self.grouping.codec.decode(changes.iter().map(|change| change.key))?;
-        let mut rests: Vec<&[u8]> = changes.iter().map(|change| change.cells.as_slice()).collect();
+        let mut columns = self
+            .grouping
+            .codec
+            .decode(changes.iter().map(|change| change.key))?;
+        let mut rests: Vec<&[u8]> = changes
+            .iter()
+            .map(|change| change.cells.as_slice())
+            .collect();
         for accumulator in &self.accumulators {
             let cells: Vec<&[u8]> = rests.iter_mut().map(next_cell).collect();
             columns.push(accumulator.finish(&cells, step.schema.field(columns.len()).data_type())?);
         }
-        step.emit(columns, changes.iter().map(|change| change.weight).collect())
+        step.emit(
+            columns,
+            changes.iter().map(|change| change.weight).collect(),
+        )
     }
 }
 
 impl<'a> Change<'a> {
     fn new(key: &'a [u8], cells: &[u8], weight: i64) -> Self {
-        Self { key, cells: Blob::from_slice(cells), weight }
+        Self {
+            key,
+            cells: Blob::from_slice(cells),
+            weight,
+        }
     }
 }
 
@@ -101,8 +145,12 @@ fn write_group<'a>(count: i64, cells: impl Iterator<Item = &'a [u8]>, value: &mu
 
 /// Splits off the first cell. A new group has empty cells.
 fn next_cell<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
-    let Some((length, tail)) = rest.split_first_chunk() else { return &[] };
-    let (cell, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize).unwrap_or_default();
+    let Some((length, tail)) = rest.split_first_chunk() else {
+        return &[];
+    };
+    let (cell, tail) = tail
+        .split_at_checked(u32::from_le_bytes(*length) as usize)
+        .unwrap_or_default();
     *rest = tail;
     cell
 }

@@ -1,7 +1,8 @@
-//! A sum of floats without rounding errors, so that a retracted value leaves no trace, however large it was.
+//! A sum of floats without rounding errors, so that a retracted value leaves no trace, however
+//! large it was.
 //!
-//! The sum is an expansion: floats whose bits do not overlap (Shewchuk, "Adaptive Precision Floating-Point Arithmetic and
-//! Fast Robust Geometric Predicates", 1997).
+//! The sum is an expansion: floats whose bits do not overlap (Shewchuk, "Adaptive Precision
+//! Floating-Point Arithmetic and Fast Robust Geometric Predicates", 1997).
 
 use crate::dataflow::store::Blob;
 use smallvec::SmallVec;
@@ -19,7 +20,8 @@ pub(super) struct FloatSum {
 
 impl FloatSum {
     pub(super) fn read(cell: &[u8]) -> Self {
-        let [count, positive_infinities, negative_infinities, parts @ ..] = cell.as_chunks::<8>().0 else {
+        let [count, positive_infinities, negative_infinities, parts @ ..] = cell.as_chunks::<8>().0
+        else {
             return Self::default();
         };
         let [count, positive_infinities, negative_infinities] =
@@ -35,9 +37,17 @@ impl FloatSum {
     pub(super) fn write(&self) -> Blob {
         let mut cell = Blob::with_capacity(8 * (3 + self.parts.len()));
         cell.extend_from_slice(
-            [self.count, self.positive_infinities, self.negative_infinities].map(i64::to_le_bytes).as_flattened(),
+            [
+                self.count,
+                self.positive_infinities,
+                self.negative_infinities,
+            ]
+            .map(i64::to_le_bytes)
+            .as_flattened(),
         );
-        self.parts.iter().for_each(|part| cell.extend_from_slice(&part.to_le_bytes()));
+        self.parts
+            .iter()
+            .for_each(|part| cell.extend_from_slice(&part.to_le_bytes()));
         cell
     }
 
@@ -45,7 +55,11 @@ impl FloatSum {
     pub(super) fn add(&mut self, value: f64, weight: i64) -> Option<()> {
         self.count += weight;
         if !value.is_finite() {
-            self.positive_infinities += if value == f64::NEG_INFINITY { 0 } else { weight };
+            self.positive_infinities += if value == f64::NEG_INFINITY {
+                0
+            } else {
+                weight
+            };
             self.negative_infinities += if value == f64::INFINITY { 0 } else { weight };
             return Some(());
         }
@@ -57,12 +71,14 @@ impl FloatSum {
     }
 
     pub(super) fn total(&self) -> Option<f64> {
-        (self.count != 0).then(|| match (self.positive_infinities, self.negative_infinities) {
-            (0, 0) => self.parts.iter().rev().fold(0.0, |sum, part| sum + part),
-            (_, 0) => f64::INFINITY,
-            (0, _) => f64::NEG_INFINITY,
-            _ => f64::NAN,
-        })
+        (self.count != 0).then(
+            || match (self.positive_infinities, self.negative_infinities) {
+                (0, 0) => self.parts.iter().rev().fold(0.0, |sum, part| sum + part),
+                (_, 0) => f64::INFINITY,
+                (0, _) => f64::NEG_INFINITY,
+                _ => f64::NAN,
+            },
+        )
     }
 
     pub(super) fn average(&self) -> Option<f64> {
@@ -94,7 +110,10 @@ mod tests {
         others.iter().for_each(|value| sum.add(*value, 3).unwrap());
         assert!(sum.total().unwrap().is_nan());
         let mut sum = FloatSum::read(&sum.write());
-        others.repeat(3).iter().for_each(|value| sum.add(*value, -1).unwrap());
+        others
+            .repeat(3)
+            .iter()
+            .for_each(|value| sum.add(*value, -1).unwrap());
         assert_eq!(sum.total(), Some(0.1));
     }
 }

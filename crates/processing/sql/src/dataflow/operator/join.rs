@@ -1,6 +1,8 @@
-//! Symmetric hash join of all types. Each side stores its rows by join key, and a change on one side probes the other.
+//! Symmetric hash join of all types. Each side stores its rows by join key, and a change on one
+//! side probes the other.
 //!
-//! The value of a stored row is its number of copies, followed by its number of matches if the join type needs it.
+//! The value of a stored row is its number of copies, followed by its number of matches if the join
+//! type needs it.
 
 use super::Step;
 use super::probe::{KeyedRows, Partner, Probe};
@@ -35,7 +37,8 @@ pub(crate) struct Side {
     /// Codec of the rows; `None` for the records of a stream, which are not stored.
     pub(crate) codec: Option<Codec>,
     pub(crate) expiry: Expiry,
-    /// Lowest and highest expiry of a row's partners, relative to the row's own expiry. `None` if the range is unbounded.
+    /// Lowest and highest expiry of a row's partners, relative to the row's own expiry. `None` if
+    /// the range is unbounded.
     pub(crate) partner_range_ms: Option<(i64, i64)>,
     pub(crate) unpaired: Unpaired,
 }
@@ -65,14 +68,31 @@ impl Join {
         if let Some(codec) = &side.codec {
             let rows = codec.encode(keyed.delta.columns())?;
             for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
-                let slot = Slot { table: side.table, expiry: self.pane(keyed.expiries[row]), key: keyed.keys.get(row) };
-                let copies = step.store.get(slot, rows.get(row)).map_or(0, number) + keyed.delta.weights[row];
-                side.store(step.store, slot, rows.get(row), [copies, found.matches[row]]);
+                let slot = Slot {
+                    table: side.table,
+                    expiry: self.pane(keyed.expiries[row]),
+                    key: keyed.keys.get(row),
+                };
+                let copies = step.store.get(slot, rows.get(row)).map_or(0, number)
+                    + keyed.delta.weights[row];
+                side.store(
+                    step.store,
+                    slot,
+                    rows.get(row),
+                    [copies, found.matches[row]],
+                );
             }
         }
         if side.unpaired == Unpaired::Expired {
-            let rows: Vec<usize> = (0..keyed.delta.len()).filter(|row| !keyed.can_match(*row)).collect();
-            return self.emit_unpaired(index, &keyed.delta.take(&rows)?, &vec![0; rows.len()], step);
+            let rows: Vec<usize> = (0..keyed.delta.len())
+                .filter(|row| !keyed.can_match(*row))
+                .collect();
+            return self.emit_unpaired(
+                index,
+                &keyed.delta.take(&rows)?,
+                &vec![0; rows.len()],
+                step,
+            );
         }
         self.emit_unpaired(index, &keyed.delta, &found.matches, step)
     }
@@ -80,10 +100,14 @@ impl Join {
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
         for (index, side) in self.sides.iter().enumerate() {
             let panes = step.store.expire(side.table, watermark_ms);
-            let (Unpaired::Expired, Some(codec)) = (side.unpaired, &side.codec) else { continue };
+            let (Unpaired::Expired, Some(codec)) = (side.unpaired, &side.codec) else {
+                continue;
+            };
             let entries = panes.iter().flat_map(|pane| pane.entries());
             let unmatched = entries.filter(|(_, _, value)| number(after_number(value)) == 0);
-            let (rows, weights): (Vec<_>, _) = unmatched.map(|(_, row, value)| (row, number(value))).unzip();
+            let (rows, weights): (Vec<_>, _) = unmatched
+                .map(|(_, row, value)| (row, number(value)))
+                .unzip();
             let rows = Delta::new(&side.schema, codec.decode(rows)?, weights)?;
             self.emit_unpaired(index, &rows, &vec![0; rows.len()], step)?;
         }
@@ -97,16 +121,29 @@ impl Join {
     fn keyed(&self, side: &Side, input: &Delta) -> Result<KeyedRows> {
         let delta = match &side.codec {
             // An update of columns that the join does not read must not visit all partners.
-            Some(codec) if input.weights.iter().any(|weight| *weight < 0) => input.consolidated(codec)?,
+            Some(codec) if input.weights.iter().any(|weight| *weight < 0) => {
+                input.consolidated(codec)?
+            }
             _ => input.clone(),
         };
         let keys = delta.evaluate_all(&side.keys)?;
-        let nulls = keys.iter().filter(|_| !self.nulls_match).map(|key| key.logical_nulls());
-        let nulls = nulls.fold(None, |all, one| NullBuffer::union(all.as_ref(), one.as_ref()));
-        Ok(KeyedRows { keys: self.keys.encode_keys(&keys)?, nulls, expiries: side.expiry.of(&delta)?, delta })
+        let nulls = keys
+            .iter()
+            .filter(|_| !self.nulls_match)
+            .map(|key| key.logical_nulls());
+        let nulls = nulls.fold(None, |all, one| {
+            NullBuffer::union(all.as_ref(), one.as_ref())
+        });
+        Ok(KeyedRows {
+            keys: self.keys.encode_keys(&keys)?,
+            nulls,
+            expiries: side.expiry.of(&delta)?,
+            delta,
+        })
     }
 
-    /// Changes the number of matches of stored rows, and corrects those that gain their first match or lose their last.
+    /// Changes the number of matches of stored rows, and corrects those that gain their first match
+    /// or lose their last.
     fn update_partners<'a>(
         &self,
         index: usize,
@@ -114,11 +151,18 @@ impl Join {
         step: &mut Step<'_>,
     ) -> Result<()> {
         let side = &self.sides[index];
-        let (mut rows, mut weights, mut matches) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut weights = Vec::new();
+        let mut matches = Vec::new();
         for (Partner { expiry, key, row }, change) in partners.filter(|(_, change)| *change != 0) {
-            let slot = Slot { table: side.table, expiry, key };
+            let slot = Slot {
+                table: side.table,
+                expiry,
+                key,
+            };
             let value = step.store.get(slot, &row).unwrap_or_default();
-            let (copies, old) = (number(value), number(after_number(value)));
+            let copies = number(value);
+            let old = number(after_number(value));
             side.store(step.store, slot, &row, [copies, old + change]);
             if side.unpaired != Unpaired::Expired && (old == 0 || old + change == 0) {
                 rows.push(row);
@@ -126,25 +170,52 @@ impl Join {
                 matches.extend([old, old + change]);
             }
         }
-        let Some(codec) = side.codec.as_ref().filter(|_| !rows.is_empty()) else { return Ok(()) };
+        let Some(codec) = side.codec.as_ref().filter(|_| !rows.is_empty()) else {
+            return Ok(());
+        };
         let columns = codec.decode(rows.iter().flat_map(|row| [row.as_slice(); 2]))?;
-        self.emit_unpaired(index, &Delta::new(&side.schema, columns, weights)?, &matches, step)
+        self.emit_unpaired(
+            index,
+            &Delta::new(&side.schema, columns, weights)?,
+            &matches,
+            step,
+        )
     }
 
-    /// Emits those rows of one side that appear without a partner, given the number of matches of each.
-    fn emit_unpaired(&self, index: usize, rows: &Delta, matches: &[i64], step: &mut Step<'_>) -> Result<()> {
+    /// Emits those rows of one side that appear without a partner, given the number of matches of
+    /// each.
+    fn emit_unpaired(
+        &self,
+        index: usize,
+        rows: &Delta,
+        matches: &[i64],
+        step: &mut Step<'_>,
+    ) -> Result<()> {
         let wants_match = match self.sides[index].unpaired {
             Unpaired::Never => return Ok(()),
             Unpaired::Marked => {
                 let mut columns = rows.columns().to_vec();
-                columns.push(Arc::new(matches.iter().map(|count| Some(*count > 0)).collect::<BooleanArray>()));
+                columns.push(Arc::new(
+                    matches
+                        .iter()
+                        .map(|count| Some(*count > 0))
+                        .collect::<BooleanArray>(),
+                ));
                 return step.emit_for(rows, columns);
             }
             Unpaired::Matched => true,
             Unpaired::Unmatched | Unpaired::Expired => false,
         };
-        let rows = rows.take(&(0..rows.len()).filter(|row| (matches[*row] > 0) == wants_match).collect::<Vec<_>>())?;
-        let others = self.sides[1 - index].schema.fields().iter().filter(|_| self.emits_pairs);
+        let rows = rows.take(
+            &(0..rows.len())
+                .filter(|row| (matches[*row] > 0) == wants_match)
+                .collect::<Vec<_>>(),
+        )?;
+        let others = self.sides[1 - index]
+            .schema
+            .fields()
+            .iter()
+            .filter(|_| self.emits_pairs);
         let nulls = others.map(|field| new_null_array(field.data_type(), rows.len()));
         let mut columns = [rows.columns().to_vec(), nulls.collect()];
         columns.rotate_left(index);
@@ -156,7 +227,11 @@ impl Side {
     /// Stores the copies and matches of a row.
     fn store(&self, store: &mut Store, slot: Slot<'_>, row: &[u8], counts: [i64; 2]) {
         let value = counts.map(i64::to_le_bytes);
-        let value = if self.unpaired == Unpaired::Never { value[0].as_slice() } else { value.as_flattened() };
+        let value = if self.unpaired == Unpaired::Never {
+            value[0].as_slice()
+        } else {
+            value.as_flattened()
+        };
         store.set(slot, row, (counts[0] != 0).then_some(value));
     }
 }

@@ -58,16 +58,38 @@ pub(super) struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn run(join: &'a Join, index: usize, keyed: &'a KeyedRows, step: &Step<'_>) -> Result<Self> {
+    pub(super) fn run(
+        join: &'a Join,
+        index: usize,
+        keyed: &'a KeyedRows,
+        step: &Step<'_>,
+    ) -> Result<Self> {
         let matches = vec![0; keyed.delta.len()];
-        let mut probe =
-            Self { join, index, keyed, pair_bytes: 0, pairs: Vec::new(), matches, partners: HashMap::new() };
+        let mut probe = Self {
+            join,
+            index,
+            keyed,
+            pair_bytes: 0,
+            pairs: Vec::new(),
+            matches,
+            partners: HashMap::new(),
+        };
         let mut candidates = Vec::new();
         for row in (0..keyed.delta.len()).filter(|row| keyed.can_match(*row)) {
-            for (expiry, pane) in step.store.panes(join.sides[1 - index].table, probe.partner_panes(row)) {
-                let Some(bucket) = pane.buckets.get(keyed.keys.get(row)) else { continue };
+            for (expiry, pane) in step
+                .store
+                .panes(join.sides[1 - index].table, probe.partner_panes(row))
+            {
+                let Some(bucket) = pane.buckets.get(keyed.keys.get(row)) else {
+                    continue;
+                };
                 for (stored, value) in bucket.iter() {
-                    candidates.push(Candidate { row, expiry: *expiry, stored, copies: number(value) });
+                    candidates.push(Candidate {
+                        row,
+                        expiry: *expiry,
+                        stored,
+                        copies: number(value),
+                    });
                     if candidates.len() == CANDIDATES_MAX {
                         probe.match_candidates(&std::mem::take(&mut candidates))?;
                         step.check_size(probe.pair_bytes)?;
@@ -81,36 +103,63 @@ impl<'a> Probe<'a> {
 
     /// Returns the panes that can have partners of a row.
     fn partner_panes(&self, row: usize) -> RangeInclusive<i64> {
-        let pane = |distance| self.join.pane(self.keyed.expiries[row].saturating_add(distance));
-        self.join.sides[self.index].partner_range_ms.map_or(i64::MIN..=NEVER, |(low, high)| pane(low)..=pane(high))
+        let pane = |distance| {
+            self.join
+                .pane(self.keyed.expiries[row].saturating_add(distance))
+        };
+        self.join.sides[self.index]
+            .partner_range_ms
+            .map_or(i64::MIN..=NEVER, |(low, high)| pane(low)..=pane(high))
     }
 
     /// Records the candidates that satisfy the join condition.
     fn match_candidates(&mut self, candidates: &[Candidate<'_>]) -> Result<()> {
-        let (join, keyed) = (self.join, self.keyed);
+        let join = self.join;
+        let keyed = self.keyed;
         let other = &join.sides[1 - self.index];
-        let Some(codec) = other.codec.as_ref().filter(|_| !candidates.is_empty()) else { return Ok(()) };
-        let arriving = keyed.delta.take(&candidates.iter().map(|one| one.row).collect::<Vec<_>>())?;
-        let mut columns = [arriving.columns().to_vec(), codec.decode(candidates.iter().map(|one| one.stored))?];
+        let Some(codec) = other.codec.as_ref().filter(|_| !candidates.is_empty()) else {
+            return Ok(());
+        };
+        let arriving = keyed
+            .delta
+            .take(&candidates.iter().map(|one| one.row).collect::<Vec<_>>())?;
+        let mut columns = [
+            arriving.columns().to_vec(),
+            codec.decode(candidates.iter().map(|one| one.stored))?,
+        ];
         columns.rotate_left(self.index);
         let mut pairs = arriving.with_columns(&join.pair_schema, columns.concat())?;
-        let passed =
-            join.filter.as_ref().map_or_else(|| Ok((0..pairs.len()).collect()), |filter| pairs.matching(filter))?;
+        let passed = join.filter.as_ref().map_or_else(
+            || Ok((0..pairs.len()).collect()),
+            |filter| pairs.matching(filter),
+        )?;
         for pair in &passed {
-            let Candidate { row, expiry, stored, copies } = candidates[*pair];
+            let Candidate {
+                row,
+                expiry,
+                stored,
+                copies,
+            } = candidates[*pair];
             self.matches[row] += copies;
             if other.unpaired != Unpaired::Never {
-                let partner = Partner { expiry, key: keyed.keys.get(row), row: Blob::from_slice(stored) };
+                let partner = Partner {
+                    expiry,
+                    key: keyed.keys.get(row),
+                    row: Blob::from_slice(stored),
+                };
                 *self.partners.entry(partner).or_default() += pairs.weights[*pair];
             }
             pairs.weights[*pair] = pairs.weights[*pair].saturating_mul(copies);
             if pairs.weights[*pair].unsigned_abs() > WEIGHT_MAX {
-                return exec_err!("a join yields more than {WEIGHT_MAX} copies of a row; narrow its condition");
+                return exec_err!(
+                    "a join yields more than {WEIGHT_MAX} copies of a row; narrow its condition"
+                );
             }
         }
         if join.emits_pairs && !passed.is_empty() {
             let pairs = pairs.take(&passed)?;
-            self.pair_bytes += pairs.rows.get_array_memory_size() + size_of_val(pairs.weights.as_slice());
+            self.pair_bytes +=
+                pairs.rows.get_array_memory_size() + size_of_val(pairs.weights.as_slice());
             self.pairs.push(pairs);
         }
         Ok(())

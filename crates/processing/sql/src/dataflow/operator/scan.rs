@@ -26,7 +26,12 @@ impl Scan {
         if input.source != self.source {
             return Ok(());
         }
-        let columns = step.schema.fields().iter().map(|field| column(input, field.name())).collect::<Result<_>>()?;
+        let columns = step
+            .schema
+            .fields()
+            .iter()
+            .map(|field| column(input, field.name()))
+            .collect::<Result<_>>()?;
         let mut delta = Delta::new(step.schema, columns, vec![1; input.rows.num_rows()])?;
         if let Some(latest) = &self.latest {
             return latest.upsert(input, &delta, step);
@@ -42,10 +47,15 @@ impl Scan {
 impl Latest {
     fn upsert(&self, input: Input<'_>, delta: &Delta, step: &mut Step<'_>) -> Result<()> {
         let key = column(input, &self.key_column)?;
-        let (keys, rows) = (self.keys.encode(std::slice::from_ref(&key))?, self.rows.encode(delta.columns())?);
+        let keys = self.keys.encode(std::slice::from_ref(&key))?;
+        let rows = self.rows.encode(delta.columns())?;
         let mut seen = HashSet::<&[u8]>::with_capacity(delta.len());
-        let (mut retracted, mut inserted) = (Vec::new(), Vec::new());
-        for row in (0..delta.len()).rev().filter(|row| key.is_valid(*row) && seen.insert(keys.get(*row))) {
+        let mut retracted = Vec::new();
+        let mut inserted = Vec::new();
+        for row in (0..delta.len())
+            .rev()
+            .filter(|row| key.is_valid(*row) && seen.insert(keys.get(*row)))
+        {
             let slot = Slot::permanent(self.table, keys.get(row));
             let old = step.store.get(slot, &[]);
             let new = (input.tombstones.get(row) != Some(&true)).then(|| rows.get(row));
@@ -55,7 +65,10 @@ impl Latest {
                 step.store.set(slot, &[], new);
             }
         }
-        step.emit(self.rows.decode(retracted.iter().map(Blob::as_slice))?, vec![-1; retracted.len()])?;
+        step.emit(
+            self.rows.decode(retracted.iter().map(Blob::as_slice))?,
+            vec![-1; retracted.len()],
+        )?;
         inserted.reverse();
         step.output.push(delta.take(&inserted)?);
         Ok(())
@@ -63,5 +76,9 @@ impl Latest {
 }
 
 fn column(input: Input<'_>, name: &str) -> Result<ArrayRef> {
-    input.rows.column_by_name(name).cloned().ok_or_else(|| internal_datafusion_err!("an input lacks the column {name}"))
+    input
+        .rows
+        .column_by_name(name)
+        .cloned()
+        .ok_or_else(|| internal_datafusion_err!("an input lacks the column {name}"))
 }

@@ -1,6 +1,7 @@
 //! Session windows: adds the start and end of its session to each row.
 //!
-//! The rows of open sessions are stored by key in the order of time. An item is the time followed by the row.
+//! The rows of open sessions are stored by key in the order of time. An item is the time followed
+//! by the row.
 
 use super::{Grouping, Step};
 use crate::dataflow::codec::Codec;
@@ -40,14 +41,17 @@ struct Member {
 
 impl Session {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
-        let (grouped, times) = (self.grouping.split(input)?, ticks(&input.evaluate(&self.time)?)?);
+        let grouped = self.grouping.split(input)?;
+        let times = ticks(&input.evaluate(&self.time)?)?;
         let rows = self.codec.encode(input.columns())?;
         let mut members = Vec::new();
         for (group, arriving) in grouped.groups.members().into_iter().enumerate() {
             let slot = grouped.slot(self.rows, group);
             let first = first_time(step.store, slot);
             let span = arriving.iter().map(|row| times.value(*row));
-            let span = span.fold((i64::MAX, i64::MIN), |(from, to), time| (from.min(time), to.max(time)));
+            let span = span.fold((i64::MAX, i64::MIN), |(from, to), time| {
+                (from.min(time), to.max(time))
+            });
             let span = (!self.grouping.is_final).then(|| self.widen(step.store.bucket(slot), span));
             self.assign_sessions(step.store.bucket(slot).zip(span), -1, &mut members);
             for row in &arriving {
@@ -57,7 +61,9 @@ impl Session {
             }
             self.assign_sessions(step.store.bucket(slot).zip(span), 1, &mut members);
             let retracts = arriving.iter().any(|row| input.weights[*row] < 0);
-            if let Some(time) = first_time(step.store, slot).filter(|time| retracts || Some(*time) != first) {
+            if let Some(time) =
+                first_time(step.store, slot).filter(|time| retracts || Some(*time) != first)
+            {
                 self.set_timer(step.store, slot.key, time);
             }
         }
@@ -66,21 +72,31 @@ impl Session {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let (timers, mut members) = (step.store.expire(self.timers, watermark_ms), Vec::new());
+        let timers = step.store.expire(self.timers, watermark_ms);
+        let mut members = Vec::new();
         for key in timers.iter().flat_map(|pane| pane.buckets.keys()) {
             let slot = Slot::permanent(self.rows, key);
             while let Some(first) = first_time(step.store, slot) {
                 let span = self.widen(step.store.bucket(slot), (first, first));
-                if self.expiry(span.1).is_none_or(|expiry| expiry > watermark_ms) {
+                if self
+                    .expiry(span.1)
+                    .is_none_or(|expiry| expiry > watermark_ms)
+                {
                     self.set_timer(step.store, key, span.1);
                     break;
                 }
                 let from = members.len();
                 self.assign_sessions(step.store.bucket(slot).zip(Some(span)), 1, &mut members);
-                members[from..].iter().for_each(|member| step.store.set(slot, &member.item, None));
+                members[from..]
+                    .iter()
+                    .for_each(|member| step.store.set(slot, &member.item, None));
             }
         }
-        if self.grouping.is_final { self.emit(&members, step) } else { Ok(()) }
+        if self.grouping.is_final {
+            self.emit(&members, step)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the watermark that closes a session whose last row has the time `last`.
@@ -90,43 +106,83 @@ impl Session {
 
     fn set_timer(&self, store: &mut Store, key: &[u8], last: i64) {
         if let Some(expiry) = self.expiry(last) {
-            store.add(Slot { table: self.timers, expiry, key }, &[], 1);
+            store.add(
+                Slot {
+                    table: self.timers,
+                    expiry,
+                    key,
+                },
+                &[],
+                1,
+            );
         }
     }
 
     /// Extends an inclusive span of time over all sessions that a row in it can belong to.
     fn widen(&self, bucket: Option<&Bucket>, (from, to): (i64, i64)) -> (i64, i64) {
-        let Some(bucket) = bucket else { return (from, to) };
+        let Some(bucket) = bucket else {
+            return (from, to);
+        };
         let extend = |edge: i64, (item, _): (&[u8], &[u8])| match time_of(item) {
             time if time.abs_diff(edge) < self.gap.unsigned_abs() => Ok(time),
             _ => Err(edge),
         };
-        let (Ok(from) | Err(from)) = bucket.range((Unbounded, Excluded(&sortable(from)))).try_rfold(from, extend);
-        let (Ok(to) | Err(to)) = bucket.range((Included(&sortable(to)), Unbounded)).try_fold(to, extend);
+        let (Ok(from) | Err(from)) = bucket
+            .range((Unbounded, Excluded(&sortable(from))))
+            .try_rfold(from, extend);
+        let (Ok(to) | Err(to)) = bucket
+            .range((Included(&sortable(to)), Unbounded))
+            .try_fold(to, extend);
         (from, to)
     }
 
     /// Appends the rows of a span that consists of whole sessions.
-    fn assign_sessions(&self, span: Option<(&Bucket, (i64, i64))>, sign: i64, members: &mut Vec<Member>) {
-        let Some((bucket, (from, to))) = span else { return };
-        let rows =
-            bucket.range((Included(&sortable(from)), Unbounded)).map(|(item, copies)| (time_of(item), item, copies));
+    fn assign_sessions(
+        &self,
+        span: Option<(&Bucket, (i64, i64))>,
+        sign: i64,
+        members: &mut Vec<Member>,
+    ) {
+        let Some((bucket, (from, to))) = span else {
+            return;
+        };
+        let rows = bucket
+            .range((Included(&sortable(from)), Unbounded))
+            .map(|(item, copies)| (time_of(item), item, copies));
         let rows: Vec<_> = rows.take_while(|row| row.0 <= to).collect();
-        for session in rows.chunk_by(|earlier, later| later.0.saturating_sub(earlier.0) < self.gap) {
-            let (start, end) = (session[0].0, session[session.len() - 1].0.saturating_add(self.gap));
+        for session in rows.chunk_by(|earlier, later| later.0.saturating_sub(earlier.0) < self.gap)
+        {
+            let start = session[0].0;
+            let end = session[session.len() - 1].0.saturating_add(self.gap);
             for (_, item, copies) in session {
-                members.push(Member { item: Blob::from_slice(item), start, end, weight: sign * number(copies) });
+                members.push(Member {
+                    item: Blob::from_slice(item),
+                    start,
+                    end,
+                    weight: sign * number(copies),
+                });
             }
         }
     }
 
     fn emit(&self, members: &[Member], step: &mut Step<'_>) -> Result<()> {
-        let mut columns = self.codec.decode(members.iter().map(|member| after_number(&member.item)))?;
+        let mut columns = self
+            .codec
+            .decode(members.iter().map(|member| after_number(&member.item)))?;
         for edge in &self.edges {
-            let times = members.iter().map(|member| if *edge == Edge::Start { member.start } else { member.end });
+            let times = members.iter().map(|member| {
+                if *edge == Edge::Start {
+                    member.start
+                } else {
+                    member.end
+                }
+            });
             columns.push(Arc::new(Int64Array::from_iter_values(times)));
         }
-        step.emit(columns, members.iter().map(|member| member.weight).collect())
+        step.emit(
+            columns,
+            members.iter().map(|member| member.weight).collect(),
+        )
     }
 }
 
@@ -139,5 +195,6 @@ const fn sortable(time: i64) -> [u8; 8] {
 }
 
 fn time_of(item: &[u8]) -> i64 {
-    item.first_chunk().map_or(0, |bytes| i64::from_be_bytes(*bytes) ^ i64::MIN)
+    item.first_chunk()
+        .map_or(0, |bytes| i64::from_be_bytes(*bytes) ^ i64::MIN)
 }

@@ -32,13 +32,20 @@ struct Change {
 impl TopN {
     pub(super) fn apply(&self, input: &Delta, step: &mut Step<'_>) -> Result<()> {
         let grouped = self.grouping.split(input)?;
-        let rows = self.codec.encode(&[&input.evaluate_all(&self.order)?, input.columns()].concat())?;
+        let rows = self
+            .codec
+            .encode(&[&input.evaluate_all(&self.order)?, input.columns()].concat())?;
         let mut changes = Vec::new();
         for (group, members) in grouped.groups.members().into_iter().enumerate() {
             let slot = grouped.slot(self.table, group);
             let old = self.first_rows(step.store.bucket(slot));
-            let cutoff = old.last().filter(|_| self.is_append_only && Some(old.len()) == self.limit);
-            for row in members.into_iter().filter(|row| cutoff.is_none_or(|last| rows.get(*row) < last.as_slice())) {
+            let cutoff = old
+                .last()
+                .filter(|_| self.is_append_only && Some(old.len()) == self.limit);
+            for row in members
+                .into_iter()
+                .filter(|row| cutoff.is_none_or(|last| rows.get(*row) < last.as_slice()))
+            {
                 step.store.add(slot, rows.get(row), input.weights[row]);
             }
             let new = self.first_rows(step.store.bucket(slot));
@@ -53,37 +60,65 @@ impl TopN {
     }
 
     pub(super) fn close(&self, watermark_ms: i64, step: &mut Step<'_>) -> Result<()> {
-        let (panes, mut changes) = (step.store.expire(self.table, watermark_ms), Vec::new());
-        for bucket in panes.iter().filter(|_| self.grouping.is_final).flat_map(|pane| pane.buckets.values()) {
+        let panes = step.store.expire(self.table, watermark_ms);
+        let mut changes = Vec::new();
+        for bucket in panes
+            .iter()
+            .filter(|_| self.grouping.is_final)
+            .flat_map(|pane| pane.buckets.values())
+        {
             changes.extend(difference(&self.first_rows(Some(bucket)), &[], 1));
         }
         self.emit(&changes, step)
     }
 
     fn first_rows(&self, bucket: Option<&Bucket>) -> Vec<Blob> {
-        let rows =
-            bucket.into_iter().flat_map(Bucket::iter).flat_map(|(row, copies)| (0..number(copies)).map(move |_| row));
-        rows.take(self.limit.unwrap_or_default()).map(Blob::from_slice).collect()
+        let rows = bucket
+            .into_iter()
+            .flat_map(Bucket::iter)
+            .flat_map(|(row, copies)| (0..number(copies)).map(move |_| row));
+        rows.take(self.limit.unwrap_or_default())
+            .map(Blob::from_slice)
+            .collect()
     }
 
     fn emit(&self, changes: &[Change], step: &mut Step<'_>) -> Result<()> {
-        let mut columns =
-            self.codec.decode(changes.iter().map(|change| change.row.as_slice()))?.split_off(self.order.len());
+        let mut columns = self
+            .codec
+            .decode(changes.iter().map(|change| change.row.as_slice()))?
+            .split_off(self.order.len());
         if self.is_numbered {
-            columns.push(Arc::new(UInt64Array::from_iter_values(changes.iter().map(|change| change.number))));
+            columns.push(Arc::new(UInt64Array::from_iter_values(
+                changes.iter().map(|change| change.number),
+            )));
         }
-        step.emit(columns, changes.iter().map(|change| change.weight).collect())
+        step.emit(
+            columns,
+            changes.iter().map(|change| change.weight).collect(),
+        )
     }
 }
 
 /// Returns the rows that `others` does not have at the same position.
 fn difference(rows: &[Blob], others: &[Blob], weight: i64) -> impl Iterator<Item = Change> {
-    let differing = rows.iter().enumerate().filter(|(index, row)| others.get(*index) != Some(*row));
-    differing.map(move |(index, row)| Change { row: row.clone(), number: index as u64 + 1, weight })
+    let differing = rows
+        .iter()
+        .enumerate()
+        .filter(|(index, row)| others.get(*index) != Some(*row));
+    differing.map(move |(index, row)| Change {
+        row: row.clone(),
+        number: index as u64 + 1,
+        weight,
+    })
 }
 
 fn remove_after(store: &mut Store, slot: Slot<'_>, last: &[u8]) {
-    let Some(bucket) = store.bucket(slot) else { return };
-    let rows: Vec<Blob> = bucket.range((Bound::Excluded(last), Bound::Unbounded)).map(|(row, _)| row.into()).collect();
+    let Some(bucket) = store.bucket(slot) else {
+        return;
+    };
+    let rows: Vec<Blob> = bucket
+        .range((Bound::Excluded(last), Bound::Unbounded))
+        .map(|(row, _)| row.into())
+        .collect();
     rows.iter().for_each(|row| store.set(slot, row, None));
 }

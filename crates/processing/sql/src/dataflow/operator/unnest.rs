@@ -16,15 +16,24 @@ impl Unnest {
         let mut others = input.clone();
         let lists = others.rows.remove_column(self.column);
         let lists = as_list_array(&lists)?;
-        let (mut rows, mut elements) = (Vec::new(), Vec::new());
-        for (row, ends) in lists.offsets().windows(2).enumerate().filter(|(row, _)| lists.is_valid(*row)) {
+        let mut rows = Vec::new();
+        let mut elements = Vec::new();
+        for (row, ends) in lists
+            .offsets()
+            .windows(2)
+            .enumerate()
+            .filter(|(row, _)| lists.is_valid(*row))
+        {
             elements.extend(ends[0] as usize..ends[1] as usize);
             rows.resize(elements.len(), row);
         }
         step.check_size(others.row_bytes().saturating_mul(rows.len()))?;
         let repeated = others.take(&rows)?;
         let mut columns = repeated.columns().to_vec();
-        columns.splice(self.column..self.column, take(std::slice::from_ref(lists.values()), &elements)?);
+        columns.splice(
+            self.column..self.column,
+            take(std::slice::from_ref(lists.values()), &elements)?,
+        );
         step.emit_for(&repeated, columns)
     }
 }

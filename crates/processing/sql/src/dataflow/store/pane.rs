@@ -20,11 +20,20 @@ pub(crate) struct Pane {
 impl Pane {
     /// Returns all entries as key, item and value.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8], &[u8])> {
-        self.buckets.iter().flat_map(|(key, bucket)| bucket.iter().map(|(item, value)| (key.as_slice(), item, value)))
+        self.buckets.iter().flat_map(|(key, bucket)| {
+            bucket
+                .iter()
+                .map(|(item, value)| (key.as_slice(), item, value))
+        })
     }
 
     /// Sets or removes an entry, and returns its old value.
-    pub(super) fn replace(&mut self, key: &[u8], item: &[u8], value: Option<&[u8]>) -> Option<Blob> {
+    pub(super) fn replace(
+        &mut self,
+        key: &[u8],
+        item: &[u8],
+        value: Option<&[u8]>,
+    ) -> Option<Blob> {
         let old = match value {
             Some(value) => self.insert(key, item, Blob::from_slice(value)),
             None => self.remove(key, item),
@@ -37,14 +46,18 @@ impl Pane {
     fn insert(&mut self, key: &[u8], item: &[u8], value: Blob) -> Option<Blob> {
         let item = Blob::from_slice(item);
         let Some(bucket) = self.buckets.get_mut(key) else {
-            self.buckets.insert(Blob::from_slice(key), Bucket::One(item, value));
+            self.buckets
+                .insert(Blob::from_slice(key), Bucket::One(item, value));
             return None;
         };
         match bucket {
             Bucket::Many(items) => items.insert(item, value),
             Bucket::One(only, old) if *only == item => Some(std::mem::replace(old, value)),
             Bucket::One(only, old) => {
-                *bucket = Bucket::Many(BTreeMap::from([(std::mem::take(only), std::mem::take(old)), (item, value)]));
+                *bucket = Bucket::Many(BTreeMap::from([
+                    (std::mem::take(only), std::mem::take(old)),
+                    (item, value),
+                ]));
                 None
             }
         }
@@ -95,11 +108,14 @@ impl Bucket {
         range: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> impl DoubleEndedIterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let (one, many) = match self {
-            Self::One(item, value) => {
-                (RangeBounds::<[u8]>::contains(&range, item.as_slice()).then_some((item, value)), None)
-            }
+            Self::One(item, value) => (
+                RangeBounds::<[u8]>::contains(&range, item.as_slice()).then_some((item, value)),
+                None,
+            ),
             Self::Many(items) => (None, Some(items.range::<[u8], _>(range))),
         };
-        one.into_iter().chain(many.unwrap_or_default()).map(|(item, value)| (item.as_slice(), value.as_slice()))
+        one.into_iter()
+            .chain(many.unwrap_or_default())
+            .map(|(item, value)| (item.as_slice(), value.as_slice()))
     }
 }

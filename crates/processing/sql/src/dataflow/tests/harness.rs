@@ -37,22 +37,31 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Creates topics from descriptions such as `orders id:integer name:string`. A topic without fields has no schema.
+    /// Creates topics from descriptions such as `orders id:integer name:string`. A topic without
+    /// fields has no schema.
     pub(super) async fn new(descriptions: &[&str]) -> Self {
-        let (topics, schemas) = (Arc::new(MemoryTopics::new()), Arc::new(MemorySchemas::new()));
+        let topics = Arc::new(MemoryTopics::new());
+        let schemas = Arc::new(MemorySchemas::new());
         for description in descriptions {
             let mut words = description.split_whitespace();
             let name = words.next().unwrap();
-            topics.create(name, PARTITIONS, &BTreeMap::new()).await.unwrap();
+            topics
+                .create(name, PARTITIONS, &BTreeMap::new())
+                .await
+                .unwrap();
             let fields = words.filter_map(|word| word.split_once(':'));
-            let fields: Map<String, Value> =
-                fields.map(|(name, kind)| (name.to_owned(), json!({"type": [kind, "null"]}))).collect();
+            let fields: Map<String, Value> = fields
+                .map(|(name, kind)| (name.to_owned(), json!({"type": [kind, "null"]})))
+                .collect();
             if !fields.is_empty() {
                 let schema = json!({"type": "object", "properties": fields}).to_string();
-                schemas.register(&value_subject(name), SchemaType::Json, &schema, &[]).unwrap();
+                schemas
+                    .register(&value_subject(name), SchemaType::Json, &schema, &[])
+                    .unwrap();
             }
         }
-        let (runtime, limits) = (Runtime::real(), Limits::default());
+        let runtime = Runtime::real();
+        let limits = Limits::default();
         let config = EngineConfig {
             topics: topics.clone(),
             schemas: schemas.clone(),
@@ -60,13 +69,26 @@ impl Database {
             runtime,
             limits,
         };
-        Self { topics, schemas, engine: Engine::new(config).unwrap() }
+        Self {
+            topics,
+            schemas,
+            engine: Engine::new(config).unwrap(),
+        }
     }
 
     pub(super) async fn append(&self, records: &[Record]) {
         for ((topic, partition), records) in by_partition(records) {
-            let partition = self.topics.topic(topic).unwrap().topic_partitions().nth(partition as usize).unwrap();
-            self.topics.append(partition, &columns(&records)).await.unwrap();
+            let partition = self
+                .topics
+                .topic(topic)
+                .unwrap()
+                .topic_partitions()
+                .nth(partition as usize)
+                .unwrap();
+            self.topics
+                .append(partition, &columns(&records))
+                .await
+                .unwrap();
         }
     }
 
@@ -78,19 +100,27 @@ impl Database {
 
     pub(super) async fn view(&self, sql: &str, options: Options) -> Result<View, Error> {
         let context = self.engine.context();
-        let (state, sql) = (self.engine.session(&context)?, sql.to_owned());
+        let state = self.engine.session(&context)?;
+        let sql = sql.to_owned();
         let compiled = self.engine.runtime().compute.run(async move {
             let plan = logical_plan(&state, parse_continuous_query(&sql)?).await;
-            plan.and_then(|plan| compile(&state, &plan, options)).map_err(|error| context.explain(error))
+            plan.and_then(|plan| compile(&state, &plan, options))
+                .map_err(|error| context.explain(error))
         });
         let program: Arc<Program> = Arc::new(compiled.await.unwrap()?);
-        let row_builders = program
-            .sources
-            .iter()
-            .map(|source| RowBuilder::new(&source.layout, &source.projection, self.schemas.clone()));
-        let (row_builders, flow) = (row_builders.collect(), Dataflow::new(program.clone())?);
-        let mut view =
-            View { program, flow, row_builders, offset: 0, result: BTreeMap::new(), changelog: BTreeMap::new() };
+        let row_builders = program.sources.iter().map(|source| {
+            RowBuilder::new(&source.layout, &source.projection, self.schemas.clone())
+        });
+        let row_builders = row_builders.collect();
+        let flow = Dataflow::new(program.clone())?;
+        let mut view = View {
+            program,
+            flow,
+            row_builders,
+            offset: 0,
+            result: BTreeMap::new(),
+            changelog: BTreeMap::new(),
+        };
         view.set_idle(false);
         Ok(view)
     }
@@ -109,18 +139,32 @@ pub(super) struct View {
 impl View {
     /// Pushes records of one partition.
     pub(super) fn push(&mut self, records: &[Record]) -> Result<PushOutput, Error> {
-        let mut pushed = PushOutput { late: Vec::new(), appended: None };
-        let (mut columns, partition) = (columns(records), records[0].partition);
+        let mut pushed = PushOutput {
+            late: Vec::new(),
+            appended: None,
+        };
+        let mut columns = columns(records);
+        let partition = records[0].partition;
         columns.offsets = (self.offset..).take(records.len()).collect();
         self.offset += records.len() as i64;
-        let tombstones: Vec<bool> = records.iter().map(|record| record.value.is_null()).collect();
-        for source in
-            (0..self.row_builders.len()).filter(|source| self.program.sources[*source].topic == records[0].topic)
+        let tombstones: Vec<bool> = records
+            .iter()
+            .map(|record| record.value.is_null())
+            .collect();
+        for source in (0..self.row_builders.len())
+            .filter(|source| self.program.sources[*source].topic == records[0].topic)
         {
-            let rows = self.row_builders[source].build(&columns, partition, &Scope::ALL)?.batch;
+            let rows = self.row_builders[source]
+                .build(&columns, partition, &Scope::ALL)?
+                .batch;
             assert_eq!(rows.num_rows(), records.len());
-            pushed =
-                self.flow.push(Input { source, partition, rows: &rows, tombstones: &tombstones, now_ms: NOW_MS })?;
+            pushed = self.flow.push(Input {
+                source,
+                partition,
+                rows: &rows,
+                tombstones: &tombstones,
+                now_ms: NOW_MS,
+            })?;
         }
         Ok(pushed)
     }
@@ -138,11 +182,18 @@ impl View {
     /// Replaces the state by what the changelog restores, as after a crash.
     pub(super) fn restart(&mut self) {
         self.flow.abort();
-        let (bytes, mut snapshot) = (self.flow.state_bytes(), BTreeMap::new());
-        self.flow.snapshot(&mut |key, value| drop(snapshot.insert(key.to_vec(), value.to_vec())));
-        assert!(snapshot == self.changelog, "the changelog differs from the committed state");
+        let bytes = self.flow.state_bytes();
+        let mut snapshot = BTreeMap::new();
+        self.flow
+            .snapshot(&mut |key, value| drop(snapshot.insert(key.to_vec(), value.to_vec())));
+        assert!(
+            snapshot == self.changelog,
+            "the changelog differs from the committed state"
+        );
         self.flow = Dataflow::new(self.program.clone()).unwrap();
-        self.changelog.iter().for_each(|(key, value)| self.flow.restore(key, Some(value)).unwrap());
+        self.changelog
+            .iter()
+            .for_each(|(key, value)| self.flow.restore(key, Some(value)).unwrap());
         assert_eq!(self.flow.state_bytes(), bytes);
         self.set_idle(false);
     }
@@ -160,7 +211,10 @@ impl View {
 
     /// Number of committed entries of operators.
     pub(super) fn entries(&self) -> usize {
-        self.changelog.keys().filter(|key| usize::from(key[1]) >= crate::dataflow::store::RESERVED_TABLES).count()
+        self.changelog
+            .keys()
+            .filter(|key| usize::from(key[1]) >= crate::dataflow::store::RESERVED_TABLES)
+            .count()
     }
 
     fn set_idle(&mut self, is_idle: bool) {
@@ -174,16 +228,30 @@ impl View {
         let rows = lines(&changes.rows);
         let keys: Vec<String> = match &self.program.key {
             Key::Columns(key) => lines(&changes.rows.project(key).unwrap()),
-            Key::Append => (self.result.len()..).take(rows.len()).map(|number| number.to_string()).collect(),
-            Key::Row => rows.iter().zip(&changes.copies).map(|(row, copy)| format!("{row} {copy}")).collect(),
+            Key::Append => (self.result.len()..)
+                .take(rows.len())
+                .map(|number| number.to_string())
+                .collect(),
+            Key::Row => rows
+                .iter()
+                .zip(&changes.copies)
+                .map(|(row, copy)| format!("{row} {copy}"))
+                .collect(),
         };
-        assert_eq!(keys.iter().collect::<HashSet<_>>().len(), rows.len(), "a key changes twice");
+        assert_eq!(
+            keys.iter().collect::<HashSet<_>>().len(),
+            rows.len(),
+            "a key changes twice"
+        );
         for ((key, row), is_deleted) in keys.into_iter().zip(rows).zip(changes.deleted) {
             if is_deleted {
                 assert_eq!(self.result.remove(&key), Some(row));
             } else {
                 let old = self.result.insert(key, row);
-                assert!(old.is_none() || self.program.options.emit != Emit::Final, "a final row changes");
+                assert!(
+                    old.is_none() || self.program.options.emit != Emit::Final,
+                    "a final row changes"
+                );
             }
         }
     }
@@ -191,9 +259,15 @@ impl View {
 
 /// Reads words such as `final lateness=1000`.
 pub(super) fn options(text: &str) -> Options {
-    let number = |name: &str| text.split_whitespace().find_map(|word| word.strip_prefix(name)?.parse::<i64>().ok());
-    let emit = [("final", Emit::Final), ("stream", Emit::Stream)].into_iter().find(|emit| text.contains(emit.0));
-    let (lateness_ms, retention_ms) = (number("lateness="), number("retention="));
+    let number = |name: &str| {
+        text.split_whitespace()
+            .find_map(|word| word.strip_prefix(name)?.parse::<i64>().ok())
+    };
+    let emit = [("final", Emit::Final), ("stream", Emit::Stream)]
+        .into_iter()
+        .find(|emit| text.contains(emit.0));
+    let lateness_ms = number("lateness=");
+    let retention_ms = number("retention=");
     Options {
         name: "v".to_owned(),
         emit: emit.map_or(Emit::Changes, |emit| emit.1),
@@ -203,9 +277,11 @@ pub(super) fn options(text: &str) -> Options {
     }
 }
 
-/// Returns the lines of a file below this crate, without comments. An indented line continues the previous one.
+/// Returns the lines of a file below this crate, without comments. An indented line continues the
+/// previous one.
 pub(super) fn read_lines(path: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+    let text = std::fs::read_to_string(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path))
+        .unwrap();
     text.replace("\n ", " ")
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
@@ -215,17 +291,31 @@ pub(super) fn read_lines(path: &str) -> Vec<String> {
 
 pub(super) fn by_partition(records: &[Record]) -> BTreeMap<(&'static str, i32), Vec<Record>> {
     let mut partitions = BTreeMap::<_, Vec<Record>>::new();
-    records
-        .iter()
-        .for_each(|record| partitions.entry((record.topic, record.partition)).or_default().push(record.clone()));
+    records.iter().for_each(|record| {
+        partitions
+            .entry((record.topic, record.partition))
+            .or_default()
+            .push(record.clone())
+    });
     partitions
 }
 
 pub(super) fn lines(batch: &RecordBatch) -> Vec<String> {
-    let options = FormatOptions::new().with_null("NULL").with_timestamp_tz_format(Some("%s%.f"));
-    let columns: Vec<_> =
-        batch.columns().iter().map(|column| ArrayFormatter::try_new(column.as_ref(), &options).unwrap()).collect();
-    let line = |row| columns.iter().map(|column| column.value(row).to_string()).collect::<Vec<_>>().join(" ");
+    let options = FormatOptions::new()
+        .with_null("NULL")
+        .with_timestamp_tz_format(Some("%s%.f"));
+    let columns: Vec<_> = batch
+        .columns()
+        .iter()
+        .map(|column| ArrayFormatter::try_new(column.as_ref(), &options).unwrap())
+        .collect();
+    let line = |row| {
+        columns
+            .iter()
+            .map(|column| column.value(row).to_string())
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
     (0..batch.num_rows()).map(line).collect()
 }
 
@@ -238,7 +328,12 @@ fn columns(records: &[Record]) -> Columns {
     let mut columns = Columns::default();
     for record in records {
         let value = (!record.value.is_null()).then(|| record.value.to_string());
-        columns.push(record.time_ms, record.key.as_deref().map(str::as_bytes), value.as_deref().map(str::as_bytes), []);
+        columns.push(
+            record.time_ms,
+            record.key.as_deref().map(str::as_bytes),
+            value.as_deref().map(str::as_bytes),
+            [],
+        );
     }
     columns
 }

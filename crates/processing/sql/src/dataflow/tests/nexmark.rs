@@ -9,21 +9,34 @@ const EVENTS: u64 = 1500;
 #[tokio::test]
 async fn views_equal_the_batch_answer() {
     let lines = read_lines("../../../bench/nexmark.txt");
-    let database =
-        Database::new(&lines.iter().filter_map(|line| line.strip_prefix("topic ")).collect::<Vec<_>>()).await;
+    let database = Database::new(
+        &lines
+            .iter()
+            .filter_map(|line| line.strip_prefix("topic "))
+            .collect::<Vec<_>>(),
+    )
+    .await;
     let random = SeededRandom::new(1);
     let records: Vec<Record> = (0..EVENTS).map(|number| event(number, &random)).collect();
     database.append(&records).await;
-    let queries: Vec<(&str, &str)> = lines.iter().filter_map(|line| line.split_once(';')).collect();
+    let queries: Vec<(&str, &str)> = lines
+        .iter()
+        .filter_map(|line| line.split_once(';'))
+        .collect();
     assert_eq!(queries.len(), 13);
     for (words, sql) in queries {
         let expected = database.query(sql).await.expect(words);
         assert!(!expected.is_empty(), "{words}");
-        let variants = [Some(words.to_owned()), words.contains("final").then(|| words.replace("final", ""))];
+        let variants = [
+            Some(words.to_owned()),
+            words.contains("final").then(|| words.replace("final", "")),
+        ];
         for words in variants.into_iter().flatten() {
             let mut view = database.view(sql, options(&words)).await.expect(&words);
             for round in records.chunks(250) {
-                by_partition(round).values().for_each(|batch| assert!(view.push(batch).unwrap().late.is_empty()));
+                by_partition(round)
+                    .values()
+                    .for_each(|batch| assert!(view.push(batch).unwrap().late.is_empty()));
                 view.commit();
             }
             view.restart();
@@ -33,10 +46,13 @@ async fn views_equal_the_batch_answer() {
     }
 }
 
-/// Of 20 events one is a person, one a row of the side input, three are auctions and the others bids.
+/// Of 20 events one is a person, one a row of the side input, three are auctions and the others
+/// bids.
 fn event(number: u64, random: &SeededRandom) -> Record {
-    let (round, time_ms) = (number / 20, 86_350_000 + number * 60 - random.below(3000));
-    let (person, auction) = (round.saturating_sub(random.below(15)), (round * 3).saturating_sub(random.below(20)));
+    let round = number / 20;
+    let time_ms = 86_350_000 + number * 60 - random.below(3000);
+    let person = round.saturating_sub(random.below(15));
+    let auction = (round * 3).saturating_sub(random.below(20));
     let pick = |words: [&'static str; 3]| words[random.below(3) as usize];
     let price = random.below(1000) * 10_u64.pow(random.below(5) as u32);
     let (topic, key, mut value) = match number % 20 {
@@ -45,7 +61,11 @@ fn event(number: u64, random: &SeededRandom) -> Record {
             round,
             json!({"id": round, "name": format!("p{round}"), "city": "bend", "state": pick(["or", "ca", "wa"])}),
         ),
-        1 => ("side", auction, json!({"id": auction, "label": format!("s{number}")})),
+        1 => (
+            "side",
+            auction,
+            json!({"id": auction, "label": format!("s{number}")}),
+        ),
         place @ 2..5 => (
             "auction",
             number,
@@ -59,5 +79,11 @@ fn event(number: u64, random: &SeededRandom) -> Record {
     };
     value["dateTime"] = json!(time_ms);
     value["extra"] = json!(format!("x{number}"));
-    Record { topic, partition: (key % 2) as i32, time_ms: time_ms as i64, key: Some(key.to_string()), value }
+    Record {
+        topic,
+        partition: (key % 2) as i32,
+        time_ms: time_ms as i64,
+        key: Some(key.to_string()),
+        value,
+    }
 }

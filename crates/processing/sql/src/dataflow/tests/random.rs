@@ -1,5 +1,6 @@
-//! A view equals its query, for random statements and inputs with shuffled time, late rows, updates, deletes, poison rows,
-//! aborts and restores. `MILLSTREAM_SEEDS` sets the number of seeds, `MILLSTREAM_SEED` the first.
+//! A view equals its query, for random statements and inputs with shuffled time, late rows,
+//! updates, deletes, poison rows, aborts and restores. `MILLSTREAM_SEEDS` sets the number of seeds,
+//! `MILLSTREAM_SEED` the first.
 
 use super::harness::{Database, Record, View, by_partition, options, read_lines};
 use crate::Error;
@@ -19,13 +20,23 @@ const STEP_MS: u64 = 250;
 
 #[tokio::test]
 async fn view_equals_query() {
-    let variable = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let (first, seeds) = (variable("MILLSTREAM_SEED").unwrap_or(0), variable("MILLSTREAM_SEEDS").unwrap_or(100));
-    let (grammar, mut failed, mut with_rows) = (read_lines("src/dataflow/tests/grammar.txt"), Vec::new(), 0);
+    let variable = |name: &str| {
+        std::env::var(name)
+            .ok()
+            .map(|text| text.parse::<u64>().unwrap())
+    };
+    let first = variable("MILLSTREAM_SEED").unwrap_or(0);
+    let seeds = variable("MILLSTREAM_SEEDS").unwrap_or(100);
+    let grammar = read_lines("src/dataflow/tests/grammar.txt");
+    let mut failed = Vec::new();
+    let mut with_rows = 0;
     for seed in first..first + seeds {
         let random = SeededRandom::new(seed);
         let statement = expand("{statement}", &grammar, &random);
-        match AssertUnwindSafe(check(&statement, &random)).catch_unwind().await {
+        match AssertUnwindSafe(check(&statement, &random))
+            .catch_unwind()
+            .await
+        {
             Ok(rows) => with_rows += u64::from(rows > 0),
             Err(_) => {
                 eprintln!("seed {seed}: {statement}");
@@ -34,17 +45,29 @@ async fn view_equals_query() {
         }
     }
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
-    assert!(with_rows >= seeds * 3 / 4, "only {with_rows} results have rows");
+    assert!(
+        with_rows >= seeds * 3 / 4,
+        "only {with_rows} results have rows"
+    );
 }
 
 /// Replaces each `{name}` by a random alternative of the rule with that name.
 fn expand(text: &str, grammar: &[String], random: &SeededRandom) -> String {
-    let Some((before, rest)) = text.split_once('{') else { return text.to_owned() };
+    let Some((before, rest)) = text.split_once('{') else {
+        return text.to_owned();
+    };
     let (name, after) = rest.split_once('}').unwrap();
-    let rule = grammar.iter().find_map(|rule| rule.strip_prefix(name)?.strip_prefix(" =")).expect(name);
+    let rule = grammar
+        .iter()
+        .find_map(|rule| rule.strip_prefix(name)?.strip_prefix(" ="))
+        .expect(name);
     let alternatives: Vec<&str> = rule.split(" | ").collect();
     let chosen = alternatives[random.below(alternatives.len() as u64) as usize].trim();
-    format!("{before}{}{}", expand(chosen, grammar, random), expand(after, grammar, random))
+    format!(
+        "{before}{}{}",
+        expand(chosen, grammar, random),
+        expand(after, grammar, random)
+    )
 }
 
 /// Returns the number of rows of the result.
@@ -58,22 +81,35 @@ async fn check(statement: &str, random: &SeededRandom) -> usize {
         // Feed the tables first, because later table changes do not correct final windows.
         batches.sort_by_key(|batch| batch[0].topic < "t");
     }
-    database.append(&feed(&mut view, &batches, random, sql)).await;
+    database
+        .append(&feed(&mut view, &batches, random, sql))
+        .await;
     let mut sql = sql.to_owned();
-    if let (Some(retention_ms), Some(watermark_ms)) = (options(words).retention_ms, view.flow.watermark_ms()) {
-        sql = format!("SELECT * FROM ({sql}) WHERE w > to_timestamp_millis({})", watermark_ms - retention_ms);
+    if let (Some(retention_ms), Some(watermark_ms)) =
+        (options(words).retention_ms, view.flow.watermark_ms())
+    {
+        sql = format!(
+            "SELECT * FROM ({sql}) WHERE w > to_timestamp_millis({})",
+            watermark_ms - retention_ms
+        );
     } else {
         view.close();
-        assert!(!words.contains("bounded") || view.entries() == 0, "closed windows keep state");
+        assert!(
+            !words.contains("bounded") || view.entries() == 0,
+            "closed windows keep state"
+        );
     }
     let expected = database.query(&sql).await.unwrap();
     assert_eq!(view.rows(), expected);
     expected.len()
 }
 
-/// Processes all batches, with aborts and restarts in between. Returns the records that were neither late nor poison.
+/// Processes all batches, with aborts and restarts in between. Returns the records that were
+/// neither late nor poison.
 fn feed(view: &mut View, batches: &[Vec<Record>], random: &SeededRandom, sql: &str) -> Vec<Record> {
-    let (mut next, mut accepted, mut committed) = (0, Vec::new(), (0, 0));
+    let mut next = 0;
+    let mut accepted = Vec::new();
+    let mut committed = (0, 0);
     while let Some(batch) = batches.get(next) {
         bisect(view, batch, &mut accepted, sql);
         next += 1;
@@ -107,21 +143,30 @@ fn bisect(view: &mut View, records: &[Record], accepted: &mut Vec<Record>, sql: 
         Ok(pushed) => {
             for (row, record) in (0_u32..).zip(records) {
                 let is_late = pushed.late.iter().any(|late| late.row == row);
-                assert!(!is_late || record.value["is_old"] == true, "a record within the lateness is late");
+                assert!(
+                    !is_late || record.value["is_old"] == true,
+                    "a record within the lateness is late"
+                );
                 accepted.extend((!is_late).then(|| record.clone()));
             }
         }
         Err(Error::Invalid { .. }) if records.len() > 1 => {
-            records.chunks(records.len().div_ceil(2)).for_each(|half| bisect(view, half, accepted, sql));
+            records
+                .chunks(records.len().div_ceil(2))
+                .for_each(|half| bisect(view, half, accepted, sql));
         }
-        Err(error) => assert!(sql.contains("poison") && records[0].value["d"] == 0, "{error}"),
+        Err(error) => assert!(
+            sql.contains("poison") && records[0].value["d"] == 0,
+            "{error}"
+        ),
     }
 }
 
 /// Returns batches in an order in which some partitions are ahead of others.
 fn batches(random: &SeededRandom) -> Vec<Vec<Record>> {
     let records: Vec<Record> = (0..RECORDS).map(|id| record(id, random)).collect();
-    let (mut batches, mut rest) = (Vec::new(), records.as_slice());
+    let mut batches = Vec::new();
+    let mut rest = records.as_slice();
     while !rest.is_empty() {
         let (round, tail) = rest.split_at(rest.len().min(1 + random.below(60) as usize));
         let mut partitions: Vec<Vec<Record>> = by_partition(round).into_values().collect();
@@ -137,12 +182,28 @@ fn record(id: u64, random: &SeededRandom) -> Record {
     let maybe = |bound: u64| (random.below(8) > 0).then(|| random.below(bound) as i64);
     let is_old = random.below(8) == 0;
     // Times lie on the edges of windows or one millisecond before them.
-    let steps = 100 + id / 3 - random.below(if is_old { 6 * SHUFFLE_STEPS } else { SHUFFLE_STEPS });
-    let (time_ms, key) = ((steps * STEP_MS - random.below(2)) as i64, maybe(8));
+    let steps = 100 + id / 3
+        - random.below(if is_old {
+            6 * SHUFFLE_STEPS
+        } else {
+            SHUFFLE_STEPS
+        });
+    let time_ms = (steps * STEP_MS - random.below(2)) as i64;
+    let key = maybe(8);
     let value = json!({
         "id": id, "k": maybe(5), "n": maybe(12).map(|n| n - 3), "f": maybe(40).map(|f| f as f64 / 4.0 - 2.0),
         "s": maybe(4).map(|length| "abcdefghijkl".repeat(length as usize)), "d": random.below(20), "ms": time_ms, "is_old": is_old,
     });
-    let value = if topic >= "t" && random.below(5) == 0 { Value::Null } else { value };
-    Record { topic, partition: (key.unwrap_or(0) % 2) as i32, time_ms, key: key.map(|key| key.to_string()), value }
+    let value = if topic >= "t" && random.below(5) == 0 {
+        Value::Null
+    } else {
+        value
+    };
+    Record {
+        topic,
+        partition: (key.unwrap_or(0) % 2) as i32,
+        time_ms,
+        key: key.map(|key| key.to_string()),
+        value,
+    }
 }
