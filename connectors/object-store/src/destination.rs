@@ -215,7 +215,8 @@ impl Destination {
         let Location::Folder(root) = &self.location else {
             return Ok(());
         };
-        let path = root.join(folder).join(name);
+        // The store percent-encodes some characters of a name.
+        let path = root.join(self.path(folder, name).as_ref());
         let synced = async {
             self.disk.open(&path, OpenMode::Read).await?.sync().await?;
             for folder in path

@@ -179,6 +179,19 @@ async fn objects_hold_exactly_the_offsets_they_name() {
 }
 
 #[tokio::test]
+async fn a_path_with_encoded_characters_is_committed() {
+    let node = Node::new().await;
+    node.numbers(0, 10).await;
+    let host = node.start();
+    let settings = json!({"roll_records": 10, "path": "données/{topic}"});
+    host.deploy(key(), node.spec(settings, "fail"))
+        .await
+        .unwrap();
+    until("all is committed", || node.committed() == 10).await;
+    assert!(host.stop().await);
+}
+
+#[tokio::test]
 async fn bytes_time_and_path_end_an_object() {
     let node = Node::new().await;
     let host = node.start();

@@ -59,6 +59,9 @@ def group(bootstrap, topic, name):
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, group_id=name, auto_offset_reset="earliest", session_timeout_ms=6000,
                              heartbeat_interval_ms=500, enable_auto_commit=False)
     consumer.subscribe([topic], listener=Listener())
+    # Load the metadata before the first join. Otherwise the member joins again when the metadata arrives, and
+    # kafka-python 3.0 drops the assignment of such a join if `poll` times out during it.
+    consumer.topics()
     while not ended.is_set():
         for records in consumer.poll(200).values():
             for record in records:

@@ -96,12 +96,21 @@ impl<C: Connector> ErasedType for Registered<C> {
     }
 
     fn problems(&self, settings: &Value) -> Vec<Problem> {
-        problem::check(
+        let mut problems = problem::check(
             "settings",
             &self.schema,
             settings,
             parse_error::<C::Settings>,
-        )
+        );
+        // Masking covers only values of the right type, so a secret of another type is left out.
+        let secret_fields = self.about().secret_fields;
+        for problem in &mut problems {
+            let setting = problem.field.split('.').nth(1).unwrap_or_default();
+            if setting == "headers" || secret_fields.contains(&setting) {
+                problem.value = None;
+            }
+        }
+        problems
     }
 
     fn check(&self, settings: &Value) -> Result<(), Error> {

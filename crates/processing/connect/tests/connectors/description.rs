@@ -134,6 +134,14 @@ async fn declared_secrets_are_masked_and_restored() {
     let host = TestNode::new(types()).start();
     let error = host.deploy(key(), spec("/a", "hush")).await.unwrap_err();
     assert_eq!(error.message, "*** is not a number");
+    let mut numeric = spec("/a", "");
+    numeric["settings"]["pin"] = 987_654.into();
+    let error = host.deploy(key(), numeric).await.unwrap_err();
+    assert!(
+        error.message.contains("settings.pin") && !error.message.contains("987654"),
+        "{}",
+        error.message
+    );
     let stored = host.deploy(key(), spec("/a", "1234")).await.unwrap().spec;
     let shown = host.masked_spec(DeploymentKind::Connector, &stored);
     assert_eq!(shown, spec("/a", "***"));

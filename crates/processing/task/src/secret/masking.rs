@@ -111,14 +111,14 @@ fn is_secret(name: &str, parent: Parent) -> bool {
 }
 
 fn has_secret_name(name: &str) -> bool {
-    let dead_letters: String = name
+    let normalized: String = name
         .to_ascii_lowercase()
         .chars()
         .filter(char::is_ascii_alphanumeric)
         .collect();
     SECRET_NAMES
         .iter()
-        .any(|secret| dead_letters.contains(secret))
+        .any(|secret| normalized.contains(secret))
 }
 
 fn mask_text(name: &str, text: &str, parent: Parent) -> String {
