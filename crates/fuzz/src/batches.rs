@@ -42,7 +42,7 @@ fn read(bytes: &[u8]) {
         assert_eq!(
             found,
             Ok(batches.len()),
-            "what the door takes is found again in a log"
+            "batches that pass validation are found again in a log"
         );
     }
     for batch in split(Bytes::copy_from_slice(bytes)).unwrap_or_default() {

@@ -507,23 +507,23 @@ impl Simulation {
         assert_eq!(self.partition.in_flight(), [], "everything is settled");
         for batch in self.batches.clone() {
             for offset in batch.filter(|offset| *offset >= self.log_start) {
-                let is_buried = self.dead_letters.contains_key(&offset);
+                let is_dead_letter = self.dead_letters.contains_key(&offset);
                 let is_aborted = self.aborted.iter().any(|range| range.contains(&offset));
                 let Some(known) = self.model.get(&offset) else {
                     assert!(is_aborted, "nobody was given {offset}");
                     continue;
                 };
                 assert!(known.delivery.is_final(), "{offset} is {known:?}");
-                if is_buried {
+                if is_dead_letter {
                     assert_eq!(
                         known.delivery,
                         Delivery::Archived,
-                        "{offset} is buried and {known:?}"
+                        "{offset} is a dead letter and {known:?}"
                     );
                 }
                 if is_aborted {
                     assert!(
-                        !is_buried && known.delivery == Delivery::Archived,
+                        !is_dead_letter && known.delivery == Delivery::Archived,
                         "{offset} was aborted"
                     );
                 }

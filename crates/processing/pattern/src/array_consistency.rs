@@ -1,7 +1,7 @@
 //! Matches values in arrays of objects: all values that a match uses from one array must come from
 //! the same element.
 //!
-//! The fields of a `Alternative` (one alternative of a pattern) are evaluated in order. Each step
+//! The fields of an `Alternative` of a pattern are evaluated in order. Each step
 //! has a set of choices of array elements, and keeps those that are compatible with a passing
 //! value. An element is removed from a choice when no later field has values in its array, so a
 //! step usually has at most about as many choices as the event has elements.

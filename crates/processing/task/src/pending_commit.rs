@@ -2,10 +2,10 @@
 //! without I/O.
 //!
 //! ```text
-//!            settle              take                       the commit succeeds
+//!       record_progress          take                       the commit succeeds
 //!    idle ----------> open ------------> (committing) --------------------------> idle
 //!                       |                       |
-//!                       +------ break_off ------+---> broken: no more writes or commits;
+//!                       +----- mark_failed -----+---> broken: no more writes or commits;
 //!                                                     the next attempt starts at the last commit
 //! ```
 

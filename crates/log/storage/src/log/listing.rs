@@ -80,7 +80,8 @@ impl Listing {
             .all(|kind| self.of_kind(kind).any(|at| at == base))
     }
 
-    /// Returns the base offsets of the transaction indexes that [`Listing::tidy`] keeps.
+    /// Returns the base offsets of the transaction indexes that [`Listing::remove_leftovers`]
+    /// keeps.
     pub fn txn_indexes(&self, has_remote: bool) -> BTreeSet<Offset> {
         let bases: BTreeSet<Offset> = self.of_kind(Suffix::Log).collect();
         self.of_kind(Suffix::TxnIndex)
