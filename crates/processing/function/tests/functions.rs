@@ -380,7 +380,6 @@ async fn function_logs_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn an_invalid_deploy_is_refused_with_a_reason() {
     let node = Node::start();
     let filter = node.upload("filter/filter.wasm").await;

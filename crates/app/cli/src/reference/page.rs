@@ -52,6 +52,7 @@ impl Page {
     }
 
     /// Adds a block without wrapping it.
+    #[cfg(feature = "sql")]
     pub fn verbatim(&mut self, markdown: String) {
         self.blocks.push(markdown);
     }
