@@ -193,7 +193,7 @@ impl Session {
 #[derive(Debug, Clone, Copy)]
 pub struct Requirements {
     pub needs_tls: bool,
-    /// Whether clients on loopback need the token too.
+    /// Set if clients on loopback need the token too.
     pub needs_token: bool,
 }
 

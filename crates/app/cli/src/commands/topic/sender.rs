@@ -26,7 +26,7 @@ pub struct Sender<'a> {
     pub failed: usize,
     /// Set when a record failed because of its schema.
     pub has_schema_mismatch: bool,
-    /// Whether a failed record may be in the log nevertheless.
+    /// Set if a record whose write failed may still be in the log.
     pub has_unknown_outcome: bool,
     has_warned: bool,
 }
