@@ -1,0 +1,1 @@
+//! The postgres-cdc and postgres connectors.
