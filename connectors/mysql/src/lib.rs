@@ -1,1 +1,4 @@
 //! The mysql-cdc and mysql connectors.
+
+pub mod address;
+pub mod connection;
