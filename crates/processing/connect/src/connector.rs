@@ -1,9 +1,10 @@
 //! Traits and descriptions of connector types.
 
-use crate::Error;
+use crate::{Error, Finding, SetupContext, Table};
+use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_task::{ErrorPolicy, Operator, SourceWorker};
-use millstream_types::TopicId;
+use millstream_types::{ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -112,6 +113,7 @@ pub struct SinkContext {
 
 /// The part that sources and sinks have in common: a type's description of itself. The rest of the
 /// node knows nothing else about a type.
+#[async_trait]
 pub trait Connector: Send + Sync + 'static {
     /// Settings of the connector. They use serde with `deny_unknown_fields`, and every field is
     /// documented.
@@ -133,6 +135,38 @@ pub trait Connector: Send + Sync + 'static {
         let _ = settings;
         Ok(())
     }
+
+    /// Connects to the external system and returns all missing prerequisites and risks. It changes
+    /// nothing there. A failed connection is a finding too.
+    async fn probe(&self, settings: &Self::Settings, context: &SetupContext) -> Vec<Finding> {
+        let _ = (settings, context);
+        Vec::new()
+    }
+
+    /// Lists the tables of the external system. The settings need not pass [`Self::check`], because
+    /// the user has yet to choose from these tables.
+    async fn discover(
+        &self,
+        settings: &Self::Settings,
+        context: &SetupContext,
+    ) -> Result<Vec<Table>, Error> {
+        let _ = (settings, context);
+        let name = self.about().name;
+        let message = format!("connector type {name:?} reads no database, so it has no tables");
+        Err(Error::external(ErrorKind::Invalid, message))
+    }
+
+    /// Removes what the connector keeps in the external system about its progress, such as a
+    /// replication slot. The host calls it with all tasks stopped, at a reset and before a delete,
+    /// and may repeat it. An error contains the statements that do the same by hand.
+    async fn cleanup(
+        &self,
+        settings: &Self::Settings,
+        context: &SetupContext,
+    ) -> Result<(), Error> {
+        let _ = (settings, context);
+        Ok(())
+    }
 }
 
 /// A connector type that writes external records to the topics of its spec.
@@ -147,6 +181,21 @@ pub trait Source: Connector {
     fn tasks(&self, settings: &Self::Settings) -> Vec<String> {
         let _ = settings;
         vec!["0".to_owned()]
+    }
+
+    /// Changes a stored position so that the next worker copies these tables again, or all tables
+    /// if the list is empty.
+    ///
+    /// # Errors
+    /// The source does not read one of the tables.
+    fn snapshot(
+        &self,
+        settings: &Self::Settings,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        let _ = (settings, position, tables);
+        Err(Error::no_snapshots(self.about().name))
     }
 
     /// Creates the worker of one task. The worker opens its input at the first poll.

@@ -50,6 +50,13 @@ impl Error {
         }
     }
 
+    pub(crate) fn no_snapshots(kind: &str) -> Self {
+        let message = format!(
+            "connector type {kind:?} takes no snapshots: `millstream connector reset` starts a connector again from the beginning"
+        );
+        Self::external(ErrorKind::Invalid, message)
+    }
+
     /// Masks secrets in the values and messages.
     pub(crate) fn mask_secrets(self, secrets: &Secrets) -> Self {
         match self {

@@ -2,6 +2,7 @@
 
 mod folders;
 mod masked;
+mod setup;
 
 pub use folders::AllowedFolders;
 
@@ -16,10 +17,15 @@ use millstream_task::{
 };
 use millstream_types::{ErrorKind, TopicPartition};
 use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Maximum number of log bytes in a sink's batch.
 const SINK_BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum size of a file with a secret.
+const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Runs the connectors of a node.
 pub struct ConnectorHost {
@@ -51,7 +57,7 @@ impl Kind for ConnectorHost {
         let mut paths = self
             .types
             .get(&spec.kind)?
-            .local_paths(&Value::Object(spec.settings))?;
+            .local_paths(&Value::Object(spec.settings.clone()))?;
         for LocalPath { path, .. } in &mut paths {
             if let (Value::String(resolved), _) =
                 secret::resolve(&path.to_string_lossy().into(), &[], &self.environment)?
@@ -59,7 +65,16 @@ impl Kind for ConnectorHost {
                 *path = resolved.into();
             }
         }
-        Ok(self.check_paths(deployment, &paths).await?)
+        let name = &deployment.key.name;
+        self.check_paths(name, &spec, &paths).await?;
+        for file in secret::referenced_files(&deployment.spec["settings"]) {
+            self.check_secret_file(name, &file).await?;
+        }
+        Ok(())
+    }
+
+    async fn release(&self, deployment: &Deployment) -> Result<(), millstream_task::Error> {
+        Ok(self.clean_up(&deployment.key, &deployment.spec).await?)
     }
 
     fn claim(&self, deployment: &Deployment) -> Option<String> {
@@ -90,13 +105,7 @@ impl Kind for ConnectorHost {
     async fn work(&self, deployment: &Deployment) -> Result<Work, millstream_task::Error> {
         let spec = self.types.check(&deployment.spec)?;
         let known = self.types.get(&spec.kind)?;
-        let written = Value::Object(spec.settings.clone());
-        let (settings, secrets) =
-            secret::resolve(&written, known.about().secret_fields, &self.environment)?;
-        let paths = known
-            .local_paths(&settings)
-            .map_err(|error| error.mask_secrets(&secrets))?;
-        self.check_paths(deployment, &paths).await?;
+        let (settings, secrets) = self.resolve(&deployment.key.name, &spec).await?;
         let connector = deployment.key.name.clone();
         Ok(
             match known
@@ -115,20 +124,72 @@ impl Kind for ConnectorHost {
 }
 
 impl ConnectorHost {
-    async fn check_paths(&self, deployment: &Deployment, paths: &[LocalPath]) -> Result<(), Error> {
+    /// Returns the settings of a spec with its secrets in place of their references, after checking
+    /// that the node allows their paths.
+    async fn resolve(&self, name: &str, spec: &Spec) -> Result<(Value, Secrets), Error> {
+        let known = self.types.get(&spec.kind)?;
+        let written = Value::Object(spec.settings.clone());
+        let mut files = BTreeMap::new();
+        for file in secret::referenced_files(&written) {
+            let text = self.read_secret_file(name, &file).await?;
+            files.insert(file, text);
+        }
+        let declared = known.about().secret_fields;
+        let (settings, secrets) =
+            secret::resolve_with_files(&written, declared, &self.environment, &files)
+                .map_err(|error| Error::external(error.kind, error.message))?;
+        let paths = known
+            .local_paths(&settings)
+            .map_err(|error| error.mask_secrets(&secrets))?;
+        self.check_paths(name, spec, &paths).await?;
+        Ok((settings, secrets))
+    }
+
+    async fn check_secret_file(&self, name: &str, file: &str) -> Result<(), Error> {
+        if self.folders.allows(Path::new(file)).await {
+            return Ok(());
+        }
+        let message = format!(
+            "connector {name:?}: the settings refer to the file {file:?}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
+            self.folders.folders
+        );
+        Err(Error::external(ErrorKind::Unauthorized, message))
+    }
+
+    /// Returns the text of a file without its last line break.
+    async fn read_secret_file(&self, name: &str, file: &str) -> Result<String, Error> {
+        self.check_secret_file(name, file).await?;
+        let read = async {
+            let metadata = tokio::fs::metadata(file).await?;
+            if !metadata.is_file() || metadata.len() > SECRET_FILE_BYTES_MAX {
+                let reason = format!("expected a file of at most {SECRET_FILE_BYTES_MAX} bytes");
+                return Err(std::io::Error::other(reason));
+            }
+            tokio::fs::read_to_string(file).await
+        };
+        let text = read.await.map_err(|error| {
+            let message = format!(
+                "the settings refer to the file {file:?}, which the node cannot read ({error}): provide it on every node and then resume"
+            );
+            Error::external(ErrorKind::NotFound, message)
+        })?;
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    async fn check_paths(&self, name: &str, spec: &Spec, paths: &[LocalPath]) -> Result<(), Error> {
+        let settings = Value::Object(spec.settings.clone());
         for LocalPath { field, path } in paths {
             if self.folders.allows(path).await {
                 continue;
             }
-            let written = field
-                .split('.')
-                .fold(&deployment.spec["settings"], |value, name| &value[name]);
+            let written = field.split('.').fold(&settings, |value, name| &value[name]);
             let message = format!(
-                "connector {:?}: settings.{field} is {written}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
-                deployment.key.name, self.folders.folders
+                "connector {name:?}: settings.{field} is {written}, expected a path below one of {:?}; add its folder to the node's option connector.folders",
+                self.folders.folders
             );
             let error = Error::external(ErrorKind::Unauthorized, message);
-            return Err(error.mask_secrets(&self.types.secrets_in(&deployment.spec)));
+            let declared = self.types.get(&spec.kind)?.about().secret_fields;
+            return Err(error.mask_secrets(&secret::inline_secrets(&settings, declared)));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ mod error;
 mod host;
 mod json_field;
 mod problem;
+mod setup;
 mod spec;
 pub mod testing;
 mod types;
@@ -26,6 +27,7 @@ pub use error::Error;
 pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
 pub use problem::Problem;
+pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
 pub use spec::Spec;
 pub use types::{ConnectorTypes, Resources};
 

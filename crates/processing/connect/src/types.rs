@@ -106,6 +106,29 @@ impl ConnectorTypes {
     /// # Errors
     /// All invalid fields.
     pub fn check(&self, spec: &Value) -> Result<Spec, Error> {
+        let parsed = self.check_form(spec)?;
+        self.check_values(&parsed)
+            .map_err(|error| error.mask_secrets(&self.secrets_in(spec)))?;
+        Ok(parsed)
+    }
+
+    /// Returns a stored position of the source `spec`, changed so that it copies `tables` again.
+    ///
+    /// # Errors
+    /// The type takes no snapshots, or the source does not read one of the tables.
+    pub fn snapshot(
+        &self,
+        spec: &Value,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        let spec = self.check(spec)?;
+        self.get(&spec.kind)?
+            .snapshot(&Value::Object(spec.settings), position, tables)
+    }
+
+    /// Validates the names and types of a spec's fields.
+    pub(crate) fn check_form(&self, spec: &Value) -> Result<Spec, Error> {
         self.parse(spec)
             .map_err(|error| error.mask_secrets(&self.secrets_in(spec)))
     }
@@ -158,13 +181,16 @@ impl ConnectorTypes {
         if !problems.is_empty() {
             return Err(Error::Spec(problems));
         }
-        let parsed: Spec = serde_json::from_value(spec.clone()).map_err(|error| {
+        serde_json::from_value(spec.clone()).map_err(|error| {
             Error::Spec(vec![Problem {
                 field: "spec".to_owned(),
                 value: None,
                 expected: error.to_string(),
             }])
-        })?;
+        })
+    }
+
+    fn check_values(&self, parsed: &Spec) -> Result<(), Error> {
         let known = self.get(&parsed.kind)?;
         let about = known.about();
         if about.one_topic && parsed.topics.len() != 1 {
@@ -175,7 +201,6 @@ impl ConnectorTypes {
                 count: parsed.topics.len(),
             });
         }
-        known.check(&settings)?;
-        Ok(parsed)
+        known.check(&Value::Object(parsed.settings.clone()))
     }
 }

@@ -203,6 +203,13 @@ pub trait Kind: Send + Sync + 'static {
         Ok(Work::Operator(self.plan(deployment).await?))
     }
 
+    /// Removes what a stopped deployment keeps in an external system, such as a replication slot.
+    /// Called when the deployment is reset or deleted; an error fails that operation.
+    async fn release(&self, deployment: &Deployment) -> Result<(), Error> {
+        let _ = deployment;
+        Ok(())
+    }
+
     /// Deletes what the kind itself stores about the progress of a deployment, which is stopped.
     /// Called when the deployment is reset or deleted.
     async fn forget(&self, key: &DeploymentKey) -> Result<(), Error> {

@@ -1,9 +1,9 @@
-//! Secrets in deployments: references to environment variables, and masking of secrets in specs and
-//! messages.
+//! Secrets in deployments: references to environment variables and files, and masking of secrets
+//! in specs and messages.
 //!
 //! `${env:MILLSTREAM_SECRET_NAME}` in settings or in a rule's target refers to an environment
-//! variable of the node, so that the secret is never stored. A secret written directly into a spec
-//! is stored with it and shown as `***`.
+//! variable of the node, so that the secret is never stored. Connectors can also refer to a file
+//! with `${file:PATH}`. A secret written directly into a spec is stored with it and shown as `***`.
 //!
 //! Secret are the settings that a kind declares
 //! ([`Kind::secret_fields`](crate::Kind::secret_fields), called `declared` here), fields with names
@@ -15,6 +15,7 @@ mod url;
 use crate::Error;
 use millstream_types::ErrorKind;
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use masking::{mask_field, mask_spec, restore};
@@ -26,7 +27,8 @@ pub const SECRET_PREFIX: &str = "MILLSTREAM_SECRET_";
 /// Looks up an environment variable. The composition root provides it.
 pub type Environment = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-const REFERENCE_PREFIX: &str = "${env:";
+const VARIABLE_PREFIX: &str = "${env:";
+const FILE_PREFIX: &str = "${file:";
 /// Minimum length of a secret that is masked in messages. Shorter texts occur in too many words.
 const MASKED_BYTES_MIN: usize = 4;
 
@@ -64,8 +66,33 @@ pub fn resolve(
     declared: &[&str],
     environment: &Environment,
 ) -> Result<(Value, Secrets), Error> {
+    resolve_with_files(settings, declared, environment, &BTreeMap::new())
+}
+
+/// Like [`resolve`], and replaces each `${file:...}` by its text in `files`.
+///
+/// # Errors
+/// As for [`resolve`], and `Invalid` for a file that is not in `files`.
+pub fn resolve_with_files(
+    settings: &Value,
+    declared: &[&str],
+    environment: &Environment,
+    files: &BTreeMap<String, String>,
+) -> Result<(Value, Secrets), Error> {
     let mut secrets = Secrets::default();
-    let resolved = resolve_value(settings, environment, &mut secrets)?;
+    let resolved = resolve_value(settings, &mut |reference| {
+        let value = match reference {
+            Reference::Variable(variable) => look_up(variable, environment)?,
+            Reference::File(file) => files.get(file).cloned().ok_or_else(|| {
+                let message = format!(
+                    "the settings refer to the file {file:?}, but only the secrets of connectors can be files: use ${{env:{SECRET_PREFIX}...}}"
+                );
+                Error::new(ErrorKind::Invalid, message)
+            })?,
+        };
+        secrets.add(&value, url::MASK);
+        Ok(value)
+    })?;
     masking::collect(&resolved, declared, &mut secrets);
     secrets
         .texts
@@ -93,50 +120,68 @@ pub fn drop_partial_word(truncated: &str) -> &str {
         .trim_end_matches(|letter: char| !letter.is_whitespace() && !"\"',;<>{}()".contains(letter))
 }
 
-/// Returns whether a text contains a reference to a variable.
+/// Returns the paths of all `${file:...}` in settings.
 #[must_use]
-pub fn has_reference(text: &str) -> bool {
-    text.contains(REFERENCE_PREFIX)
+pub fn referenced_files(settings: &Value) -> BTreeSet<String> {
+    let mut files = BTreeSet::new();
+    let _ = resolve_value(settings, &mut |reference| {
+        if let Reference::File(file) = reference {
+            files.insert(file.to_owned());
+        }
+        Ok(String::new())
+    });
+    files
 }
 
-fn resolve_value(
-    settings: &Value,
-    environment: &Environment,
-    secrets: &mut Secrets,
-) -> Result<Value, Error> {
+/// Returns whether a text contains a reference to a variable or a file.
+#[must_use]
+pub fn has_reference(text: &str) -> bool {
+    text.contains(VARIABLE_PREFIX) || text.contains(FILE_PREFIX)
+}
+
+/// Place of a secret outside of the spec.
+#[derive(Clone, Copy)]
+enum Reference<'a> {
+    Variable(&'a str),
+    File(&'a str),
+}
+
+type Resolver<'a> = dyn FnMut(Reference<'_>) -> Result<String, Error> + 'a;
+
+fn resolve_value(settings: &Value, resolver: &mut Resolver<'_>) -> Result<Value, Error> {
     Ok(match settings {
-        Value::String(text) => Value::String(resolve_text(text, environment, secrets)?),
+        Value::String(text) => Value::String(resolve_text(text, resolver)?),
         Value::Array(values) => {
-            let resolved = values
-                .iter()
-                .map(|value| resolve_value(value, environment, secrets));
+            let resolved = values.iter().map(|value| resolve_value(value, resolver));
             Value::Array(resolved.collect::<Result<_, _>>()?)
         }
         Value::Object(fields) => {
-            let resolved = fields.iter().map(|(name, value)| {
-                Ok((name.clone(), resolve_value(value, environment, secrets)?))
-            });
+            let resolved = fields
+                .iter()
+                .map(|(name, value)| Ok((name.clone(), resolve_value(value, resolver)?)));
             Value::Object(resolved.collect::<Result<_, Error>>()?)
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => settings.clone(),
     })
 }
 
-fn resolve_text(
-    text: &str,
-    environment: &Environment,
-    secrets: &mut Secrets,
-) -> Result<String, Error> {
+fn resolve_text(text: &str, resolver: &mut Resolver<'_>) -> Result<String, Error> {
     let mut resolved = String::new();
     let mut rest = text;
-    while let Some((before, after)) = rest.split_once(REFERENCE_PREFIX) {
-        let Some((variable, after)) = after.split_once('}') else {
+    while let Some(start) = [VARIABLE_PREFIX, FILE_PREFIX]
+        .iter()
+        .filter_map(|prefix| rest.find(prefix))
+        .min()
+    {
+        let Some((opening, after)) = rest[start..].split_once('}') else {
             break;
         };
-        let value = look_up(variable, environment)?;
-        secrets.add(&value, url::MASK);
-        resolved.push_str(before);
-        resolved.push_str(&value);
+        let reference = match opening.strip_prefix(VARIABLE_PREFIX) {
+            Some(variable) => Reference::Variable(variable),
+            None => Reference::File(&opening[FILE_PREFIX.len()..]),
+        };
+        resolved.push_str(&rest[..start]);
+        resolved.push_str(&resolver(reference)?);
         rest = after;
     }
     resolved.push_str(rest);
@@ -195,6 +240,63 @@ mod tests {
                 .message
                 .contains("MILLSTREAM_SECRET_B, which is not set"),
             "{missing}"
+        );
+    }
+
+    #[test]
+    fn files_are_resolved_only_if_the_caller_has_read_them() {
+        let settings = json!({"a": "${file:/run/a}-${env:MILLSTREAM_SECRET_A}"});
+        assert_eq!(referenced_files(&settings), ["/run/a".to_owned()].into());
+        // The text of a secret is not searched for further references.
+        let files = BTreeMap::from([("/run/a".to_owned(), "${file:/b}".to_owned())]);
+        let (resolved, secrets) =
+            resolve_with_files(&settings, &[], &environment(), &files).unwrap();
+        assert_eq!(resolved, json!({"a": "${file:/b}-from-outside"}));
+        assert_eq!(secrets.mask_in("is ${file:/b}"), "is ***");
+        assert!(resolve(&settings, &[], &environment()).is_err());
+    }
+
+    #[test]
+    fn a_database_url_hides_only_its_password() {
+        for (url, shown) in [
+            ("postgres://admin@db/shop", "postgres://admin@db/shop"),
+            (
+                "postgresql://admin:hush@db:1/shop?sslmode=require",
+                "postgresql://admin:***@db:1/shop?sslmode=require",
+            ),
+            (
+                "mysql://admin:hush/#?@x@db/shop",
+                "mysql://admin:***@db/shop",
+            ),
+            (
+                "postgres://db/shop?user=admin&password=hush",
+                "postgres://db/shop?user=admin&password=***",
+            ),
+            (
+                "postgres://db:1/shop?password=hush@x",
+                "postgres://db:1/shop?password=***",
+            ),
+        ] {
+            let spec = json!({"settings": {"url": url}});
+            let masked = mask_spec(&spec, &[]);
+            assert_eq!(masked["settings"]["url"], shown);
+            assert_eq!(restore(masked, Some(&spec), &[]).unwrap(), spec);
+            let secrets = inline_secrets(&spec["settings"], &[]);
+            assert_eq!(secrets.mask_in(url), shown);
+            assert_eq!(secrets.mask_in("admin /shop"), "admin /shop");
+        }
+        for text in ["admin:hush@db/shop", "host=db password=hush"] {
+            assert_eq!(mask_field("url", &json!(text)), "***");
+        }
+    }
+
+    #[test]
+    fn masks_do_not_reveal_a_password_that_equals_a_name() {
+        let settings = json!({"url": "postgres://postgres:postgres@db/shop"});
+        let message = "postgres-cdc: postgres://postgres:postgres@db/shop";
+        assert_eq!(
+            inline_secrets(&settings, &[]).mask_in(message),
+            "postgres-cdc: postgres://postgres:***@db/shop"
         );
     }
 

@@ -140,7 +140,7 @@ fn check_arrow(rows: &Rows<'_>, from: Crate<'_>, to: Crate<'_>) -> Result<(), St
     let Some((_, below)) = PARTS.iter().find(|(name, _)| *name == part) else {
         return Err(format!("`{part}` is none of the seven folders of crates/"));
     };
-    if to.part != part && !below.contains(&to.part) {
+    if to.part != part && to.part != from.part && !below.contains(&to.part) {
         return Err(format!(
             "`{part}` may not use `{}`; see the diagram in ARCHITECTURE.md",
             to.part

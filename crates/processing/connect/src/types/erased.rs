@@ -2,9 +2,10 @@
 
 use crate::problem;
 use crate::{
-    About, Connector, ConnectorType, Direction, Error, LocalPath, Problem, Sink, SinkContext,
-    Source, SourceContext,
+    About, Connector, ConnectorType, Direction, Error, Finding, LocalPath, Problem, SetupContext,
+    Sink, SinkContext, Source, SourceContext, Table,
 };
+use async_trait::async_trait;
 use millstream_task::{Operator, SourceWorker};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,6 +26,7 @@ pub(crate) enum WorkerFactory {
 }
 
 /// A connector type whose settings are JSON.
+#[async_trait]
 pub(crate) trait ErasedType: Send + Sync {
     fn about(&self) -> About;
     fn direction(&self) -> Direction;
@@ -33,8 +35,20 @@ pub(crate) trait ErasedType: Send + Sync {
     fn check(&self, settings: &Value) -> Result<(), Error>;
     fn local_paths(&self, settings: &Value) -> Result<Vec<LocalPath>, Error>;
     fn claim(&self, settings: &Value) -> Option<String>;
+    async fn probe(&self, settings: &Value, context: &SetupContext) -> Result<Vec<Finding>, Error>;
+    async fn discover(&self, settings: &Value, context: &SetupContext)
+    -> Result<Vec<Table>, Error>;
+    async fn cleanup(&self, settings: &Value, context: &SetupContext) -> Result<(), Error>;
+    fn snapshot(
+        &self,
+        settings: &Value,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error>;
     fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error>;
 }
+
+type Snapshot<C> = fn(&C, &<C as Connector>::Settings, Value, &[String]) -> Result<Value, Error>;
 
 /// A connector type with the parts that depend on its direction.
 pub(super) struct Registered<C: Connector> {
@@ -42,6 +56,7 @@ pub(super) struct Registered<C: Connector> {
     schema: Value,
     direction: Direction,
     claim: fn(&C, &C::Settings) -> Option<String>,
+    snapshot: Snapshot<C>,
     worker_factory: fn(Arc<C>, Arc<C::Settings>) -> WorkerFactory,
 }
 
@@ -52,6 +67,7 @@ impl<S: Source> Registered<S> {
             connector: Arc::new(source),
             direction: Direction::Source,
             claim: S::claim,
+            snapshot: S::snapshot,
             worker_factory: |source, settings| WorkerFactory::Source {
                 tasks: source.tasks(&settings),
                 create: Box::new(move |context| source.worker(&settings, context)),
@@ -67,6 +83,7 @@ impl<S: Sink> Registered<S> {
             connector: Arc::new(sink),
             direction: Direction::Sink,
             claim: |_, _| None,
+            snapshot: |sink, _, _, _| Err(Error::no_snapshots(sink.about().name)),
             worker_factory: |sink, settings| {
                 WorkerFactory::Sink(Box::new(move |context| sink.worker(&settings, context)))
             },
@@ -74,6 +91,7 @@ impl<S: Sink> Registered<S> {
     }
 }
 
+#[async_trait]
 impl<C: Connector> ErasedType for Registered<C> {
     fn about(&self) -> About {
         self.connector.about()
@@ -123,6 +141,31 @@ impl<C: Connector> ErasedType for Registered<C> {
 
     fn claim(&self, settings: &Value) -> Option<String> {
         (self.claim)(&self.connector, &parse(settings).ok()?)
+    }
+
+    async fn probe(&self, settings: &Value, context: &SetupContext) -> Result<Vec<Finding>, Error> {
+        Ok(self.connector.probe(&parse(settings)?, context).await)
+    }
+
+    async fn discover(
+        &self,
+        settings: &Value,
+        context: &SetupContext,
+    ) -> Result<Vec<Table>, Error> {
+        self.connector.discover(&parse(settings)?, context).await
+    }
+
+    async fn cleanup(&self, settings: &Value, context: &SetupContext) -> Result<(), Error> {
+        self.connector.cleanup(&parse(settings)?, context).await
+    }
+
+    fn snapshot(
+        &self,
+        settings: &Value,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        (self.snapshot)(&self.connector, &parse(settings)?, position, tables)
     }
 
     fn worker_factory(&self, settings: &Value) -> Result<WorkerFactory, Error> {

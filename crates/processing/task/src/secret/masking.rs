@@ -110,7 +110,7 @@ fn is_secret(name: &str, parent: Parent) -> bool {
     }
 }
 
-fn has_secret_name(name: &str) -> bool {
+pub(super) fn has_secret_name(name: &str) -> bool {
     let normalized: String = name
         .to_ascii_lowercase()
         .chars()
@@ -134,6 +134,9 @@ fn mask_text(name: &str, text: &str, parent: Parent) -> String {
 
 /// Masks the path of an address without a scheme, which is often a mistake that an error shows.
 fn without_scheme(text: &str) -> String {
+    if (text.contains('@') || has_secret_name(text)) && !has_reference(text) {
+        return MASK.to_owned();
+    }
     match text.find(['/', '?']) {
         Some(at) if at + 1 < text.len() && !has_reference(text) => {
             format!("{}{MASKED_PATH}", &text[..at])

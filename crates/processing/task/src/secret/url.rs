@@ -1,7 +1,9 @@
 //! Splits URLs at the parts that may be secret, and masks and restores them: the user info, the
-//! query, and the path. Webhooks have their token in the path.
+//! query, and the path. Webhooks have their token in the path. The URL of a database has no secret
+//! but its password, and messages must be able to name its user and its database.
 
 use super::has_reference;
+use super::masking::has_secret_name;
 
 /// Replacement for a secret.
 pub const MASK: &str = "***";
@@ -11,11 +13,16 @@ pub const MASKED_PATH: &str = "/***";
 const STORAGE_SCHEMES: [&str; 9] = [
     "file", "s3", "s3a", "gs", "az", "azure", "adl", "abfs", "abfss",
 ];
+/// Schemes of databases.
+const DATABASE_SCHEMES: [&str; 4] = ["postgres", "postgresql", "mysql", "mariadb"];
 
 /// Parts of a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url<'a> {
     scheme: &'a str,
+    /// Name of a database's user.
+    role: Option<&'a str>,
+    /// Secret part of the user info: the password for a database, otherwise all of it.
     pub user: Option<&'a str>,
     host: &'a str,
     path: &'a str,
@@ -32,6 +39,13 @@ impl<'a> Url<'a> {
             && scheme
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
+        let (role, password, rest) = match is_database(scheme).then(|| split_user(rest)).flatten() {
+            Some((user, rest)) => match user.split_once(':') {
+                Some((role, password)) => (Some(role), Some(password), rest),
+                None => (Some(user), None, rest),
+            },
+            None => (None, None, rest),
+        };
         let (rest, fragment) = rest
             .split_once('#')
             .map_or((rest, None), |(rest, fragment)| (rest, Some(fragment)));
@@ -49,7 +63,8 @@ impl<'a> Url<'a> {
         let query = query.map(|query| query.split('&').map(pair).collect());
         is_scheme.then_some(Self {
             scheme,
-            user,
+            role,
+            user: password.or(user),
             host,
             path,
             query,
@@ -60,8 +75,9 @@ impl<'a> Url<'a> {
     /// Returns the text of the URL. After [`Self::parse`], this is the original text.
     pub fn join(&self) -> String {
         let mut text = format!("{}://", self.scheme);
-        if let Some(user) = self.user {
-            text += &format!("{user}@");
+        let user_info: Vec<&str> = self.role.into_iter().chain(self.user).collect();
+        if !user_info.is_empty() {
+            text += &format!("{}@", user_info.join(":"));
         }
         text += self.host;
         text += self.path;
@@ -84,6 +100,7 @@ impl<'a> Url<'a> {
         let is_path_shown = !self.has_secret_path() || has_reference(self.path);
         // A parameter without a value may be a token itself.
         let pair = |(name, value): &(&'a str, Option<&'a str>)| match *value {
+            Some(_) if self.is_public_parameter(name) => (*name, *value),
             None | Some("") => (mask(name), *value),
             Some(value) => (*name, Some(mask(value))),
         };
@@ -151,7 +168,8 @@ impl<'a> Url<'a> {
             .flat_map(|user| user.split(':'))
             .map(|part| (part, MASK))
             .collect();
-        for (name, value) in self.query.iter().flatten() {
+        let parameters = self.query.iter().flatten();
+        for (name, value) in parameters.filter(|(name, _)| !self.is_public_parameter(name)) {
             secrets.push((
                 value.filter(|value| !value.is_empty()).unwrap_or(name),
                 MASK,
@@ -166,6 +184,11 @@ impl<'a> Url<'a> {
                     .map(|part| (part, MASK)),
             );
         }
+        if is_database(self.scheme) {
+            // A mask in place of a name that is shown anyway would tell that it is the password.
+            let shown = self.masked().join();
+            secrets.retain(|(secret, _)| !shown.contains(secret));
+        }
         secrets
     }
 
@@ -174,12 +197,38 @@ impl<'a> Url<'a> {
         self.scheme.eq_ignore_ascii_case(other.scheme) && self.host.eq_ignore_ascii_case(other.host)
     }
 
+    fn is_public_parameter(&self, name: &str) -> bool {
+        is_database(self.scheme) && !has_secret_name(name) && name != "pwd"
+    }
+
     fn has_secret_path(&self) -> bool {
         self.path.len() > 1
+            && !is_database(self.scheme)
             && !STORAGE_SCHEMES
                 .iter()
                 .any(|scheme| scheme.eq_ignore_ascii_case(self.scheme))
     }
+}
+
+fn is_database(scheme: &str) -> bool {
+    DATABASE_SCHEMES
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(scheme))
+}
+
+/// Splits the user info from the rest of a database's URL. People paste passwords with `/`, `?` or
+/// `#` without encoding them, so it ends at the last `@` that is not in a parameter's value.
+fn split_user(rest: &str) -> Option<(&str, &str)> {
+    let is_in_parameter = |before: &str| {
+        let query = before
+            .split_once('/')
+            .and_then(|(_, path)| path.split_once('?'));
+        query.is_some_and(|(_, query)| query.contains('='))
+    };
+    let (at, _) = rest
+        .rmatch_indices('@')
+        .find(|(at, _)| !is_in_parameter(&rest[..*at]))?;
+    Some((&rest[..at], &rest[at + 1..]))
 }
 
 /// Returns the mask for a secret. A text that refers to an environment variable is shown unchanged.

@@ -1,0 +1,98 @@
+//! Calls of a connector to its external system outside of its tasks: probe, discover and cleanup.
+
+use super::ConnectorHost;
+use crate::{Error, Finding, SetupContext, Spec, Table};
+use millstream_task::DeploymentKey;
+use millstream_task::secret::Secrets;
+use millstream_types::ErrorKind;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Time limit of one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl ConnectorHost {
+    /// Returns the missing prerequisites and the risks of a spec, errors first. A secret that the
+    /// node cannot read is a finding too.
+    ///
+    /// # Errors
+    /// The spec is invalid.
+    pub async fn probe(&self, name: &str, spec: &Value) -> Result<Vec<Finding>, Error> {
+        let spec = self.types.check(spec)?;
+        let (settings, secrets) = match self.resolve(name, &spec).await {
+            Ok(resolved) => resolved,
+            // The secret may still be provided before the connector starts.
+            Err(error) => return Ok(vec![Finding::warning(error.to_string())]),
+        };
+        let context = self.setup_context(name, &spec);
+        let probe = self.types.get(&spec.kind)?.probe(&settings, &context);
+        let mut findings = match self.limited(probe, &secrets).await {
+            Ok(findings) => findings,
+            Err(error) => vec![Finding::error(error.to_string())],
+        };
+        // The statements are left as they are: they consist of names, and must run as printed.
+        for finding in &mut findings {
+            finding.message = secrets.mask_in(&finding.message);
+        }
+        findings.sort_by_key(|finding| finding.severity);
+        Ok(findings)
+    }
+
+    /// Lists the tables of the database that a spec names. The spec may be incomplete.
+    ///
+    /// # Errors
+    /// The type has no tables, or the database cannot be read.
+    pub async fn discover(&self, name: &str, spec: &Value) -> Result<Vec<Table>, Error> {
+        let spec = self.types.check_form(spec)?;
+        let (settings, secrets) = self.resolve(name, &spec).await?;
+        let context = self.setup_context(name, &spec);
+        let discover = self.types.get(&spec.kind)?.discover(&settings, &context);
+        self.limited(discover, &secrets).await
+    }
+
+    pub(super) async fn clean_up(&self, key: &DeploymentKey, spec: &Value) -> Result<(), Error> {
+        // A spec that is invalid for this node names no system that the node could reach.
+        let Ok(spec) = self.types.check_form(spec) else {
+            return Ok(());
+        };
+        let known = self.types.get(&spec.kind)?;
+        let context = self.setup_context(&key.name, &spec);
+        match self.resolve(&key.name, &spec).await {
+            Ok((settings, secrets)) => {
+                let cleanup = known.cleanup(&settings, &context);
+                self.limited(cleanup, &secrets).await
+            }
+            // Most types have nothing to clean up, and need no secrets for that.
+            Err(unresolved) => {
+                let written = Value::Object(spec.settings);
+                let cleanup = known.cleanup(&written, &context);
+                let result = self.limited(cleanup, &Secrets::default()).await;
+                result.map_err(|_| unresolved)
+            }
+        }
+    }
+
+    fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {
+        SetupContext {
+            runtime: self.runtime.clone(),
+            connector: name.to_owned(),
+            topics: spec.topics.clone(),
+        }
+    }
+
+    async fn limited<T>(
+        &self,
+        call: impl Future<Output = Result<T, Error>>,
+        secrets: &Secrets,
+    ) -> Result<T, Error> {
+        tokio::select! {
+            result = call => result.map_err(|error| error.mask_secrets(secrets)),
+            () = self.runtime.clock.sleep(CALL_TIMEOUT) => {
+                let message = format!(
+                    "the external system did not answer within {CALL_TIMEOUT:?}: check its address, its load and its locks"
+                );
+                Err(Error::external(ErrorKind::Timeout, message))
+            }
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Results of looking at an external system before or beside a connector's tasks.
+
+use millstream_runtime::Runtime;
+use serde::Serialize;
+
+/// Parameters of the calls that reach an external system outside of a task.
+pub struct SetupContext {
+    /// Clock, random numbers, compute threads and task spawning.
+    pub runtime: Runtime,
+    /// Name of the connector.
+    pub connector: String,
+    /// Topics of the spec, as they are written there.
+    pub topics: Vec<String>,
+}
+
+/// Effect of a [`Finding`] on the connector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// The connector cannot run.
+    Error,
+    /// The connector runs, with a risk or a limit.
+    Warning,
+}
+
+/// A missing prerequisite or a risk in the external system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// Effect on the connector.
+    pub severity: Severity,
+    /// Names the table or setting, its value, the expected value and the remedy.
+    pub message: String,
+    /// Statements that fix the problem.
+    pub sql: Option<String>,
+}
+
+impl Finding {
+    /// Creates a finding that keeps the connector from running.
+    #[must_use]
+    pub fn error(message: impl Into<String>) -> Self {
+        Self {
+            severity: Severity::Error,
+            message: message.into(),
+            sql: None,
+        }
+    }
+
+    /// Creates a finding with which the connector still runs.
+    #[must_use]
+    pub fn warning(message: impl Into<String>) -> Self {
+        Self {
+            severity: Severity::Warning,
+            ..Self::error(message)
+        }
+    }
+
+    /// Adds the statements that fix the problem.
+    #[must_use]
+    pub fn with_sql(self, sql: impl Into<String>) -> Self {
+        Self {
+            sql: Some(sql.into()),
+            ..self
+        }
+    }
+}
+
+/// A table that a source can read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Table {
+    /// Name in the form that the source's settings take.
+    pub name: String,
+    /// Columns in order.
+    pub columns: Vec<TableColumn>,
+    /// Columns of the primary key; empty if the table has none.
+    pub key: Vec<String>,
+    /// Number of rows according to the database's statistics, if it has any.
+    pub estimated_rows: Option<u64>,
+}
+
+/// A column of a [`Table`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct TableColumn {
+    /// Name of the column.
+    pub name: String,
+    /// Type as the database names it.
+    #[serde(rename = "type")]
+    pub data_type: String,
+}
