@@ -223,7 +223,7 @@ async fn a_new_generation_resumes_where_the_last_one_stopped() {
     node.produce("events", 0, &[&event(2, "600")]).await;
     until("the second one answers", || node.values("out").len() == 2).await;
     assert!(node.values("out")[1].contains("\"fee\""));
-    node.host.rollback(&key("f"), None).await.unwrap();
+    node.host.rollback(&key("f"), None, None).await.unwrap();
     node.runs(3).await;
     node.produce("events", 0, &["third"]).await;
     until("the first one is back", || {
@@ -646,6 +646,8 @@ async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
         state,
         spec,
         history: Vec::new(),
+        author: None,
+        pause_reason: None,
     };
     let mut records = Columns::default();
     for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {

@@ -3,6 +3,7 @@
 use crate::Error;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use tokio::sync::watch;
 
 /// Kind of a deployment.
@@ -76,6 +77,25 @@ pub struct Deployment {
     /// Specs of earlier generations for rollbacks, newest last; at most
     /// [`Deployment::HISTORY_MAX`].
     pub history: Vec<(u32, serde_json::Value)>,
+    /// User whose rights the deployment needs to run. `None` if it was deployed on a node without
+    /// users, or by a version that stored no author.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Author>,
+    /// Set while the host has paused the deployment because its author's rights have ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_reason: Option<String>,
+}
+
+/// The user who last deployed, rolled back or took over a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// User name.
+    pub user: String,
+    /// Address of the user's request, for ACLs that name a host.
+    pub host: IpAddr,
+    /// Set if the user had a password, and so is deleted once it has none. Users of certificates
+    /// and identity providers exist outside of the cluster.
+    pub has_password: bool,
 }
 
 impl Deployment {

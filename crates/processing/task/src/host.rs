@@ -1,9 +1,12 @@
 //! Task host: reconciles running deployments with the stored ones and implements the lifecycle
 //! operations.
 
+mod authors;
 mod entry;
 mod lifecycle;
 mod settle;
+
+pub use authors::AuthorRights;
 
 use crate::context::Context;
 use crate::positions::Positions;
@@ -19,7 +22,7 @@ use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -53,6 +56,7 @@ struct Inner {
     store: Arc<dyn DeploymentStore>,
     kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
+    author_rights: OnceLock<Arc<dyn AuthorRights>>,
     /// Triggers a reconciliation.
     reconcile_needed: Notify,
     tasks: Tasks,
@@ -82,6 +86,7 @@ impl Host {
             store,
             kinds: Mutex::default(),
             entries: Mutex::default(),
+            author_rights: OnceLock::new(),
             reconcile_needed: Notify::new(),
             tasks,
         };

@@ -40,10 +40,12 @@ mod transaction;
 mod writer;
 
 pub use config::Config;
-pub use deployment::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStore};
+pub use deployment::{
+    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, DeploymentStore,
+};
 pub use error::Error;
 pub use error_log::LoggedError;
-pub use host::{Host, Ports};
+pub use host::{AuthorRights, Host, Ports};
 pub use millstream_record::{Failure, Outcome, Output};
 pub use operator::{ErrorPolicy, Guarantee, Kind, Operator, OperatorError, Plan, StartAt, Work};
 pub use partitioner::partition_for_key as partition_of;

@@ -1,7 +1,7 @@
 //! Decisions of the lifecycle operations, without I/O: each takes the stored deployment and returns
 //! the one to store.
 
-use crate::{Deployment, DeploymentKey, DeploymentState, Error};
+use crate::{Author, Deployment, DeploymentKey, DeploymentState, Error};
 use millstream_types::ErrorKind;
 use serde_json::Value;
 
@@ -37,6 +37,8 @@ pub(crate) fn deploy(current: Option<&Deployment>, key: DeploymentKey, spec: Val
             state: DeploymentState::Running,
             spec,
             history: Vec::new(),
+            author: None,
+            pause_reason: None,
         };
     };
     let mut next = current.clone();
@@ -84,8 +86,21 @@ pub(crate) fn rollback(current: &Deployment, to: Option<u32>) -> Result<Deployme
 pub(crate) fn with_state(current: &Deployment, state: DeploymentState) -> Option<Deployment> {
     (current.state != state).then(|| Deployment {
         state,
+        pause_reason: None,
         ..current.clone()
     })
+}
+
+/// Returns the deployment with an author whose rights were just checked. That ends a pause for the
+/// rights of the previous author, but not one that a user has requested.
+pub(crate) fn with_author(mut deployment: Deployment, author: Option<Author>) -> Deployment {
+    if deployment.pause_reason.take().is_some() {
+        deployment.state = DeploymentState::Running;
+    }
+    Deployment {
+        author,
+        ..deployment
+    }
 }
 
 /// Returns the deployment with a request to restart the tasks of the same generation.

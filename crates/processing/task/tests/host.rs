@@ -3,6 +3,8 @@
 
 #![cfg(test)]
 
+#[path = "host/authors.rs"]
+mod authors;
 #[path = "host/dead_letters.rs"]
 mod dead_letters;
 #[path = "host/errors.rs"]

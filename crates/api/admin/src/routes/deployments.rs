@@ -216,7 +216,7 @@ async fn run_action(
             {
                 caller.require_deployment(&key, spec)?;
             }
-            drop(node.host.rollback(&key, rollback.generation).await?);
+            drop(node.host.rollback(&key, rollback.generation, None).await?);
         }
         "reset" => {
             let reset: Reset = parse(body)?;

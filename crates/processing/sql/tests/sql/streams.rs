@@ -20,6 +20,8 @@ pub fn deployment(spec: &StreamSpec) -> Deployment {
         state: DeploymentState::Running,
         spec: serde_json::to_value(spec).expect("json"),
         history: Vec::new(),
+        author: None,
+        pause_reason: None,
     }
 }
 

@@ -71,6 +71,9 @@ impl Inner {
     /// Starts, stops or restarts a deployment to match the store.
     pub(super) async fn reconcile(&self, entry: &Entry) {
         let mut slot = entry.slot.lock().await;
+        if self.pause_if_unauthorized(entry, &mut slot).await {
+            return;
+        }
         // Read after the slot is locked, because the previous owner of the lock may have changed
         // the deployment.
         let Some(deployment) = self.stored(&entry.key) else {
@@ -89,7 +92,7 @@ impl Inner {
             }
             DeploymentState::Paused => {
                 self.stop_run(slot.take()).await;
-                entry.board().pause(deployment.generation);
+                self.show_paused(entry, &deployment);
             }
         }
     }

@@ -4,8 +4,8 @@
 use super::Host;
 use super::entry::Entry;
 use crate::{
-    Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo, State,
-    StatefulMode, Work, lifecycle, secret, start,
+    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo,
+    State, StatefulMode, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -30,18 +30,31 @@ impl Host {
         self.check(&next).await
     }
 
+    /// Deploys without an author, as on a node without users.
+    ///
+    /// # Errors
+    /// As for [`Self::deploy_as`].
+    pub async fn deploy(&self, key: DeploymentKey, spec: Value) -> Result<Deployment, Error> {
+        self.deploy_as(key, spec, None).await
+    }
+
     /// Stores a spec as the next generation of `key`, which continues from the last committed
     /// offset. A `***`, as shown in place of a secret, keeps the stored secret.
     ///
     /// # Errors
     /// `Invalid` for an invalid spec, `Conflict` if there was a concurrent deploy.
-    pub async fn deploy(&self, key: DeploymentKey, spec: Value) -> Result<Deployment, Error> {
+    pub async fn deploy_as(
+        &self,
+        key: DeploymentKey,
+        spec: Value,
+        author: Option<Author>,
+    ) -> Result<Deployment, Error> {
         lifecycle::check_name(&key)?;
         let current = self.deployment(&key);
         let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
         let next = lifecycle::deploy(current.as_ref(), key, spec);
         self.check(&next).await?;
-        self.put(next).await
+        self.put(lifecycle::with_author(next, author)).await
     }
 
     /// Stores the spec of generation `to`, or of the previous generation, as the next one.
@@ -52,10 +65,28 @@ impl Host {
         &self,
         key: &DeploymentKey,
         to: Option<u32>,
+        author: Option<Author>,
     ) -> Result<Deployment, Error> {
         let next = lifecycle::rollback(&self.existing(key)?, to)?;
         self.check(&next).await?;
-        self.put(next).await
+        self.put(lifecycle::with_author(next, author)).await
+    }
+
+    /// Replaces the author. A deployment that was paused for the previous author's rights runs
+    /// again.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of the store.
+    pub async fn take_over(
+        &self,
+        key: &DeploymentKey,
+        author: Option<Author>,
+    ) -> Result<Deployment, Error> {
+        let entry = self.entry(&self.existing(key)?);
+        // A pause that is being stored would restore the previous author.
+        let _slot = entry.slot.lock().await;
+        self.put(lifecycle::with_author(self.existing(key)?, author))
+            .await
     }
 
     /// Stops the deployment's tasks and keeps its progress.
@@ -69,8 +100,9 @@ impl Host {
     /// Starts the deployment's tasks after a pause or a failure.
     ///
     /// # Errors
-    /// `NotFound`, or an error of the store.
+    /// `NotFound`, `Conflict` if the author lacks the rights, or an error of the store.
     pub async fn resume(&self, key: &DeploymentKey) -> Result<Deployment, Error> {
+        self.inner.require_author(&self.existing(key)?)?;
         let failed = self
             .deployment_status(key)
             .is_some_and(|status| status.state == State::Failed);
@@ -80,6 +112,7 @@ impl Host {
             return self
                 .put(Deployment {
                     state: DeploymentState::Running,
+                    pause_reason: None,
                     ..restarted
                 })
                 .await;

@@ -343,7 +343,7 @@ async fn every_stop_commits_the_open_transaction() {
                     .await
                     .unwrap(),
             ),
-            "rollback" => drop(host.rollback(&key(), None).await.unwrap()),
+            "rollback" => drop(host.rollback(&key(), None, None).await.unwrap()),
             "reset" => drop(host.reset(&key(), ResetTo::Latest).await.unwrap()),
             "stop" => assert!(host.stop().await),
             _ => host.delete(&key()).await.unwrap(),

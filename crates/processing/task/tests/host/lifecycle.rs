@@ -172,7 +172,13 @@ async fn a_new_generation_resumes_at_the_committed_offset_and_can_be_rolled_back
         node.values("out", 0) == ["a1", "b2"]
     })
     .await;
-    assert_eq!(host.rollback(&key(), Some(1)).await.unwrap().generation, 3);
+    assert_eq!(
+        host.rollback(&key(), Some(1), None)
+            .await
+            .unwrap()
+            .generation,
+        3
+    );
     until("the third runs", || {
         host.deployment_status(&key())
             .is_some_and(|now| now.generation == 3 && now.state == State::Running)
@@ -184,7 +190,7 @@ async fn a_new_generation_resumes_at_the_committed_offset_and_can_be_rolled_back
     })
     .await;
     assert_eq!(
-        host.rollback(&key(), Some(7)).await.unwrap_err().kind,
+        host.rollback(&key(), Some(7), None).await.unwrap_err().kind,
         ErrorKind::NotFound
     );
 }

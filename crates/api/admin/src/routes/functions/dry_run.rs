@@ -90,6 +90,8 @@ async fn test(
         state,
         spec,
         history: Vec::new(),
+        author: None,
+        pause_reason: None,
     };
     let functions = components(&node)?;
     let run = tokio::select! {

@@ -1,0 +1,116 @@
+//! Pauses deployments whose authors have lost their rights.
+
+use super::entry::{Entry, Run};
+use super::{Host, Inner};
+use crate::{Author, Deployment, DeploymentKey, DeploymentState, Error, State};
+use millstream_types::ErrorKind;
+use std::sync::Arc;
+
+/// Port to the permissions of users.
+pub trait AuthorRights: Send + Sync + 'static {
+    /// Returns why `author` may not run the deployment any more, as words that follow the user's
+    /// name: "was deleted".
+    fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String>;
+}
+
+impl Host {
+    /// Makes the host check the author of a deployment before it starts the tasks. Only the first
+    /// call has an effect.
+    pub fn set_author_rights(&self, rights: Arc<dyn AuthorRights>) {
+        self.inner.author_rights.get_or_init(|| rights);
+    }
+
+    /// Checks the authors of the running deployments again, after permissions may have changed.
+    pub fn check_authors(&self) {
+        let is_revoked = |one: &Deployment| self.inner.pause_reason(one).is_some();
+        if self.deployments().iter().any(is_revoked) {
+            self.inner.reconcile_needed.notify_one();
+        }
+    }
+}
+
+impl Inner {
+    /// Checks that the author has the rights to run the deployment.
+    pub(super) fn require_author(&self, deployment: &Deployment) -> Result<(), Error> {
+        let Some(refusal) = self.refusal(deployment) else {
+            return Ok(());
+        };
+        let DeploymentKey { kind, name } = &deployment.key;
+        let message = format!("{} {name:?} can't run because {refusal}", kind.as_str());
+        Err(Error::new(ErrorKind::Conflict, message))
+    }
+
+    /// Stops a running deployment whose author lacks the rights, and stores the pause. Returns
+    /// whether it did so.
+    pub(super) async fn pause_if_unauthorized(
+        &self,
+        entry: &Entry,
+        slot: &mut Option<Run>,
+    ) -> bool {
+        if self.to_pause(&entry.key).is_none() {
+            return false;
+        }
+        self.stop_locked(slot).await;
+        // Read again, because a user may have deployed while the tasks stopped.
+        let Some(paused) = self.to_pause(&entry.key) else {
+            return false;
+        };
+        self.show_paused(entry, &paused);
+        let name = &entry.key.name;
+        tracing::warn!(
+            name,
+            reason = paused.pause_reason,
+            "a deployment has lost the rights of its author"
+        );
+        if let Err(error) = self.store.put(paused).await {
+            tracing::warn!(name, %error, "could not store the pause of a deployment; its tasks stay stopped");
+        }
+        true
+    }
+
+    /// Shows a deployment as paused. The reason of the pause becomes its error.
+    pub(super) fn show_paused(&self, entry: &Entry, deployment: &Deployment) {
+        let board = entry.board();
+        let status = board.status();
+        let shown = status.error.map(|error| error.message);
+        if status.state == State::Paused
+            && status.generation == deployment.generation
+            && shown == deployment.pause_reason
+        {
+            return;
+        }
+        board.pause(deployment.generation);
+        if let Some(reason) = &deployment.pause_reason {
+            let error = Error::new(ErrorKind::Unauthorized, reason.clone());
+            board.error(State::Paused, &error, self.context.runtime.clock.now());
+        }
+    }
+
+    /// Returns the deployment to store if the stored one must pause.
+    fn to_pause(&self, key: &DeploymentKey) -> Option<Deployment> {
+        let stored = self.stored(key)?;
+        Some(Deployment {
+            state: DeploymentState::Paused,
+            pause_reason: Some(self.pause_reason(&stored)?),
+            ..stored
+        })
+    }
+
+    fn pause_reason(&self, deployment: &Deployment) -> Option<String> {
+        if deployment.state == DeploymentState::Paused {
+            return None;
+        }
+        Some(format!("paused because {}", self.refusal(deployment)?))
+    }
+
+    fn refusal(&self, deployment: &Deployment) -> Option<String> {
+        let author = deployment.author.as_ref()?;
+        let missing = self.author_rights.get()?.missing(author, deployment)?;
+        Some(format!(
+            "its author {:?} {missing}: give the rights back and resume it, or let an administrator run `millstream {} take-over {}`",
+            author.user,
+            deployment.key.kind.as_str(),
+            deployment.key.name
+        ))
+    }
+}
