@@ -1,6 +1,6 @@
 //! Traits and descriptions of connector types.
 
-use crate::{Error, Finding, SetupContext, Table};
+use crate::{Error, Finding, SetupContext, SharedState, Table};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
 use millstream_task::{ErrorPolicy, Operator, SourceWorker};
@@ -109,6 +109,10 @@ pub struct SinkContext {
     pub partition: i32,
     /// Handling of records that cannot be delivered.
     pub policy: ErrorPolicy,
+    /// Set if the topic's `cleanup.policy` includes `compact`.
+    pub is_compacted: bool,
+    /// State of all tasks of the connector.
+    pub shared: SharedState,
 }
 
 /// The part that sources and sinks have in common: a type's description of itself. The rest of the

@@ -7,7 +7,7 @@ mod setup;
 pub use folders::AllowedFolders;
 
 use crate::types::{SinkFactory, SourceFactory, WorkerFactory};
-use crate::{ConnectorTypes, Error, LocalPath, SinkContext, SourceContext, Spec};
+use crate::{ConnectorTypes, Error, LocalPath, SharedState, SinkContext, SourceContext, Spec};
 use async_trait::async_trait;
 use masked::MaskedOperator;
 use millstream_runtime::Runtime;
@@ -87,6 +87,10 @@ impl Kind for ConnectorHost {
 
     fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
         self.types.secret_fields(spec)
+    }
+
+    fn reads_patterns(&self) -> bool {
+        true
     }
 
     async fn plan(&self, deployment: &Deployment) -> Result<Plan, millstream_task::Error> {
@@ -235,6 +239,7 @@ impl ConnectorHost {
         let runtime = self.runtime.clone();
         let topics = self.topics.clone();
         let policy = spec.on_error;
+        let shared = SharedState::default();
         Plan {
             inputs: spec.topics.clone(),
             outputs: Vec::new(),
@@ -255,7 +260,10 @@ impl ConnectorHost {
                             format!("the topic of partition {partition} does not exist any more");
                         millstream_task::Error::new(ErrorKind::NotFound, message)
                     })?;
+                let cleanup_policy = topic.configs.get("cleanup.policy");
                 let context = SinkContext {
+                    is_compacted: cleanup_policy.is_some_and(|words| words.contains("compact")),
+                    shared: shared.clone(),
                     runtime: runtime.clone(),
                     connector: connector.clone(),
                     topic: topic.name,

@@ -16,6 +16,7 @@ mod host;
 mod json_field;
 mod problem;
 mod setup;
+mod shared_state;
 mod spec;
 pub mod testing;
 mod types;
@@ -28,6 +29,7 @@ pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
 pub use problem::Problem;
 pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
+pub use shared_state::SharedState;
 pub use spec::Spec;
 pub use types::{ConnectorTypes, Resources};
 

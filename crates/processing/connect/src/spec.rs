@@ -13,7 +13,8 @@ pub struct Spec {
     /// Connector type, such as "file".
     #[serde(rename = "type")]
     pub kind: String,
-    /// Output topics of a source, or input topics of a sink.
+    /// Output topics of a source, or input topics of a sink. For a sink, "*" in a name stands for
+    /// any text, and topics that match later are read too.
     #[schemars(length(min = 1))]
     pub topics: Vec<String>,
     /// Partition count of a source's output topics that must be created.

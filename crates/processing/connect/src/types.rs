@@ -7,6 +7,7 @@ pub(crate) use erased::{ErasedType, SinkFactory, SourceFactory, WorkerFactory};
 use crate::problem;
 use crate::{ConnectorType, Direction, Error, Problem, Sink, Source, Spec};
 use erased::Registered;
+use millstream_task::is_pattern;
 use millstream_task::secret::{self, Secrets};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -200,6 +201,16 @@ impl ConnectorTypes {
                 direction: known.direction(),
                 count: parsed.topics.len(),
             });
+        }
+        let takes_patterns = known.direction() == Direction::Sink && !about.one_topic;
+        if let Some(pattern) = parsed.topics.iter().find(|name| is_pattern(name))
+            && !takes_patterns
+        {
+            return Err(Error::Spec(vec![Problem {
+                field: "topics".to_owned(),
+                value: Some(format!("{pattern:?}")),
+                expected: format!("a topic name: the type {:?} takes no patterns", about.name),
+            }]));
         }
         known.check(&Value::Object(parsed.settings.clone()))
     }

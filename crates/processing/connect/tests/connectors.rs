@@ -5,6 +5,8 @@
 
 #[path = "connectors/description.rs"]
 mod description;
+#[path = "connectors/patterns.rs"]
+mod patterns;
 
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};

@@ -1,10 +1,11 @@
 //! Start of a deployment at the end of its inputs (`StartAt::Latest`).
 //!
-//! It applies once to each input name. A topic that is created later, or again, has only records
-//! that are newer than the deployment, and is read from its start. The offsets cannot tell these
-//! cases apart, because they are deleted with their topic. So the names are stored beside the
+//! It applies once to each input name or pattern. A topic that is created later, or again, has only
+//! records that are newer than the deployment, and is read from its start. The offsets cannot tell
+//! these cases apart, because they are deleted with their topic. So the names are stored beside the
 //! positions of sources.
 
+use crate::pattern::Subscription;
 use crate::positions::Positions;
 use crate::{DeploymentKey, Error, SOURCE_POSITIONS_TOPIC, StartAt, Topics, start};
 use millstream_types::TimestampMs;
@@ -19,7 +20,7 @@ const INPUTS: &str = "inputs";
 pub(crate) async fn skip_old_records(
     (topics, positions): (&dyn Topics, &Positions),
     key: &DeploymentKey,
-    inputs: &[String],
+    inputs: &Subscription,
     now: TimestampMs,
 ) -> Result<(), Error> {
     let owner = owner(key);
@@ -28,7 +29,7 @@ pub(crate) async fn skip_old_records(
         .and_then(|names| serde_json::from_value(names).ok())
         .unwrap_or_default();
     let new: Vec<&String> = inputs
-        .iter()
+        .entries()
         .filter(|name| !known.contains(*name))
         .collect();
     if new.is_empty() {
@@ -37,7 +38,7 @@ pub(crate) async fn skip_old_records(
     // The offsets of an open transaction would count as missing.
     topics.abort(&key.group()).await?;
     for name in new {
-        if let Some(topic) = topics.topic(name) {
+        for topic in inputs.topics_of(topics, name) {
             let partitions: Vec<_> = topic.topic_partitions().collect();
             start::positions(topics, &key.group(), &partitions, StartAt::Latest).await?;
         }

@@ -83,6 +83,24 @@ pub trait Operator: Send {
         drop(report);
     }
 
+    /// Returns the offset that a sink has stored in its target, where the task then starts.
+    /// `committed` is the task's own offset, for a target that has none yet.
+    ///
+    /// An operator that returns an offset gets calls of [`Self::commit`]. If [`Self::process`] or
+    /// [`Self::commit`] fails with `Fenced`, the task calls this method again and continues there.
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        let _ = committed;
+        Ok(None)
+    }
+
+    /// Commits the target's transaction, with the processed records and `next` as its offset. The
+    /// dead letters of these records are written by now, so a crash cannot lose them. After a
+    /// retriable error the outcome is unknown, and the task continues at [`Self::start_at`].
+    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
+        let _ = next;
+        Ok(())
+    }
+
     /// Announces the records of one read, and returns the maximum number of them for each call of
     /// [`Self::process`]. The task can commit and stop between these calls, so a sink repeats less
     /// after a restart.
@@ -138,7 +156,8 @@ pub trait Operator: Send {
 
 /// Execution plan of a deployment, the result of validating and compiling its spec.
 pub struct Plan {
-    /// Input topics. Each partition of each topic gets one task.
+    /// Input topics, or patterns if [`Kind::reads_patterns`]. Each partition of each topic gets one
+    /// task.
     pub inputs: Vec<String>,
     /// Output topics, indexed by [`Output::topic`](crate::Output::topic). Missing ones are created
     /// with the partition count of the inputs.
@@ -192,6 +211,12 @@ pub trait Kind: Send + Sync + 'static {
     fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {
         let _ = spec;
         &[]
+    }
+
+    /// Returns whether an input with `*` in its name is a pattern, which stands for all topics
+    /// that match it now or later.
+    fn reads_patterns(&self) -> bool {
+        false
     }
 
     /// Prepares a stored deployment, for example by compiling it and looking up topics. It is never

@@ -7,6 +7,7 @@ use crate::handle::{Job, TaskHandle};
 use crate::input::Input;
 use crate::instruments::TaskMetrics;
 use crate::latest;
+use crate::pattern::Subscription;
 use crate::pending_commit::{ErrorScope, error_scope};
 use crate::positions::Positions;
 use crate::source_task::{SourceJob, SourceTask};
@@ -148,8 +149,9 @@ impl Runner {
         // The state of an earlier generation would be outdated after a rollback.
         self.retry(|| changelog::delete(self.context.topics.as_ref(), &self.deployment.key))
             .await?;
+        let subscription = Subscription::of(&plan, self.kind.as_ref());
         self.board.update(|head| {
-            head.inputs.clone_from(&plan.inputs);
+            head.inputs.clone_from(&subscription.names);
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
         });
@@ -157,12 +159,12 @@ impl Runner {
             let ports = (self.context.topics.as_ref(), self.positions.as_ref());
             let clock = &self.context.runtime.clock;
             self.retry(|| {
-                latest::skip_old_records(ports, &self.deployment.key, &plan.inputs, clock.now())
+                latest::skip_old_records(ports, &self.deployment.key, &subscription, clock.now())
             })
             .await?;
         }
         let inputs = self
-            .retry(|| async { start::inputs(self.context.topics.as_ref(), &plan.inputs) })
+            .retry(|| async { subscription.topics(self.context.topics.as_ref()) })
             .await?;
         let partitions = inputs
             .iter()
@@ -269,10 +271,13 @@ impl Runner {
             transaction,
             ..
         } = operation;
+        let subscription = Subscription::of(operation.plan, self.kind.as_ref());
+        let mut inputs = inputs.to_vec();
+        self.follow_patterns(&subscription, &mut inputs);
         let mut started = BTreeSet::new();
         // Tasks that failed and left the transaction intact.
         let mut contained: BTreeSet<String> = BTreeSet::new();
-        self.start_tasks(operation, inputs, &mut started).await?;
+        self.start_tasks(operation, &inputs, &mut started).await?;
         if let Some(transaction) = transaction.clone() {
             let interval = job.commit_interval;
             let shutdown = running_tasks.tasks.shutdown();
@@ -305,15 +310,49 @@ impl Runner {
                 return Err(Halt::Aborted(error));
             }
             contained = failed;
-            let now = start::refresh_topics(self.context.topics.as_ref(), inputs);
+            inputs = start::refresh_topics(self.context.topics.as_ref(), &inputs);
+            self.follow_patterns(&subscription, &mut inputs);
             if is_restart {
-                self.restart_tasks(operation, &now, &std::mem::take(&mut contained))
+                self.restart_tasks(operation, &inputs, &std::mem::take(&mut contained))
                     .await?;
             }
             self.require_working_task()?;
             self.board.state(State::Running);
-            self.start_tasks(operation, &now, &mut started).await?;
+            self.start_tasks(operation, &inputs, &mut started).await?;
         }
+    }
+
+    /// Adds the topics that have begun to match a pattern, and removes the deleted ones as soon as
+    /// their tasks have ended.
+    fn follow_patterns(&self, subscription: &Subscription, inputs: &mut Vec<TopicView>) {
+        if !subscription.has_patterns() {
+            return;
+        }
+        let matching = subscription.matching(self.context.topics.as_ref());
+        let ids: BTreeSet<_> = matching.iter().map(|topic| topic.id).collect();
+        inputs.retain(|topic| {
+            if ids.contains(&topic.id) || subscription.names.contains(&topic.name) {
+                return true;
+            }
+            let tasks = (0..topic.partitions).map(|index| format!("{}-{index}", topic.name));
+            let works = |task: String| {
+                let state = self.board.task(&task).status().state;
+                matches!(state, State::Running | State::Retrying)
+            };
+            let is_read = tasks.clone().any(works);
+            if !is_read {
+                tasks.for_each(|task| self.board.remove_task(&task));
+            }
+            is_read
+        });
+        let known: BTreeSet<String> = inputs.iter().map(|topic| topic.name.clone()).collect();
+        inputs.extend(
+            matching
+                .into_iter()
+                .filter(|topic| !known.contains(&topic.name)),
+        );
+        let names = inputs.iter().map(|topic| topic.name.clone()).collect();
+        self.board.update(|head| head.inputs = names);
     }
 
     /// Starts the named tasks again at their committed offsets.
@@ -409,6 +448,7 @@ impl Runner {
             epoch,
             committed: position,
             is_commit_failing: false,
+            has_target_offset: false,
         };
         self.spawn(running_tasks, progress, task.run());
         Ok(())

@@ -385,6 +385,11 @@ impl StatusBoard {
             .clone()
     }
 
+    /// Removes the status of a task that has ended for good.
+    pub fn remove_task(&self, name: &str) {
+        self.tasks.lock().remove(name);
+    }
+
     pub fn status(&self) -> DeploymentStatus {
         let mut status = self.head.lock().clone();
         status.tasks = self

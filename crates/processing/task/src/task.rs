@@ -40,6 +40,8 @@ pub(crate) struct Task {
     pub committed: Offset,
     /// Set after a failed commit, so that only a successful commit clears its error.
     pub is_commit_failing: bool,
+    /// Set if the operator stores the task's offset in its target.
+    pub has_target_offset: bool,
 }
 
 impl Task {
@@ -48,7 +50,7 @@ impl Task {
     pub async fn run(mut self) -> Result<(), Error> {
         self.handle.progress.state(State::Running);
         self.operator.report_to(self.handle.report());
-        let Err(halt) = self.work().await;
+        let Err(halt) = self.work_from_target_offset().await;
         if halt == Halt::Stopped
             && let Err(error) = self.operator.close().await
         {
@@ -66,6 +68,40 @@ impl Task {
                 Ok(())
             }
             Halt::Failed(error) => Err(error),
+        }
+    }
+
+    /// Works, and returns to the target's offset after each failed transaction of the target.
+    async fn work_from_target_offset(&mut self) -> Result<Infallible, Halt> {
+        let mut backoff = Backoff::default();
+        loop {
+            let error = match self.operator.start_at(self.position).await {
+                Ok(None) => return self.work().await,
+                Ok(Some(start)) => {
+                    self.move_to(start);
+                    self.recovered();
+                    match self.work().await {
+                        Err(Halt::Aborted(error)) => {
+                            if self.position > start {
+                                backoff.reset();
+                            }
+                            Error::new(ErrorKind::Unavailable, error.message)
+                        }
+                        Err(halt) => return Err(halt),
+                    }
+                }
+                Err(error) => error.into(),
+            };
+            self.handle.retry(error, &mut backoff).await?;
+        }
+    }
+
+    fn move_to(&mut self, target_offset: Offset) {
+        self.has_target_offset = true;
+        self.position = target_offset;
+        if target_offset < self.committed {
+            // The target was restored from a backup. The group follows it at the next commit.
+            self.committed = target_offset + -1;
         }
     }
 
@@ -261,7 +297,17 @@ impl Task {
             Some(damage) => self.handle.handle_damage(damage).await?,
             None => self.handle.write_results(&batch.records, outcome).await?,
         };
-        self.position = stop.as_ref().map_or(batch.next, |(at, _)| *at);
+        let next = stop.as_ref().map_or(batch.next, |(at, _)| *at);
+        if self.has_target_offset {
+            self.operator.commit(next).await.map_err(|error| {
+                if error.kind.is_retriable() || error.kind == ErrorKind::Fenced {
+                    Halt::Aborted(error.into())
+                } else {
+                    Halt::Failed(error.into())
+                }
+            })?;
+        }
+        self.position = next;
         self.epoch = batch.epoch;
         if let Some(writing) = writing {
             writing.done(
@@ -346,6 +392,9 @@ impl Task {
                     return Ok(Ok(outcome));
                 }
                 Err(error) if error.kind == ErrorKind::Guest => return Ok(Err(error)),
+                Err(error) if error.kind == ErrorKind::Fenced && self.has_target_offset => {
+                    return Err(Halt::Aborted(error.into()));
+                }
                 Err(error) => {
                     if self.operator.has_advanced() {
                         backoff.reset();

@@ -41,6 +41,16 @@ impl Operator for MaskedOperator {
         Ok(outcome)
     }
 
+    async fn start_at(&mut self, committed: Offset) -> Result<Option<Offset>, OperatorError> {
+        let start = self.inner.start_at(committed).await;
+        start.map_err(|error| self.error(error))
+    }
+
+    async fn commit(&mut self, next: Offset) -> Result<(), OperatorError> {
+        let committed = self.inner.commit(next).await;
+        committed.map_err(|error| self.error(error))
+    }
+
     fn begin_batch(&mut self, records: &Columns) -> usize {
         self.inner.begin_batch(records)
     }

@@ -3,6 +3,7 @@
 
 use super::Host;
 use super::entry::Entry;
+use crate::pattern::Subscription;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo,
     State, StatefulMode, Work, lifecycle, secret, start,
@@ -163,7 +164,8 @@ impl Host {
         let topics = self.inner.context.topics.as_ref();
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
-                let inputs = start::inputs(topics, &plan.inputs)?;
+                let inputs =
+                    Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
                 Some(start::reset(topics, &inputs, to).await?)
             }
             Work::Stateful(plan) if plan.mode == StatefulMode::View && to != ResetTo::Earliest => {
