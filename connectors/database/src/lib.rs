@@ -1,1 +1,3 @@
 //! The parts that the database connectors share.
+
+pub mod source;

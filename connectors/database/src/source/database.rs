@@ -1,0 +1,182 @@
+//! The trait that each database implements for its source.
+
+use super::{Row, Settings, Table, TableName};
+use async_trait::async_trait;
+use millstream_connect::OperatorError;
+use millstream_runtime::Runtime;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A session with a database: its catalog, its log of changes, and queries for snapshots. After an
+/// error the session is dropped. No call is cancelled and repeated.
+#[async_trait]
+pub trait Database: Sized + Send + Sync + 'static {
+    /// A point between two transactions of the log.
+    type Position: Serialize + DeserializeOwned + Clone + Send + Sync;
+
+    /// Kind of database in registered schemas.
+    const NAME: &'static str;
+    /// Value of `source.connector` in Debezium's records.
+    const DEBEZIUM_NAME: &'static str;
+
+    /// Returns the schema of the tables that the settings name without one.
+    fn default_schema(settings: &Settings) -> String;
+
+    /// Connects and starts to read the log at `position`, or at its present end. Returns the
+    /// position of the start.
+    ///
+    /// # Errors
+    /// A kind that is not retriable if the log no longer continues at `position`.
+    async fn open(
+        context: &Context,
+        position: Option<Self::Position>,
+    ) -> Result<(Self, Self::Position), OperatorError>;
+
+    /// Returns the database's URL without user and password.
+    fn origin(&self) -> String;
+
+    /// Describes those of the selected tables that exist now. It is called about once a second, and
+    /// when the log describes a table differently.
+    ///
+    /// # Errors
+    /// `Invalid` for a table that cannot be captured, such as one without a key.
+    async fn tables(&mut self) -> Result<Vec<Table>, OperatorError>;
+
+    /// Returns the next event of the log, or `None` if none arrives within `wait`.
+    async fn next(
+        &mut self,
+        wait: Duration,
+    ) -> Result<Option<Event<Self::Position>>, OperatorError>;
+
+    /// Reads the next rows of a table in key order. They must include the effect of every change
+    /// that was returned before, also by an earlier session. [`Event::Marker`] follows once the log
+    /// has passed every transaction that the rows include. Only the last chunk has a marker.
+    ///
+    /// Returns `None` if that is not possible now, for example because the table is locked or no
+    /// longer matches its description. The call is repeated later.
+    async fn read_chunk(
+        &mut self,
+        request: ChunkRequest<'_>,
+    ) -> Result<Option<Chunk>, OperatorError>;
+
+    /// Replaces the unchanged values of the last change's row by those in the table. Returns false
+    /// if the table no longer has the row.
+    async fn complete(&mut self, table: &Table, row: &mut Row) -> Result<bool, OperatorError> {
+        let _ = (table, row);
+        Ok(true)
+    }
+
+    /// Returns the state of the log. It is called after [`Self::tables`], about once a second.
+    async fn status(&mut self) -> Result<Status, OperatorError> {
+        Ok(Status::default())
+    }
+
+    /// Appends this database's members of Debezium's `source` for the last change or for a row of a
+    /// snapshot, each as `,"name":value`. The caller writes `version`, `connector`, `name`, `ts_ms`,
+    /// `ts_us`, `ts_ns`, `snapshot` and `table`.
+    fn write_source(&self, table: &TableName, is_snapshot: bool, out: &mut Vec<u8>);
+
+    /// Ends the session, so that the next one can take over at once.
+    async fn close(&mut self) {}
+}
+
+/// Parameters of a session.
+pub struct Context {
+    pub runtime: Runtime,
+    /// Name of the connector.
+    pub connector: String,
+    pub settings: Arc<Settings>,
+    /// The selected tables.
+    pub tables: Vec<TableName>,
+    pub committed: Committed,
+}
+
+/// The position up to which records are durable, so that the database may discard its log.
+#[derive(Clone)]
+pub struct Committed(pub(super) watch::Receiver<Option<serde_json::Value>>);
+
+impl Committed {
+    /// Returns the [`Database::Position`], or `None` before the first commit.
+    #[must_use]
+    pub fn get<P: DeserializeOwned>(&self) -> Option<P> {
+        P::deserialize(self.0.borrow().as_ref()?.get("log")?).ok()
+    }
+}
+
+/// An event of the log.
+#[derive(Debug)]
+pub enum Event<P> {
+    Change(Change),
+    /// All rows of a table were removed. `ordinal` is that of [`Change`].
+    Truncate {
+        table: TableName,
+        ordinal: u64,
+    },
+    /// Rows of a table changed without events, so it must be copied again.
+    Reload(TableName),
+    /// A transaction ended, even one without changes of the selected tables.
+    Commit(P),
+    /// The log has no transaction between the last one and this position.
+    Idle(P),
+    /// The log has reached the marker of the last chunk.
+    Marker,
+    /// Message for the connector's status.
+    Notice(String),
+}
+
+/// A change of one row.
+#[derive(Debug)]
+pub struct Change {
+    /// The table at the time of the change. Changes share it until the table is altered.
+    pub table: Arc<Table>,
+    /// Number of the change within its transaction, from 0. It must not depend on the selected
+    /// tables, because a new session skips the changes below the stored number.
+    pub ordinal: u64,
+    /// Time of the commit in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+    pub operation: Operation,
+}
+
+/// The rows of a change. An old row has at least the values of the key.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Operation {
+    Insert(Row),
+    /// Without `before`, the key is unchanged.
+    Update {
+        before: Option<Row>,
+        after: Row,
+    },
+    Delete(Row),
+}
+
+/// Request for the next rows of a snapshot.
+#[derive(Debug, Clone, Copy)]
+pub struct ChunkRequest<'a> {
+    /// The table as [`Database::tables`] has described it.
+    pub table: &'a Table,
+    /// [`Chunk::last_key`] of the previous chunk, or `None` at the start of the table.
+    pub after: Option<&'a serde_json::Value>,
+    pub rows_max: usize,
+    /// The chunk ends with the row at which the sum of [`Row::bytes`] reaches this limit.
+    pub bytes_max: usize,
+}
+
+/// Consecutive rows of a table.
+#[derive(Debug, Default)]
+pub struct Chunk {
+    pub rows: Vec<Row>,
+    /// Key of the last row in a form of the database's choice, or `None` at the end of the table.
+    pub last_key: Option<serde_json::Value>,
+}
+
+/// State of a database's log.
+#[derive(Debug, Default)]
+pub struct Status {
+    /// Size of the log that the database keeps for this connector.
+    pub retained_bytes: Option<u64>,
+    /// Current problems, each with its remedy.
+    pub warnings: Vec<String>,
+}

@@ -1,0 +1,271 @@
+//! Tables, columns and types, in the terms that all databases share.
+
+use std::fmt;
+
+/// Qualified name of a table. In MySQL the schema is the database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct TableName {
+    pub schema: String,
+    pub name: String,
+}
+
+impl TableName {
+    /// Parses `table` or `schema.table`. Names keep their case. A part that contains a dot or a
+    /// comma is in double quotes or backticks.
+    #[must_use]
+    pub fn parse(text: &str, default_schema: &str) -> Option<Self> {
+        let parts: Option<Vec<String>> = split_unquoted(text, '.').map(unquote).collect();
+        match parts?.as_slice() {
+            [name] => Some(Self::new(default_schema, name)),
+            [schema, name] => Some(Self::new(schema, name)),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn new(schema: &str, name: &str) -> Self {
+        Self {
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the table's topic. Characters that a topic name cannot have become `_`.
+    #[must_use]
+    pub fn topic(&self, prefix: &str) -> String {
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+        format!("{prefix}.{}.{}", self.schema, self.name)
+            .chars()
+            .map(|letter| if is_legal(letter) { letter } else { '_' })
+            .collect()
+    }
+}
+
+/// Writes the name in the form that [`TableName::parse`] reads.
+impl fmt::Display for TableName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = |part: &str| {
+            if part.contains(['.', ',', '"', '`', '*']) || part.trim() != part {
+                format!("\"{}\"", part.replace('"', "\"\""))
+            } else {
+                part.to_owned()
+            }
+        };
+        write!(f, "{}.{}", part(&self.schema), part(&self.name))
+    }
+}
+
+/// A table as the catalog or the log describes it. A description from the log needs only `name`,
+/// `columns` and `key`.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Table {
+    pub name: TableName,
+    /// Columns in the order of the values of a row.
+    pub columns: Vec<Column>,
+    /// Indexes of the key's columns, in the key's order.
+    pub key: Vec<usize>,
+    /// Identity of the table, or 0 if the database has none. A table whose identity changes is
+    /// copied again.
+    pub id: u64,
+    /// Number that changes when the table is rewritten, or 0. A table whose columns change in a
+    /// rewrite is copied again.
+    pub storage: u64,
+    pub estimated_rows: Option<u64>,
+}
+
+impl Table {
+    /// Returns the key's columns in order.
+    pub fn key_columns(&self) -> impl Iterator<Item = &Column> {
+        self.key.iter().filter_map(|index| self.columns.get(*index))
+    }
+
+    #[must_use]
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+}
+
+/// A column of a table.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Column {
+    pub name: String,
+    pub kind: Type,
+    /// SQL type that every database of this kind has, such as `character varying(20)`.
+    pub native: String,
+    /// Debezium's encoding of the values or array items, if it is not the default of `kind`.
+    pub debezium: Option<&'static Encoding>,
+    pub is_nullable: bool,
+    /// Identity of the column within its table, or 0 if the database has none.
+    pub id: u32,
+    /// Set if adding this column may have given values to existing rows, as a default does.
+    pub is_filled: bool,
+}
+
+impl Column {
+    /// Creates a nullable column without a default.
+    #[must_use]
+    pub fn new(name: impl Into<String>, kind: Type, native: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            kind,
+            native: native.into(),
+            debezium: None,
+            is_nullable: true,
+            id: 0,
+            is_filled: false,
+        }
+    }
+}
+
+/// Type of a column, which defines the text of its values in a [`Row`](super::Row).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Type {
+    /// `t` or `f`.
+    Boolean,
+    Int16,
+    Int32,
+    Int64,
+    /// A JSON number, `NaN`, `Infinity` or `-Infinity`.
+    Float32,
+    /// Like [`Self::Float32`].
+    Float64,
+    /// `-12.30`, with exactly `scale` digits after the point, and at most 38 in all. A `$` and
+    /// commas are ignored.
+    Decimal {
+        precision: u8,
+        scale: u8,
+    },
+    /// A decimal with more than 38 digits, or without a fixed scale.
+    Numeric {
+        scale: Option<u16>,
+    },
+    /// UTF-8.
+    Text,
+    Json,
+    Uuid,
+    /// `\x` and hexadecimal digits.
+    Bytes,
+    /// `2024-01-31`.
+    Date,
+    /// `10:00:00.5`, also negative and above 24 hours.
+    Time {
+        precision: u8,
+    },
+    /// `2024-01-31 10:00:00.5`, without a time zone.
+    Timestamp {
+        precision: u8,
+    },
+    /// `2024-01-31 10:00:00.5` in UTC, optionally followed by `+00`.
+    TimestampTz {
+        precision: u8,
+    },
+    /// PostgreSQL's text of an array with one dimension: `{1,NULL,"a b"}`.
+    Array(Box<Self>),
+}
+
+impl Type {
+    /// Returns the type of a decimal column.
+    #[must_use]
+    pub fn decimal(precision: u16, scale: u16) -> Self {
+        match (u8::try_from(precision), u8::try_from(scale)) {
+            (Ok(precision @ 1..=38), Ok(scale)) if scale <= precision => {
+                Self::Decimal { precision, scale }
+            }
+            _ => Self::Numeric { scale: Some(scale) },
+        }
+    }
+
+    /// Returns the name in registered schemas; stored: never rename.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Boolean => "boolean",
+            Self::Int16 => "int16",
+            Self::Int32 => "int32",
+            Self::Int64 => "int64",
+            Self::Float32 => "float32",
+            Self::Float64 => "float64",
+            Self::Decimal { .. } => "decimal",
+            Self::Numeric { .. } => "numeric",
+            Self::Text => "text",
+            Self::Json => "json",
+            Self::Uuid => "uuid",
+            Self::Bytes => "bytes",
+            Self::Date => "date",
+            Self::Time { .. } => "time",
+            Self::Timestamp { .. } => "timestamp",
+            Self::TimestampTz { .. } => "timestamptz",
+            Self::Array(_) => "array",
+        }
+    }
+}
+
+/// Reason why a value has no form in a record, such as "a date from year 1 to 9999". It follows the
+/// word "expected".
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Unfit(pub &'static str);
+
+/// One of Debezium's encodings of values.
+#[derive(Debug)]
+pub struct Encoding {
+    /// Debezium's name, such as `io.debezium.time.Date`.
+    pub name: &'static str,
+    /// Type of the encoded values in JSON Schema, such as `integer`.
+    pub json_type: &'static str,
+    /// Appends the JSON form of a value's text.
+    pub write: fn(&[u8], &mut Vec<u8>) -> Result<(), Unfit>,
+}
+
+impl PartialEq for Encoding {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+/// Splits a text at each separator outside of quotes.
+pub(super) fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    let mut open = None;
+    text.split(move |letter: char| {
+        match open {
+            Some(quote) if letter == quote => open = None,
+            None if letter == '"' || letter == '`' => open = Some(letter),
+            _ => {}
+        }
+        open.is_none() && letter == separator
+    })
+}
+
+fn unquote(part: &str) -> Option<String> {
+    let part = part.trim();
+    let name = match part.get(..1) {
+        Some(quote @ ("\"" | "`")) => part[1..]
+            .strip_suffix(quote)?
+            .replace(&quote.repeat(2), quote),
+        _ if part.contains(['"', '`', '*']) => return None,
+        _ => part.to_owned(),
+    };
+    (!name.is_empty() && !name.contains('\0')).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_parsed_as_they_are_shown() {
+        for (text, schema, name) in [
+            ("orders", "public", "orders"),
+            (" sales.Orders ", "sales", "Orders"),
+            (r#""a.b"."c""d""#, "a.b", "c\"d"),
+            ("`my,table`", "public", "my,table"),
+            ("größe", "public", "größe"),
+        ] {
+            let parsed = TableName::parse(text, "public").unwrap();
+            assert_eq!(parsed, TableName::new(schema, name));
+            assert_eq!(TableName::parse(&parsed.to_string(), "x"), Some(parsed));
+        }
+        for text in ["", "a.b.c", "a.", "\"a", "\"", "public.*"] {
+            assert_eq!(TableName::parse(text, "public"), None, "{text}");
+        }
+    }
+}
