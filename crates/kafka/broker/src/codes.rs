@@ -322,6 +322,7 @@ impl From<millstream_coordinator::Error> for Failure {
             E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => {
                 ResponseError::CoordinatorNotAvailable
             }
+            E::NotSynced { .. } => ResponseError::CoordinatorNotAvailable,
             E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
             E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,

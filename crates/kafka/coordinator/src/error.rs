@@ -123,6 +123,9 @@ pub enum Error {
     /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED: a producer with this id would fence a deployment.
     #[error("transactional id {id:?} is reserved for a {kind}: use another transactional id")]
     ReservedTransactionalId { id: String, kind: String },
+    /// A log of a transaction that must survive a power failure could not be synced.
+    #[error("could not sync the transaction of {id:?}: {why}")]
+    NotSynced { id: String, why: String },
     /// A broken invariant: the reply does not match the request.
     #[error(
         "the coordinator sent the wrong kind of reply to {expected}; this is a bug in Millstream"
@@ -144,7 +147,8 @@ impl Error {
             | Self::TxnLoadInProgress { .. }
             | Self::NoTransactionsTopic { .. }
             | Self::ShareLoadInProgress { .. }
-            | Self::NoShareTopic { .. } => ErrorKind::Unavailable,
+            | Self::NoShareTopic { .. }
+            | Self::NotSynced { .. } => ErrorKind::Unavailable,
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Controller(error) => error.kind,

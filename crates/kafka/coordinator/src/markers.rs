@@ -5,6 +5,7 @@ use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
 use crate::led_partitions::LedPartitions;
 use crate::partitioner::OFFSETS_TOPIC;
 use crate::port::{CoordinatorLog, MarkerError, Participants};
+use crate::reserved;
 use crate::shard::{JobRunner, TransactionalWrite};
 use crate::slot::Slot;
 use futures::FutureExt;
@@ -73,7 +74,20 @@ impl Markers {
     }
 
     /// Writes the marker to every partition of a transaction, and reports each success to the slot.
-    async fn end(self, ending: Ending, slot: Arc<Slot<Shard>>, clock: Arc<dyn Clock>) {
+    async fn end(
+        self,
+        ending: Ending,
+        slot: Arc<Slot<Shard>>,
+        log: Arc<dyn CoordinatorLog>,
+        clock: Arc<dyn Clock>,
+    ) {
+        // A marker that outlives its decision would commit only a part of the transaction.
+        while reserved::is_durable(&ending.id)
+            && let Err(error) = log.sync().await
+        {
+            tracing::warn!(transactional_id = %ending.id, %error, "could not sync the outcome of a transaction; trying again");
+            clock.sleep(MARKER_BACKOFF_MAX).await;
+        }
         let marking = ending
             .partitions
             .iter()
@@ -97,7 +111,11 @@ impl Markers {
         let Partition { topic, index } = partition;
         let mut backoff = MARKER_BACKOFF;
         loop {
-            match self.mark(partition, marker, *version).await {
+            let mut marked = self.mark(partition, marker, *version).await;
+            if marked.is_ok() && reserved::is_durable(id) {
+                marked = self.participants.sync(partition).await;
+            }
+            match marked {
                 Ok(()) => {
                     slot.decide(|shard, now| shard.marked(id, marker, partition, now));
                     slot.wake.notify_one();
@@ -122,11 +140,11 @@ impl JobRunner<Shard> for Markers {
         &self,
         ending: Ending,
         slot: &Arc<Slot<Shard>>,
-        _: &Arc<dyn CoordinatorLog>,
+        log: &Arc<dyn CoordinatorLog>,
         clock: &Arc<dyn Clock>,
     ) -> BoxFuture<'static, ()> {
         self.clone()
-            .end(ending, slot.clone(), clock.clone())
+            .end(ending, slot.clone(), log.clone(), clock.clone())
             .boxed()
     }
 }

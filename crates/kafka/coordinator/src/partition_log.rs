@@ -57,6 +57,11 @@ impl CoordinatorLog for PartitionHandle {
         committed.map_err(|_| LogError::NotLeader)
     }
 
+    async fn sync(&self) -> Result<(), LogError> {
+        let synced = self.sync_if_alone().await;
+        synced.map_err(|error| LogError::Unknown(error.to_string()))
+    }
+
     async fn delete_before(&self, offset: Offset) -> Result<(), LogError> {
         self.delete_records(offset)
             .await
@@ -117,6 +122,15 @@ impl Participants for Partitions {
             }) => Err(MarkerError::Superseded(source.to_string())),
             Err(Error::Producer { source, .. }) => Err(MarkerError::Refused(source.to_string())),
             Err(error) => Err(retry(error)),
+        }
+    }
+
+    async fn sync(&self, partition: &Partition) -> Result<(), MarkerError> {
+        let Partition { topic, index } = partition;
+        let retry = |error: Error| MarkerError::Retry(error.to_string());
+        match self.named(topic, PartitionIndex(*index)).map_err(retry)? {
+            Some(handle) => handle.sync_if_alone().await.map_err(retry),
+            None => Ok(()),
         }
     }
 }

@@ -50,6 +50,15 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// `NotLeader`.
     async fn committed(&self, end: Offset) -> Result<(), LogError>;
 
+    /// Makes the committed records survive a power failure of this node. Does nothing if another
+    /// replica has them, or if the log has no disk.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    async fn sync(&self) -> Result<(), LogError> {
+        Ok(())
+    }
+
     /// Deletes the records before `offset`.
     ///
     /// # Errors
@@ -115,6 +124,15 @@ pub trait Participants: Send + Sync + 'static {
         marker: &Marker,
         version: Version,
     ) -> Result<(), MarkerError>;
+
+    /// Like [`CoordinatorLog::sync`], for a partition. Succeeds if the partition no longer exists.
+    ///
+    /// # Errors
+    /// `Retry`.
+    async fn sync(&self, partition: &Partition) -> Result<(), MarkerError> {
+        let _ = partition;
+        Ok(())
+    }
 }
 
 /// Failure of a request to the controller.

@@ -23,3 +23,13 @@ pub(crate) fn check_transactional_id(id: &str) -> Result<(), Error> {
         kind: kind.to_owned(),
     })
 }
+
+/// Returns whether the transactions of an id must survive a power failure as a whole. These are the
+/// ids of single tasks (`GROUP/TASK`), whose input is outside of the log and may be discarded after
+/// the commit.
+///
+/// Each step of such a transaction is synced before the next one: its partitions, its records, the
+/// decision, the markers.
+pub(crate) fn is_durable(id: &str) -> bool {
+    deployment_of(id).is_some_and(|(_, name)| name.contains('/'))
+}

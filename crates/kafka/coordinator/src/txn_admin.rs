@@ -4,7 +4,9 @@
 use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::reserved;
 use crate::transactions::TransactionalProducer;
+use futures::future::try_join_all;
 use millstream_group::CommitRequest;
 use millstream_txn::{Error as TxnError, Identity, Outcome, Partition, TransactionState};
 use std::collections::BTreeSet;
@@ -51,10 +53,39 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
-        self.retry_while_concurrent(&transactional_producer.id, INTERNAL_WAIT, || {
+        let id = &transactional_producer.id;
+        self.retry_while_concurrent(id, INTERNAL_WAIT, || {
             self.try_join(transactional_producer, partitions)
         })
-        .await
+        .await?;
+        if reserved::is_durable(id) {
+            // Records that outlive the list of partitions would never get their marker.
+            let (_, log) = self.inner.transactions.slot_and_log_of(id)?;
+            log.sync().await.map_err(|error| not_synced(id, &error))?;
+        }
+        Ok(())
+    }
+
+    /// EndTxn for the id of a single task: syncs the records of the open transaction and commits
+    /// it. Returns the identity for the next transaction after every marker is synced.
+    ///
+    /// # Errors
+    /// As [`Handle::end_transaction`]. After an error the transaction may be committed.
+    pub async fn commit_durably_as_admin(
+        &self,
+        transactional_producer: &TransactionalProducer,
+    ) -> Result<Identity, Error> {
+        let id = &transactional_producer.id;
+        let partitions = self.describe_transaction(id)?.partitions;
+        let participants = &self.inner.markers.participants;
+        try_join_all(partitions.iter().map(|one| participants.sync(one)))
+            .await
+            .map_err(|error| not_synced(id, &error))?;
+        let end = || self.end_transaction(transactional_producer, Outcome::Commit);
+        let identity = self.retry_while_concurrent(id, INTERNAL_WAIT, end).await?;
+        self.retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) })
+            .await?;
+        Ok(identity)
     }
 
     /// TxnOffsetCommit and EndTxn: commits the open transaction together with these offsets.
@@ -137,5 +168,12 @@ impl Handle {
                 () = clock.sleep(ADD_RETRY_BACKOFF) => {}
             }
         }
+    }
+}
+
+fn not_synced(id: &str, error: &impl std::fmt::Display) -> Error {
+    Error::NotSynced {
+        id: id.to_owned(),
+        why: error.to_string(),
     }
 }

@@ -1,9 +1,9 @@
 //! Traits and descriptions of connector types.
 
-use crate::{Error, Finding, SetupContext, SharedState, Table};
+use crate::{Error, Finding, SchemaRegistry, SetupContext, SharedState, Table};
 use async_trait::async_trait;
 use millstream_runtime::Runtime;
-use millstream_task::{ErrorPolicy, Operator, SourceWorker};
+use millstream_task::{ErrorPolicy, Operator, SourceHandle, SourceWorker};
 use millstream_types::{ErrorKind, TopicId};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -75,6 +75,8 @@ pub struct ConnectorType {
     pub summary: String,
     /// Set if only administrators can deploy the type.
     pub needs_admin: bool,
+    /// Set if the type names its topics itself, so that its spec has no `topics`.
+    pub declares_topics: bool,
     /// JSON Schema of the settings, with a description of each. Secret ones are `writeOnly`.
     pub settings: Value,
 }
@@ -93,6 +95,10 @@ pub struct SourceContext {
     pub position: Option<Value>,
     /// Handling of inputs that cannot be converted to records.
     pub policy: ErrorPolicy,
+    /// Declares and reads topics, follows the committed position, and reports progress.
+    pub handle: SourceHandle,
+    /// The schema registry.
+    pub schemas: Arc<dyn SchemaRegistry>,
 }
 
 /// Parameters for creating a sink's worker.
@@ -175,6 +181,12 @@ pub trait Connector: Send + Sync + 'static {
 
 /// A connector type that writes external records to the topics of its spec.
 pub trait Source: Connector {
+    /// Returns whether the type names its topics itself, with [`SourceHandle::declare`]. Its spec
+    /// then has no `topics`.
+    fn declares_topics(&self) -> bool {
+        false
+    }
+
     /// Names a resource of the node that no other connector can have, such as "port 8090".
     fn claim(&self, settings: &Self::Settings) -> Option<String> {
         let _ = settings;

@@ -7,7 +7,9 @@ mod setup;
 pub use folders::AllowedFolders;
 
 use crate::types::{SinkFactory, SourceFactory, WorkerFactory};
-use crate::{ConnectorTypes, Error, LocalPath, SharedState, SinkContext, SourceContext, Spec};
+use crate::{
+    ConnectorTypes, Error, LocalPath, SchemaRegistry, SharedState, SinkContext, SourceContext, Spec,
+};
 use async_trait::async_trait;
 use masked::MaskedOperator;
 use millstream_runtime::Runtime;
@@ -33,6 +35,8 @@ pub struct ConnectorHost {
     pub runtime: Runtime,
     /// Port to the log.
     pub topics: Arc<dyn Topics>,
+    /// Port to the schema registry.
+    pub schemas: Arc<dyn SchemaRegistry>,
     /// Types that can be deployed.
     pub types: Arc<ConnectorTypes>,
     /// Resolves the secrets that settings refer to.
@@ -117,7 +121,7 @@ impl Kind for ConnectorHost {
                 .map_err(|error| error.mask_secrets(&secrets))?
             {
                 WorkerFactory::Source { tasks, create } => {
-                    Work::Source(self.source_plan(connector, spec, tasks, create))
+                    Work::Source(self.source_plan(connector, spec, (tasks, create), secrets))
                 }
                 WorkerFactory::Sink(create) => {
                     Work::Operator(self.sink_plan(connector, &spec, create, secrets))
@@ -202,11 +206,12 @@ impl ConnectorHost {
         &self,
         connector: String,
         spec: Spec,
-        tasks: Vec<String>,
-        create: SourceFactory,
+        (tasks, create): (Vec<String>, SourceFactory),
+        secrets: Secrets,
     ) -> SourcePlan {
         let runtime = self.runtime.clone();
         let dead_letter_topic = spec.dead_letters(&connector);
+        let schemas = self.schemas.clone();
         let topics = spec.topics;
         let policy = spec.on_error;
         SourcePlan {
@@ -215,7 +220,8 @@ impl ConnectorHost {
             policy,
             dead_letter_topic,
             tasks,
-            worker: Box::new(move |task, position| {
+            secrets,
+            worker: Box::new(move |task, position, handle| {
                 let context = SourceContext {
                     runtime: runtime.clone(),
                     connector: connector.clone(),
@@ -223,6 +229,8 @@ impl ConnectorHost {
                     task: task.to_owned(),
                     position,
                     policy,
+                    handle,
+                    schemas: schemas.clone(),
                 };
                 Ok(create(context)?)
             }),

@@ -15,6 +15,7 @@ mod error;
 mod host;
 mod json_field;
 mod problem;
+mod schemas;
 mod setup;
 mod shared_state;
 mod spec;
@@ -28,6 +29,7 @@ pub use error::Error;
 pub use host::{AllowedFolders, ConnectorHost};
 pub use json_field::field_text;
 pub use problem::Problem;
+pub use schemas::{Registration, SchemaRegistry, Subject};
 pub use setup::{Finding, SetupContext, Severity, Table, TableColumn};
 pub use shared_state::SharedState;
 pub use spec::Spec;
@@ -35,6 +37,7 @@ pub use types::{ConnectorTypes, Resources};
 
 pub use millstream_task::secret::{Environment, SECRET_PREFIX, drop_partial_word};
 pub use millstream_task::{
-    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, RejectedRecord, Report,
-    SourceBatch, SourceFailure, SourceOutput, SourceWorker,
+    ErrorPolicy, Failure, Lag, Operator, OperatorError, Outcome, OutputReader, Phase,
+    RejectedRecord, Report, SourceBatch, SourceFailure, SourceHandle, SourceOutput, SourceProgress,
+    SourceWorker, TableProgress,
 };

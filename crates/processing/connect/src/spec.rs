@@ -14,8 +14,9 @@ pub struct Spec {
     #[serde(rename = "type")]
     pub kind: String,
     /// Output topics of a source, or input topics of a sink. For a sink, "*" in a name stands for
-    /// any text, and topics that match later are read too.
-    #[schemars(length(min = 1))]
+    /// any text, and topics that match later are read too. A source that reads a database names its
+    /// topics itself.
+    #[serde(default)]
     pub topics: Vec<String>,
     /// Partition count of a source's output topics that must be created.
     #[serde(default = "one")]

@@ -15,6 +15,7 @@ use crate::{
 };
 use millstream_record::Columns;
 use millstream_runtime::{Runtime, SimDisk};
+use millstream_schema::MemorySchemas;
 use millstream_task::memory::{MemoryDeployments, MemoryTopics};
 use millstream_task::{
     Config, DeploymentKey, DeploymentKind, DeploymentStatus, Host, Ports, State, Topics,
@@ -37,6 +38,8 @@ const POLLS_MAX: u32 = 6_000;
 pub struct TestNode {
     /// The node's log.
     pub topics: Arc<MemoryTopics>,
+    /// The node's schema registry.
+    pub schemas: Arc<MemorySchemas>,
     /// Options of the task host.
     pub config: Config,
     /// The node's environment variables.
@@ -56,6 +59,7 @@ impl TestNode {
     pub fn new(types: ConnectorTypes) -> Self {
         Self {
             topics: Arc::new(MemoryTopics::new()),
+            schemas: Arc::default(),
             config: Config::default(),
             environment: BTreeMap::new(),
             folders: Vec::new(),
@@ -84,6 +88,7 @@ impl TestNode {
         let connectors = ConnectorHost {
             runtime: runtime.clone(),
             topics: self.topics.clone(),
+            schemas: self.schemas.clone(),
             types: self.types.clone(),
             environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
             folders: AllowedFolders {

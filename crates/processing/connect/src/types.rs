@@ -169,6 +169,7 @@ impl ConnectorTypes {
                 .map(|error| error.to_string())
         };
         let mut problems = problem::check("", Spec::schema(), spec, parse);
+        problems.extend(known.and_then(|known| topics_problem(known, &spec["topics"])));
         let settings = spec
             .get("settings")
             .cloned()
@@ -214,4 +215,23 @@ impl ConnectorTypes {
         }
         known.check(&Value::Object(parsed.settings.clone()))
     }
+}
+
+/// Checks that a spec has topics, unless its type names them itself.
+fn topics_problem(known: &dyn ErasedType, topics: &Value) -> Option<Problem> {
+    let has_topics = !topics.is_null() && topics.as_array().is_none_or(|list| !list.is_empty());
+    let expected = match (has_topics, known.declares_topics()) {
+        (false, false) => "at least one topic".to_owned(),
+        (true, true) => format!(
+            "none, because the type {:?} names its topics itself: see `millstream connector types {}`",
+            known.about().name,
+            known.about().name
+        ),
+        (true, false) | (false, true) => return None,
+    };
+    Some(Problem {
+        field: "topics".to_owned(),
+        value: (!topics.is_null()).then(|| topics.to_string()),
+        expected,
+    })
 }

@@ -42,9 +42,7 @@ impl MemorySchemas {
         if let Some(same) = versions.iter().find(|registered| registered.id == id) {
             return Ok(same.clone());
         }
-        let version = i32::try_from(versions.len())
-            .unwrap_or(i32::MAX)
-            .saturating_add(1);
+        let version = versions.last().map_or(1, |last| last.version + 1);
         let registered = Registered {
             id,
             version,
@@ -55,6 +53,21 @@ impl MemorySchemas {
         };
         versions.push(registered.clone());
         Ok(registered)
+    }
+
+    /// Returns the versions of a subject, oldest first.
+    #[must_use]
+    pub fn versions(&self, subject: &str) -> Vec<Registered> {
+        self.find(|held| held.subjects.get(subject).cloned())
+            .unwrap_or_default()
+    }
+
+    /// Deletes a version of a subject.
+    pub fn delete_version(&self, subject: &str, version: i32) {
+        let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(versions) = held.subjects.get_mut(subject) {
+            versions.retain(|registered| registered.version != version);
+        }
     }
 
     fn find<T>(&self, search: impl FnOnce(&Registry) -> Option<T>) -> Option<T> {

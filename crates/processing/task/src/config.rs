@@ -10,7 +10,7 @@ pub struct Config {
     /// (`commit.interval.ms`). A higher value commits less often, delays the visibility of
     /// transactional outputs and repeats more work after a crash.
     pub commit_interval: Duration,
-    /// Interval between commits of a source's position. The same trade-offs apply.
+    /// Interval between commits of a source whose position advances without records.
     pub position_interval: Duration,
     /// Maximum duration of a transaction before its coordinator aborts it
     /// (`transaction.timeout.ms`).
@@ -34,7 +34,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             commit_interval: Duration::from_millis(100),
-            position_interval: Duration::from_millis(500),
+            position_interval: Duration::from_secs(1),
             transaction_timeout: Duration::from_secs(10),
             retry_min: Duration::from_millis(100),
             retry_max: Duration::from_secs(30),

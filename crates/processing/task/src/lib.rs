@@ -31,6 +31,9 @@ mod report;
 mod runner;
 pub mod secret;
 mod source;
+mod source_commit;
+mod source_handle;
+mod source_progress;
 mod source_task;
 mod start;
 mod stateful;
@@ -57,6 +60,8 @@ pub use report::Report;
 pub use source::{
     Lag, RejectedRecord, SourceBatch, SourceFailure, SourceOutput, SourcePlan, SourceWorker,
 };
+pub use source_handle::{OutputReader, SourceHandle};
+pub use source_progress::{Phase, SourceProgress, TableProgress};
 pub use start::ResetTo;
 pub use stateful::{
     InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,

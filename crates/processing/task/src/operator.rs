@@ -68,6 +68,12 @@ impl OperatorError {
     }
 }
 
+impl From<Error> for OperatorError {
+    fn from(error: Error) -> Self {
+        Self::new(error.kind, error.message)
+    }
+}
+
 impl From<OperatorError> for Error {
     fn from(error: OperatorError) -> Self {
         Self::new(error.kind, error.message)

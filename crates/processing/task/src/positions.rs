@@ -1,16 +1,17 @@
 //! Positions of sources in their external input, in an internal compacted topic with one key per
 //! task of each connector.
 
+use crate::transaction::Transaction;
 use crate::{DeploymentKey, Error, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
-/// Topic for source positions. The key is "name/task"; the value is the position as JSON, or null
-/// after a reset.
+/// Topic for source positions. The key is "name/task"; the value is the position as JSON, the
+/// JSON `null` before the task's first commit, or a tombstone after a reset.
 pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
 /// Maximum number of log bytes per read.
@@ -39,12 +40,84 @@ impl Positions {
 
     /// Returns the stored position of a task, after reading all new records of the topic.
     pub async fn load(&self, key: &DeploymentKey, task: &str) -> Result<Option<Value>, Error> {
-        let mut cache = self.cache.lock().await;
-        self.catch_up(&mut cache).await?;
-        Ok(cache.positions.get(&name(key, task)).cloned())
+        let cache = self.current().await?;
+        let position = cache.positions.get(&name(key, task));
+        Ok(position.filter(|position| !position.is_null()).cloned())
     }
 
-    /// Stores a task's position. `None` deletes it.
+    /// Aborts the open transaction of a task, and returns its committed position.
+    pub async fn restore(&self, key: &DeploymentKey, task: &str) -> Result<Option<Value>, Error> {
+        self.topics.abort(&transactional_id(key, task)).await?;
+        self.load(key, task).await
+    }
+
+    /// Aborts the open transactions of all tasks of a source, and returns their committed positions
+    /// by task.
+    pub async fn fence(&self, key: &DeploymentKey) -> Result<BTreeMap<String, Value>, Error> {
+        // The tasks that are readable come first, because their transactions may hide the others.
+        let mut fenced = BTreeMap::new();
+        let mut stored = self.readable().await?.of(key);
+        loop {
+            for task in stored.keys().filter(|task| !fenced.contains_key(*task)) {
+                self.topics.abort(&transactional_id(key, task)).await?;
+            }
+            fenced = stored;
+            stored = self.current().await?.of(key);
+            if stored.keys().all(|task| fenced.contains_key(task)) {
+                stored.retain(|_, position| !position.is_null());
+                return Ok(stored);
+            }
+        }
+    }
+
+    /// Stores the name of a task before its first transaction, so that [`Self::fence`] finds it.
+    pub async fn register(
+        &self,
+        key: &DeploymentKey,
+        task: &str,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let mut cache = self.current().await?;
+        let name = name(key, task);
+        if cache.positions.contains_key(&name) {
+            return Ok(());
+        }
+        self.append(&mut cache, &[(name, Some(Value::Null))], now)
+            .await
+    }
+
+    /// Adds a task's position to its transaction, and commits it. The position is the last record,
+    /// so that it hides the positions of other sources only during the commit.
+    pub async fn commit(
+        &self,
+        transaction: &Transaction,
+        (key, task): (&DeploymentKey, &str),
+        position: &Value,
+        now: TimestampMs,
+    ) -> Result<(), Error> {
+        let partition = self.partition(&mut *self.cache.lock().await).await?;
+        let name = name(key, task);
+        let record = records(&[(name.clone(), Some(position.clone()))], now);
+        transaction
+            .append(partition, &record)
+            .await
+            .map_err(|error| {
+                // The next attempt creates a deleted topic again.
+                let kind = match error.kind {
+                    ErrorKind::NotFound => ErrorKind::Unavailable,
+                    kind => kind,
+                };
+                let message =
+                    format!("could not store the position in {SOURCE_POSITIONS_TOPIC}: {error}");
+                Error::new(kind, message)
+            })?;
+        transaction.commit_durably().await?;
+        let mut cache = self.cache.lock().await;
+        cache.positions.insert(name, position.clone());
+        Ok(())
+    }
+
+    /// Stores a task's position outside of a transaction. `None` deletes it.
     pub async fn store(
         &self,
         key: &DeploymentKey,
@@ -57,10 +130,11 @@ impl Positions {
             .await
     }
 
-    /// Deletes all positions of a deployment.
+    /// Deletes all positions of a deployment, which is stopped. Its open transactions are aborted
+    /// first: otherwise they could commit a position afterwards.
     pub async fn forget(&self, key: &DeploymentKey, now: TimestampMs) -> Result<(), Error> {
+        self.fence(key).await?;
         let mut cache = self.cache.lock().await;
-        self.catch_up(&mut cache).await?;
         let prefix = name(key, "");
         let entries: Vec<_> = cache
             .positions
@@ -69,6 +143,21 @@ impl Positions {
             .map(|kept| (kept.clone(), None))
             .collect();
         self.append(&mut cache, &entries, now).await
+    }
+
+    /// Returns the cache with every position that was committed before the call.
+    async fn current(&self) -> Result<MutexGuard<'_, PositionCache>, Error> {
+        let partition = self.partition(&mut *self.cache.lock().await).await?;
+        // The lock is free during this wait, because other sources need it to commit.
+        self.topics.settled_offsets(partition).await?;
+        self.readable().await
+    }
+
+    /// Returns the cache with the positions before the first open transaction.
+    async fn readable(&self) -> Result<MutexGuard<'_, PositionCache>, Error> {
+        let mut cache = self.cache.lock().await;
+        self.catch_up(&mut cache).await?;
+        Ok(cache)
     }
 
     async fn append(
@@ -164,6 +253,17 @@ impl Positions {
 }
 
 impl PositionCache {
+    /// Returns the entries of a deployment by task.
+    fn of(&self, key: &DeploymentKey) -> BTreeMap<String, Value> {
+        let prefix = name(key, "");
+        self.positions
+            .iter()
+            .filter_map(|(name, position)| {
+                Some((name.strip_prefix(&prefix)?.to_owned(), position.clone()))
+            })
+            .collect()
+    }
+
     fn replay(&mut self, records: &Columns) -> Result<(), Error> {
         for at in 0..records.len() {
             let key =
@@ -198,6 +298,11 @@ fn records(entries: &[(String, Option<Value>)], now: TimestampMs) -> Columns {
         );
     }
     records
+}
+
+/// Returns the transactional id of a source's task. Names of deployments have no slash.
+pub(crate) fn transactional_id(key: &DeploymentKey, task: &str) -> String {
+    format!("{}/{task}", key.group())
 }
 
 fn name(key: &DeploymentKey, task: &str) -> String {

@@ -27,4 +27,11 @@ pub trait Producer: Send + Sync + 'static {
     /// # Errors
     /// See [`Producer::append`].
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error>;
+
+    /// Like [`Producer::commit`] without offsets, but the records also survive a power failure of
+    /// their only in-sync replica. At least one record must have been appended.
+    ///
+    /// # Errors
+    /// See [`Producer::append`].
+    async fn commit_durably(&self) -> Result<(), Error>;
 }

@@ -474,6 +474,7 @@ impl Runner {
             generation: self.deployment.generation,
             instruments: TaskMetrics::new(&self.context.metrics, &self.deployment.key, plan.policy),
             positions: self.positions.clone(),
+            board: self.board.clone(),
             plan,
         });
         let start = |name: String| {

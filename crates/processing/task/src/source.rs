@@ -1,6 +1,7 @@
 //! Source port: reads records from external systems. Source connectors implement it.
 
-use crate::{Error, ErrorPolicy, OperatorError};
+use crate::secret::Secrets;
+use crate::{Error, ErrorPolicy, OperatorError, SourceHandle};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_record::Columns;
@@ -29,7 +30,7 @@ pub struct Lag {
 /// Records for one output topic of a source.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SourceOutput {
-    /// Index in the plan's output topics.
+    /// Index in the plan's output topics, or the result of [`SourceHandle::declare`].
     pub topic: usize,
     /// Records to write. A record without a timestamp (-1) gets the time of its append.
     pub records: Columns,
@@ -44,8 +45,9 @@ pub struct SourceBatch {
     /// the first one.
     pub failures: Vec<SourceFailure>,
     /// Position after this batch, from which a new worker continues. Under [`ErrorPolicy::Fail`] it
-    /// is before the failure, so that the failure occurs again. `None` for sources without a
-    /// position, which receive records instead of reading them.
+    /// is before the failure, so that the failure occurs again. It is committed in one transaction
+    /// with the records. `None` for sources without a position, which receive records instead of
+    /// reading them and are at least once.
     pub position: Option<serde_json::Value>,
     /// Remaining work, if known.
     pub lag: Option<Lag>,
@@ -67,8 +69,8 @@ pub struct RejectedRecord {
     pub message: String,
 }
 
-/// Worker of one source task. After an error it is dropped, and a new worker starts at the last
-/// position whose records are in the log.
+/// Worker of one source task. After an error it is dropped, and a new worker starts at the
+/// committed position.
 #[async_trait]
 pub trait SourceWorker: Send {
     /// Waits for more records and returns them. The future may be dropped together with the worker;
@@ -76,7 +78,8 @@ pub trait SourceWorker: Send {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError>;
 
     /// Called when all records of the last poll are in the log, except for `refused`, so that the
-    /// worker can acknowledge them to their sender.
+    /// worker can acknowledge them to their sender. Records with a position are not committed yet:
+    /// see [`SourceHandle::committed`].
     async fn appended(&mut self, refused: &[RejectedRecord]) {
         let _ = refused;
     }
@@ -98,13 +101,19 @@ pub struct SourcePlan {
     pub dead_letter_topic: Option<String>,
     /// Names of the tasks, each with its own position: "0", or the name of the task's input.
     pub tasks: Vec<String>,
+    /// Secrets of the settings, which are masked in all messages of the workers.
+    pub secrets: Secrets,
     /// Creates the worker of one task, starting at its stored position if there is one.
     #[expect(
         clippy::type_complexity,
         reason = "a factory is a function, and this is its type"
     )]
     pub worker: Box<
-        dyn Fn(&str, Option<serde_json::Value>) -> Result<Box<dyn SourceWorker>, Error>
+        dyn Fn(
+                &str,
+                Option<serde_json::Value>,
+                SourceHandle,
+            ) -> Result<Box<dyn SourceWorker>, Error>
             + Send
             + Sync,
     >,

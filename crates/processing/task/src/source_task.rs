@@ -1,26 +1,38 @@
-//! One task of a source: polls its worker, writes the records, and then stores the position.
-//! Records are written at least once, and none is skipped.
+//! One task of a source: polls its worker and writes its batches.
+//!
+//! Batches with a position are written exactly once, in a transaction with that position. Batches
+//! without one are appended directly, and their worker acknowledges them to their sender.
 
 use crate::context::{Backoff, Context, Halt};
 use crate::dead_letters::{self, DeadLetterTopic};
 use crate::instruments::TaskMetrics;
 use crate::positions::Positions;
-use crate::status::Progress;
+use crate::source_commit::SourceCommit;
+use crate::source_handle::CommitRequest;
+use crate::status::{Progress, StatusBoard};
 use crate::writer::{Write, Writer};
 use crate::{
-    DeploymentKey, Error, ErrorPolicy, RejectedRecord, SourceBatch, SourceFailure, SourcePlan,
-    SourceWorker, State,
+    DeploymentKey, Error, ErrorPolicy, Phase, RejectedRecord, SourceBatch, SourceFailure,
+    SourceHandle, SourcePlan, SourceWorker, State,
 };
+use bytes::Bytes;
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Time after which a worker that was created after an error is considered healthy, even if it has
 /// returned no records yet.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
+
+/// Duration of a poll after which the worker is considered to wait for more input.
+const IDLE_AFTER: Duration = Duration::from_millis(500);
+
+/// Maximum number of characters of a key or a position in a message.
+const QUOTED_CHARS_MAX: usize = 200;
 
 /// State shared by the tasks of one source.
 pub(crate) struct SourceJob {
@@ -30,21 +42,65 @@ pub(crate) struct SourceJob {
     pub plan: SourcePlan,
     pub positions: Arc<Positions>,
     pub instruments: TaskMetrics,
+    /// Status of the source. Its `outputs` are those of the plan, followed by the declared ones.
+    pub board: Arc<StatusBoard>,
+}
+
+impl SourceJob {
+    /// Returns the name of an output topic.
+    pub fn output(&self, index: usize) -> Result<String, Error> {
+        let name = self.board.update(|head| head.outputs.get(index).cloned());
+        name.ok_or_else(|| {
+            let count = self.output_count();
+            let message = format!("the connector used output {index}; it has {count}");
+            Error::new(ErrorKind::Internal, message)
+        })
+    }
+
+    pub fn output_count(&self) -> usize {
+        self.board.update(|head| head.outputs.len())
+    }
+
+    /// Returns the index of an output topic, which is added if it is new.
+    pub fn add_output(&self, topic: &str) -> usize {
+        self.board.update(|head| {
+            let known = head.outputs.iter().position(|output| output == topic);
+            known.unwrap_or_else(|| {
+                head.outputs.push(topic.to_owned());
+                head.outputs.len() - 1
+            })
+        })
+    }
+
+    /// Returns whether the source reports that it has not copied all existing rows.
+    fn is_loading(&self) -> bool {
+        self.board.update(|head| {
+            let progress = head.progress.as_ref();
+            progress.is_some_and(|progress| progress.phase != Phase::Streaming)
+        })
+    }
+
+    /// Masks secrets in an error of the worker, which may quote its settings.
+    fn masked(&self, error: Error) -> Error {
+        Error::new(error.kind, self.plan.secrets.mask_in(&error.message))
+    }
 }
 
 pub(crate) struct SourceTask {
-    pub job: Arc<SourceJob>,
-    pub task: String,
-    pub progress: Arc<Progress>,
-    pub shutdown: Shutdown,
-    /// Position up to which all records are in the log.
-    pub position: Option<Value>,
-    /// Set while `position` is not stored.
-    pub is_position_dirty: bool,
+    job: Arc<SourceJob>,
+    task: String,
+    progress: Arc<Progress>,
+    shutdown: Shutdown,
+    commit: SourceCommit,
+    /// Set while a batch is only partly in the transaction.
+    is_writing: bool,
+    /// Set once the worker has returned all input that existed. The status follows after the commit.
+    has_read_backlog: bool,
     /// Set after an error until the next worker is healthy.
-    pub is_retrying: bool,
+    is_retrying: bool,
     /// Number of batches, which distributes records without a key over the partitions.
-    pub batches: i32,
+    batches: i32,
+    backoff: Backoff,
 }
 
 impl SourceTask {
@@ -55,215 +111,255 @@ impl SourceTask {
         shutdown: Shutdown,
     ) -> Self {
         Self {
+            commit: SourceCommit::new(job.clone(), task.clone(), progress.clone()),
             job,
             task,
             progress,
             shutdown,
-            position: None,
-            is_position_dirty: false,
+            is_writing: false,
+            has_read_backlog: false,
             is_retrying: false,
             batches: 0,
+            backoff: Backoff::default(),
         }
     }
 
-    /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`).
+    /// Runs until the task is stopped or finished (`Ok`), or fails (`Err`). After a retriable
+    /// error, a new worker continues from the committed position.
     pub async fn run(mut self) -> Result<(), Error> {
-        let halt = self.work().await;
-        if self.is_position_dirty
-            && let Err(error) = self.store_position().await
-        {
-            tracing::warn!(task = %self.task, %error, "a source could not store its position before it stopped; it will repeat some records");
-        }
-        match halt {
-            Ok(()) => {
-                self.progress.state(State::Finished);
-                self.progress.update(|task| task.caught_up = true);
-                Ok(())
-            }
-            Err(Halt::Stopped) => Ok(()),
-            Err(Halt::Failed(error) | Halt::Aborted(error)) => Err(error),
-        }
-    }
-
-    /// Creates workers until one finishes. After a retriable error, a new worker continues from the
-    /// last written position.
-    async fn work(&mut self) -> Result<(), Halt> {
-        let mut backoff = Backoff::default();
-        self.load_position(&mut backoff).await?;
         loop {
-            let before = self.batches;
-            let error = match (self.job.plan.worker)(&self.task, self.position.clone()) {
-                Err(error) => error,
-                Ok(mut worker) => {
-                    if !self.is_retrying {
-                        self.progress.state(State::Running);
-                    }
-                    let driven = self.poll_until_done(worker.as_mut()).await;
-                    worker.close().await;
-                    match driven {
-                        Err(Halt::Failed(error)) => error,
-                        ended => return ended,
-                    }
-                }
-            };
-            if self.batches != before {
-                backoff.reset();
-            }
-            self.is_retrying = true;
-            self.retry(error, &mut backoff).await?;
-        }
-    }
-
-    async fn load_position(&mut self, backoff: &mut Backoff) -> Result<(), Halt> {
-        loop {
-            match self.job.positions.load(&self.job.key, &self.task).await {
-                Ok(position) => {
-                    self.progress
-                        .update(|task| task.position.clone_from(&position));
-                    self.position = position;
+            let error = match self.run_worker().await {
+                Ok(()) => {
+                    self.progress.state(State::Finished);
+                    self.progress.update(|task| task.caught_up = true);
                     return Ok(());
                 }
-                Err(error) => self.retry(error, backoff).await?,
+                Err(Halt::Stopped) => return Ok(()),
+                Err(Halt::Failed(error)) if !error.kind.is_retriable() => return Err(error),
+                Err(Halt::Failed(error) | Halt::Aborted(error)) => error,
+            };
+            self.is_retrying = true;
+            let context = &self.job.context;
+            self.progress
+                .error(State::Retrying, &error, context.runtime.clock.now());
+            self.job.instruments.restarts.inc();
+            if self.backoff.wait(context, &self.shutdown).await.is_err() {
+                return Ok(());
             }
         }
     }
 
-    async fn retry(&self, error: Error, backoff: &mut Backoff) -> Result<(), Halt> {
-        if !error.kind.is_retriable() {
-            return Err(Halt::Failed(error));
+    /// Runs one worker until it finishes (`Ok`). It leaves no transaction open.
+    async fn run_worker(&mut self) -> Result<(), Halt> {
+        let position = tokio::select! {
+            biased;
+            () = self.shutdown.requested() => return Err(Halt::Stopped),
+            position = self.commit.restore() => position?,
+        };
+        let (commit_requests, mut requests) = mpsc::channel(1);
+        let handle = SourceHandle {
+            job: self.job.clone(),
+            committed: self.commit.subscribe(),
+            commit_requests,
+        };
+        let mut worker = (self.job.plan.worker)(&self.task, position, handle)
+            .map_err(|error| self.job.masked(error))?;
+        if !self.is_retrying {
+            self.progress.state(State::Running);
         }
-        self.progress.error(
-            State::Retrying,
-            &error,
-            self.job.context.runtime.clock.now(),
-        );
-        self.job.instruments.restarts.inc();
-        backoff.wait(&self.job.context, &self.shutdown).await
+        let ended = self.poll_until_done(worker.as_mut(), &mut requests).await;
+        // A reader of the worker that waits for a commit must not block `close`.
+        drop(requests);
+        let committed = self.end_transaction().await;
+        worker.close().await;
+        match ended {
+            Err(Halt::Stopped) => ended,
+            // The worker must repeat aborted batches, even if it has failed after them.
+            _ => committed.and(ended),
+        }
+    }
+
+    /// Commits the batches of a worker that has ended, or aborts them if the last one is
+    /// incomplete.
+    async fn end_transaction(&mut self) -> Result<(), Halt> {
+        let committed = if self.is_writing {
+            Ok(())
+        } else {
+            self.commit().await
+        };
+        if std::mem::take(&mut self.is_writing) {
+            self.has_read_backlog = false;
+            self.commit.abort().await;
+        }
+        committed
     }
 
     /// Polls a worker until it finishes (`Ok`), it fails, or the task is stopped.
-    async fn poll_until_done(&mut self, worker: &mut dyn SourceWorker) -> Result<(), Halt> {
-        let clock = self.job.context.runtime.clock.clone();
-        let interval = self.job.context.config.position_interval;
-        let mut stored_at = clock.elapsed();
+    async fn poll_until_done(
+        &mut self,
+        worker: &mut dyn SourceWorker,
+        requests: &mut mpsc::Receiver<CommitRequest>,
+    ) -> Result<(), Halt> {
         loop {
-            let batch = self.poll(worker).await?;
-            self.mark_healthy();
+            let batch = self.poll(worker, requests).await?;
             let finished = batch.finished;
             self.write_batch(batch, worker).await?;
             if finished {
-                return self.store_last_position().await;
+                return Ok(());
             }
-            if self.is_position_dirty && clock.elapsed().saturating_sub(stored_at) >= interval {
-                self.try_store_position().await?;
-                stored_at = clock.elapsed();
+            if self.commit.due_in().is_none_or(|wait| wait.is_zero()) {
+                self.commit().await?;
+                self.mark_healthy();
             }
         }
     }
 
-    /// Waits for the next batch, and stores a pending position in the meantime.
-    async fn poll(&mut self, worker: &mut dyn SourceWorker) -> Result<SourceBatch, Halt> {
-        let context = self.job.context.clone();
-        let clock = &context.runtime.clock;
+    /// Waits for the next batch, and commits earlier ones in the meantime.
+    async fn poll(
+        &mut self,
+        worker: &mut dyn SourceWorker,
+        requests: &mut mpsc::Receiver<CommitRequest>,
+    ) -> Result<SourceBatch, Halt> {
+        let clock = self.job.context.runtime.clock.clone();
         let began = clock.elapsed();
-        let mut is_quiet = false;
         let mut poll = worker.poll();
         loop {
+            let due_in = self.commit.due_in();
             tokio::select! {
                 biased;
                 () = self.shutdown.requested() => return Err(Halt::Stopped),
-                polled = &mut poll => return polled.map_err(|error| Halt::Failed(error.into())),
-                () = clock.sleep(context.config.position_interval), if self.is_position_dirty || !is_quiet => {
-                    is_quiet = clock.elapsed().saturating_sub(began) >= HEALTHY_AFTER;
-                    if is_quiet {
-                        self.mark_healthy();
+                Some(request) = requests.recv() => {
+                    self.commit().await?;
+                    // A reader that was dropped needs no answer.
+                    let _ = request.send(());
+                }
+                polled = &mut poll => return polled.map_err(|error| self.job.masked(error.into()).into()),
+                () = clock.sleep(due_in.unwrap_or_default()), if due_in.is_some() => {
+                    self.commit().await?;
+                    self.mark_healthy();
+                }
+                () = clock.sleep(IDLE_AFTER), if self.is_retrying || !self.has_read_backlog => {
+                    if clock.elapsed().saturating_sub(began) >= HEALTHY_AFTER {
+                        self.clear_error();
                     }
-                    // The worker is waiting for more input, so it has caught up.
-                    self.progress.update(|task| task.caught_up |= task.state == State::Running);
-                    if self.is_position_dirty {
-                        self.try_store_position().await?;
+                    if !self.is_retrying {
+                        self.mark_backlog_read();
                     }
                 }
             }
         }
     }
 
-    /// Clears the last error, because the worker is healthy.
+    async fn commit(&mut self) -> Result<(), Halt> {
+        self.is_writing = true;
+        self.commit.commit().await?;
+        self.is_writing = false;
+        self.publish_caught_up();
+        Ok(())
+    }
+
+    /// Records that all batches of the worker have reached the log.
     fn mark_healthy(&mut self) {
+        self.backoff.reset();
+        self.clear_error();
+    }
+
+    fn clear_error(&mut self) {
         if std::mem::take(&mut self.is_retrying) {
             self.progress.recovered();
         }
     }
 
-    /// Writes one batch, and then advances the position.
+    fn mark_backlog_read(&mut self) {
+        self.has_read_backlog = self.has_read_backlog || !self.job.is_loading();
+        self.publish_caught_up();
+    }
+
+    fn publish_caught_up(&self) {
+        if self.has_read_backlog && !self.commit.has_records() {
+            self.progress.update(|task| task.caught_up = true);
+        }
+    }
+
+    /// Writes one batch and its dead letters, and then advances the position.
     async fn write_batch(
         &mut self,
-        batch: SourceBatch,
+        mut batch: SourceBatch,
         worker: &mut dyn SourceWorker,
     ) -> Result<(), Halt> {
-        let reads = batch.position.is_some();
-        let stops_at_failure = self.job.plan.policy == ErrorPolicy::Fail;
-        if reads
-            && stops_at_failure
-            && let Some(refused) = self.first_refusal(&batch).await
-        {
-            // A batch has one position. If a part of it were written, each resume would write that
-            // part again.
-            return self.apply_policy(&[self.explain(&batch, &refused)]).await;
+        let policy = self.job.plan.policy;
+        let has_position = batch.position.is_some();
+        // A batch has one position, so under this policy it is written completely or not at all.
+        let is_atomic = has_position && policy == ErrorPolicy::Fail;
+        if is_atomic && let Some(refused) = self.first_refusal(&batch).await? {
+            return self.apply_policy(&[self.explain(&batch, &refused)?]).await;
         }
+        let mut failures = std::mem::take(&mut batch.failures);
+        let has_records = batch.outputs.iter().any(|one| !one.records.is_empty())
+            || (policy == ErrorPolicy::DeadLetter && !failures.is_empty());
+        if has_records && has_position {
+            self.commit.begin().await?;
+        } else if has_records {
+            self.commit().await?;
+            self.commit.release();
+        }
+        self.is_writing = true;
         let refused = self.write(&batch).await?;
+        if is_atomic && let Some(refused) = refused.first() {
+            return self.apply_policy(&[self.explain(&batch, refused)?]).await;
+        }
         worker.appended(&refused).await;
-        let failures: Vec<SourceFailure> = if reads {
-            let lost = refused.iter().map(|refused| self.explain(&batch, refused));
-            batch.failures.iter().cloned().chain(lost).collect()
-        } else {
-            // The worker has already reported the refused records to their sender.
-            batch.failures
+        // A worker without a position has reported the refused records to their sender.
+        for refused in refused.iter().filter(|_| has_position) {
+            failures.push(self.explain(&batch, refused)?);
+        }
+        for failure in &mut failures {
+            failure.place = self.job.plan.secrets.mask_in(&failure.place);
+            failure.message = self.job.plan.secrets.mask_in(&failure.message);
+        }
+        // Under `Fail` the batch ends before its failure, so the batch itself is complete.
+        let applied = match self.apply_policy(&failures).await {
+            Err(halt) if policy != ErrorPolicy::Fail => return Err(halt),
+            applied => applied,
         };
-        self.progress.update(|task| {
-            task.lag.clone_from(&batch.lag);
-            // A source that does not report its lag counts as caught up.
-            task.caught_up |= batch.lag.as_ref().is_none_or(|lag| lag.amount == 0);
-        });
+        if let Some(position) = batch.position.take() {
+            self.commit.advance(position, has_records);
+        }
+        self.is_writing = false;
+        self.show(batch);
+        applied
+    }
+
+    /// Updates the status from a batch that is written.
+    fn show(&mut self, batch: SourceBatch) {
+        // A source that does not report its lag counts as caught up.
+        if batch.lag.as_ref().is_none_or(|lag| lag.amount == 0) {
+            self.mark_backlog_read();
+        }
+        self.progress.update(|task| task.lag = batch.lag);
         if let Some(message) = batch.notice {
+            let message = self.job.plan.secrets.mask_in(&message);
             tracing::warn!(connector = %self.job.key.name, task = %self.task, "{message}");
             self.progress
                 .notice(message, self.job.context.runtime.clock.now());
         }
-        let applied = self.apply_policy(&failures).await;
-        // The position must not pass a record that is in neither its topic nor the dead-letter
-        // topic.
-        let is_complete = if stops_at_failure {
-            refused.is_empty()
-        } else {
-            applied.is_ok()
-        };
-        if let Some(position) = batch.position.filter(|_| is_complete) {
-            self.is_position_dirty |= self.position.as_ref() != Some(&position);
-            self.position = Some(position);
-        }
-        applied
     }
 
     /// Returns the first record of a batch that its topic would refuse.
-    async fn first_refusal(&self, batch: &SourceBatch) -> Option<RejectedRecord> {
+    async fn first_refusal(&self, batch: &SourceBatch) -> Result<Option<RejectedRecord>, Error> {
+        let topics = &self.job.context.topics;
         for (output, written) in batch.outputs.iter().enumerate() {
-            let topic = self.job.plan.outputs.get(written.topic)?;
-            let refusals = self
-                .job
-                .context
-                .topics
-                .refusals(topic, &written.records)
-                .await;
+            let topic = self.job.output(written.topic)?;
+            let refusals = topics.refusals(&topic, &written.records).await;
             if let Some((record, message)) = refusals.into_iter().next() {
-                return Some(RejectedRecord {
+                return Ok(Some(RejectedRecord {
                     output,
                     record,
                     message,
-                });
+                }));
             }
         }
-        None
+        Ok(None)
     }
 
     async fn write(&mut self, batch: &SourceBatch) -> Result<Vec<RejectedRecord>, Halt> {
@@ -271,16 +367,8 @@ impl SourceTask {
         self.batches = self.batches.wrapping_add(1) & i32::MAX;
         let mut all = Vec::new();
         for (output, written) in batch.outputs.iter().enumerate() {
-            let topic = self.job.plan.outputs.get(written.topic).ok_or_else(|| {
-                let message = format!(
-                    "the connector wrote to output {}; it has {}",
-                    written.topic,
-                    self.job.plan.outputs.len()
-                );
-                Error::new(ErrorKind::Internal, message)
-            })?;
             let write = Write {
-                topic,
+                topic: &self.job.output(written.topic)?,
                 records: &written.records,
                 keyless_partition: self.batches,
                 timestamp: &|_| now,
@@ -308,31 +396,34 @@ impl SourceTask {
             context: &self.job.context,
             progress: &self.progress,
             shutdown: &self.shutdown,
-            transaction: None,
+            transaction: self.commit.transaction(),
         }
     }
 
-    fn explain(&self, batch: &SourceBatch, refused: &RejectedRecord) -> SourceFailure {
+    fn explain(
+        &self,
+        batch: &SourceBatch,
+        refused: &RejectedRecord,
+    ) -> Result<SourceFailure, Error> {
         let output = &batch.outputs[refused.output];
-        let topic = &self.job.plan.outputs[output.topic];
-        let position = batch
-            .position
-            .as_ref()
-            .map(Value::to_string)
-            .unwrap_or_default();
-        SourceFailure {
-            place: format!(
-                "record {} of the batch that ends at {position}",
-                refused.record + 1
-            ),
-            message: format!("topic {topic:?} rejected it: {}", refused.message),
-            raw: output
-                .records
-                .values
-                .get(refused.record)
-                .map(bytes::Bytes::copy_from_slice)
-                .unwrap_or_default(),
+        let topic = self.job.output(output.topic)?;
+        let key = output.records.keys.get(refused.record);
+        let position = batch.position.as_ref().unwrap_or(&Value::Null);
+        let mut place = format!(
+            "record {} of the batch that ends at {}",
+            refused.record + 1,
+            shortened(&position.to_string())
+        );
+        if let Some(key) = key {
+            let key = String::from_utf8_lossy(key).replace(char::is_control, "");
+            place = format!("{place}, with the key {}", shortened(&key));
         }
+        let value = output.records.values.get(refused.record);
+        Ok(SourceFailure {
+            place: self.job.plan.secrets.mask_in(&place),
+            message: format!("topic {topic:?} rejected it: {}", refused.message),
+            raw: value.map(Bytes::copy_from_slice).unwrap_or_default(),
+        })
     }
 
     async fn apply_policy(&self, failures: &[SourceFailure]) -> Result<(), Halt> {
@@ -408,45 +499,11 @@ impl SourceTask {
         };
         self.writer().write_dead_letters(topic, &dead_letters).await
     }
+}
 
-    async fn store_position(&mut self) -> Result<(), Error> {
-        let now = self.job.context.runtime.clock.now();
-        self.job
-            .positions
-            .store(&self.job.key, &self.task, self.position.as_ref(), now)
-            .await?;
-        self.is_position_dirty = false;
-        let stored = self.position.clone();
-        self.progress.update(|task| task.position = stored);
-        Ok(())
-    }
-
-    /// Stores the position. After a retriable error, the next interval tries again.
-    async fn try_store_position(&mut self) -> Result<(), Halt> {
-        match self.store_position().await {
-            Ok(()) => {
-                self.progress.recovered();
-                Ok(())
-            }
-            Err(error) if error.kind.is_retriable() => {
-                self.progress.error(
-                    State::Retrying,
-                    &error,
-                    self.job.context.runtime.clock.now(),
-                );
-                Ok(())
-            }
-            Err(error) => Err(Halt::Failed(error)),
-        }
-    }
-
-    async fn store_last_position(&mut self) -> Result<(), Halt> {
-        let mut backoff = Backoff::default();
-        while self.is_position_dirty {
-            if let Err(error) = self.store_position().await {
-                self.retry(error, &mut backoff).await?;
-            }
-        }
-        Ok(())
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
     }
 }

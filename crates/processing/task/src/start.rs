@@ -78,19 +78,30 @@ pub(crate) async fn create_topics(
     names
         .iter()
         .try_for_each(|name| topics.check_writable(name))?;
-    for name in names.iter().filter(|name| topics.topic(name).is_none()) {
-        match topics.create(name, partitions, &BTreeMap::new()).await {
-            Ok(_) => {}
-            Err(error) if error.kind == ErrorKind::Conflict => {}
-            Err(error) => {
-                return Err(Error::new(
-                    error.kind,
-                    format!("could not create the output topic {name:?}: {error}"),
-                ));
-            }
-        }
+    for name in names {
+        create_topic(topics, name, partitions, &BTreeMap::new()).await?;
     }
     Ok(())
+}
+
+/// Creates an output topic unless it exists.
+pub(crate) async fn create_topic(
+    topics: &dyn Topics,
+    name: &str,
+    partitions: i32,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), Error> {
+    if topics.topic(name).is_some() {
+        return Ok(());
+    }
+    match topics.create(name, partitions, configs).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind == ErrorKind::Conflict => Ok(()),
+        Err(error) => Err(Error::new(
+            error.kind,
+            format!("could not create the output topic {name:?}: {error}"),
+        )),
+    }
 }
 
 /// Returns the initial offset of each partition. Partitions without a committed offset get one now,

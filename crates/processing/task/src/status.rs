@@ -1,7 +1,7 @@
 //! Status of deployments and their tasks.
 
 use crate::error_log::ErrorLog;
-use crate::{Deployment, DeploymentKey, Error, Lag};
+use crate::{Deployment, DeploymentKey, Error, Lag, SourceProgress};
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -192,6 +192,9 @@ pub struct DeploymentStatus {
     /// Memory of the state at the last commit; `None` without state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// Progress that a source has reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<SourceProgress>,
     /// Status of each task.
     pub tasks: Vec<TaskStatus>,
 }
@@ -328,6 +331,7 @@ impl StatusBoard {
             lag: None,
             caught_up: false,
             state_bytes: None,
+            progress: None,
             tasks: Vec::new(),
         };
         Self {
@@ -338,8 +342,8 @@ impl StatusBoard {
         }
     }
 
-    pub fn update(&self, change: impl FnOnce(&mut DeploymentStatus)) {
-        change(&mut self.head.lock());
+    pub fn update<T>(&self, change: impl FnOnce(&mut DeploymentStatus) -> T) -> T {
+        change(&mut self.head.lock())
     }
 
     /// Enters `state` and clears the current error.

@@ -9,6 +9,7 @@ use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,6 +171,22 @@ pub trait Topics: Send + Sync + 'static {
 
     /// Returns the current readable range of a partition.
     async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error>;
+
+    /// Returns the offset after the last acknowledged record, including open transactions.
+    async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        Ok(self.bounds(partition).await?.high_watermark)
+    }
+
+    /// Waits for the end of the transactions that are open now, and returns the offsets that the
+    /// partition had before. An open transaction hides all later records, even committed ones.
+    async fn settled_offsets(&self, partition: TopicPartition) -> Result<Range<Offset>, Error> {
+        let end = self.log_end(partition).await?;
+        let bounds = self.bounds(partition).await?;
+        if bounds.high_watermark < end {
+            self.readable(partition, Offset(end.0 - 1)).await?;
+        }
+        Ok(bounds.log_start..end)
+    }
 
     /// Reads committed batches from offset `from`: at most `max_bytes`, but at least one batch.
     /// Aborted batches are returned without their records. Every batch is verified, and a read that

@@ -64,15 +64,21 @@ impl Transaction {
         timeout_min: Duration,
     ) -> Result<Self, Error> {
         let context = job.context.clone();
-        let group = job.key.group();
         let timeout = context
             .config
             .transaction_timeout
             .max(job.commit_interval.saturating_mul(TIMEOUT_INTERVALS));
-        let producer = context
-            .topics
-            .producer(&group, timeout.max(timeout_min))
-            .await?;
+        Self::take_over(context, job.key.group(), timeout.max(timeout_min), ended).await
+    }
+
+    /// Takes over the transactional id `group`, which also names the group of its offsets.
+    pub async fn take_over(
+        context: Arc<Context>,
+        group: String,
+        timeout: Duration,
+        ended: Arc<Notify>,
+    ) -> Result<Self, Error> {
+        let producer = context.topics.producer(&group, timeout).await?;
         Ok(Self {
             context,
             producer,
@@ -176,18 +182,20 @@ impl Transaction {
 
     /// Commits the appended records with these offsets. No write may be in progress.
     pub async fn commit_offsets(&self, offsets: &[CommittedOffset]) -> Result<(), Error> {
-        self.producer
-            .commit(&self.group, offsets)
-            .await
-            .map_err(|error| {
-                Error::new(
-                    error.kind,
-                    format!(
-                        "could not commit the transaction of {:?}: {error}",
-                        self.group
-                    ),
-                )
-            })?;
+        self.count_commit(self.producer.commit(&self.group, offsets).await)
+    }
+
+    /// Commits the appended records so that they survive a power failure.
+    pub async fn commit_durably(&self) -> Result<(), Error> {
+        self.count_commit(self.producer.commit_durably().await)
+    }
+
+    fn count_commit(&self, committed: Result<(), Error>) -> Result<(), Error> {
+        committed.map_err(|error| {
+            let id = &self.group;
+            let message = format!("could not commit the transaction of {id:?}: {error}");
+            Error::new(error.kind, message)
+        })?;
         self.commits.fetch_add(1, Ordering::AcqRel);
         Ok(())
     }

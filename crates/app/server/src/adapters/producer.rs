@@ -1,7 +1,7 @@
 //! A transactional producer inside the node. It follows the same rules as a client's producer,
 //! without the network.
 
-use super::topics::{LogTopics, coordinator_error, partition_error};
+use super::topics::{LogTopics, coordinator_error, partition_error, refusal_error};
 use async_trait::async_trait;
 use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
@@ -11,7 +11,7 @@ use millstream_task::{CommittedOffset, Error, Producer};
 use millstream_txn::{
     Identity, Partition, VerificationRequest, Version, last_sequence, next_sequence,
 };
-use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +61,13 @@ impl LogProducer {
         }
     }
 
+    fn begin_next(&self, identity: Identity) {
+        *self.current.lock() = ProducerState {
+            identity,
+            sequences: BTreeMap::new(),
+        };
+    }
+
     fn sequence_of(&self, partition: TopicPartition) -> Sequence {
         self.current
             .lock()
@@ -80,8 +87,7 @@ impl Producer for LogProducer {
         let transactional_producer = self.transactional_producer();
         let Identity { producer, epoch } = transactional_producer.identity;
         // Batches of tasks must pass the same checks as those of a producer.
-        let invalid =
-            |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
+        let invalid = |error| refusal_error(handle.topic(), &error);
         let mut builder = BatchBuilder::new(Codec::None)
             .producer(producer, epoch, *sequence)
             .transactional();
@@ -131,11 +137,14 @@ impl Producer for LogProducer {
             .coordinator
             .commit_transaction_as_admin(&self.transactional_producer(), request)
             .await;
-        let identity = committed.map_err(|error| coordinator_error(&error))?;
-        *self.current.lock() = ProducerState {
-            identity,
-            sequences: BTreeMap::new(),
-        };
+        self.begin_next(committed.map_err(|error| coordinator_error(&error))?);
+        Ok(())
+    }
+
+    async fn commit_durably(&self) -> Result<(), Error> {
+        let producer = self.transactional_producer();
+        let committed = self.log.coordinator.commit_durably_as_admin(&producer);
+        self.begin_next(committed.await.map_err(|error| coordinator_error(&error))?);
         Ok(())
     }
 }

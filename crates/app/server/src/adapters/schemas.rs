@@ -1,15 +1,20 @@
-//! The schema registry, stored in the metadata log. Tables read it, and the HTTP API changes it.
+//! The schema registry, stored in the metadata log. Tables read it, and the HTTP API and
+//! sources change it.
 
 use async_trait::async_trait;
+use millstream_connect::{OperatorError, Registration, SchemaRegistry, Subject};
 use millstream_metadata::schemas::{
-    DeleteCompatibility, DeleteSubject, DeleteVersion, Register, Registered as RegisteredVersion,
-    SetCompatibility,
+    COMPATIBILITY_DEFAULT, DeleteCompatibility, DeleteSubject, DeleteVersion, Register,
+    Registered as RegisteredVersion, SetCompatibility,
 };
-use millstream_metadata::{Command, Image, SchemaType as StoredType};
+use millstream_metadata::{
+    Command, Error as MetadataError, Image, Schema as StoredSchema, SchemaType as StoredType,
+};
 use millstream_operations::{Schemas, SchemasError};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_schema::{Reference, Registered, SchemaLookup, SchemaType};
 use millstream_task::Error;
+use millstream_types::ErrorKind;
 use std::sync::Arc;
 
 /// Schema registry of the cluster.
@@ -73,6 +78,71 @@ impl QuorumSchemas {
             other => SchemasError::Other(Error::new(other.kind(), other.to_string())),
         })
     }
+}
+
+#[async_trait]
+impl SchemaRegistry for QuorumSchemas {
+    async fn register(
+        &self,
+        name: &str,
+        schema_type: SchemaType,
+        text: &str,
+    ) -> Result<i32, OperatorError> {
+        let subject = subject(&self.0.image(), name);
+        let failed = |error| registration_error(name, error);
+        match subject.registration(self, schema_type, text)? {
+            Registration::Keep(id) => return Ok(id),
+            Registration::Move(version) => {
+                let deleted = self.delete_version(name, Some(version), false).await;
+                deleted.map_err(failed)?;
+            }
+            Registration::Add => {}
+        }
+        let schema = StoredSchema {
+            schema_type: match schema_type {
+                SchemaType::Avro => StoredType::Avro,
+                SchemaType::Json => StoredType::Json,
+                SchemaType::Protobuf => StoredType::Protobuf,
+            },
+            text: text.to_owned(),
+            references: Vec::new(),
+        };
+        let request = Register {
+            subject: name.to_owned(),
+            schema,
+            checked_against: Some(subject.versions.last().map(|latest| latest.version)),
+        };
+        Ok(self.ask(request).await.map_err(failed)?.id)
+    }
+}
+
+fn subject<'a>(image: &Image, name: &'a str) -> Subject<'a> {
+    let level = image
+        .subject_compatibility(name)
+        .or_else(|| image.compatibility())
+        .unwrap_or(COMPATIBILITY_DEFAULT);
+    let stored = image.subject(name);
+    let live = stored.iter().flat_map(|stored| stored.live());
+    Subject {
+        name,
+        level: level.parse().unwrap_or_default(),
+        versions: live
+            .filter_map(|(version, state)| registered(image, name, version, state.id))
+            .collect(),
+    }
+}
+
+fn registration_error(subject: &str, error: SchemasError) -> OperatorError {
+    let (kind, reason) = match error {
+        // The next attempt checks the schema against the new version.
+        SchemasError::Metadata(error @ MetadataError::SubjectChanged { .. }) => {
+            (ErrorKind::Unavailable, error.to_string())
+        }
+        SchemasError::Metadata(error) => (error.kind(), error.to_string()),
+        SchemasError::Other(error) => (error.kind, error.message),
+    };
+    let message = format!("could not register a schema for subject {subject:?}: {reason}");
+    OperatorError::new(kind, message)
 }
 
 #[async_trait]

@@ -68,6 +68,20 @@ pub fn coordinator_error(error: &CoordinatorError) -> Error {
     Error::new(kind, error.to_string())
 }
 
+/// Converts the reason why a topic refuses a batch to an error of a task.
+pub fn refusal_error(topic: &str, error: &millstream_record::Error) -> Error {
+    let message = match error {
+        millstream_record::Error::TooLarge { bytes, option, .. } => {
+            let needed = bytes.next_multiple_of(1 << 20);
+            format!(
+                "{error}; to raise it: millstream topic alter {topic} --config {option}={needed}"
+            )
+        }
+        _ => error.to_string(),
+    };
+    Error::new(ErrorKind::Invalid, message)
+}
+
 fn view(topic: &Topic) -> TopicView {
     TopicView {
         id: topic.id,
@@ -79,7 +93,11 @@ fn view(topic: &Topic) -> TopicView {
 
 /// Returns the reason why a topic refuses a record. Only records that are close to a limit are
 /// encoded for this.
-fn refusal(records: &Columns, at: usize, rules: &ValidationRules) -> Option<String> {
+fn refusal(
+    records: &Columns,
+    at: usize,
+    rules: &ValidationRules,
+) -> Option<millstream_record::Error> {
     let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
     let key = records.keys.get(at);
     let headers: usize = records
@@ -105,7 +123,7 @@ fn refusal(records: &Columns, at: usize, rules: &ValidationRules) -> Option<Stri
     single.push_from(records, at);
     let checked = encode(&single, Codec::None)
         .and_then(|batch| millstream_record::check(batch.into_bytes(), rules));
-    checked.err().map(|error| error.to_string())
+    checked.err()
 }
 
 impl LogTopics {
@@ -338,6 +356,11 @@ impl Topics for LogTopics {
         })
     }
 
+    async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        self.bounds(partition).await?;
+        Ok(self.partition(partition).await?.bounds().high_watermark)
+    }
+
     async fn read(
         &self,
         partition: TopicPartition,
@@ -374,8 +397,7 @@ impl Topics for LogTopics {
         let handle = self.partition(partition).await?;
         // Batches of tasks must pass the same checks as those of a producer, such as the size limit
         // and the required keys of compacted topics.
-        let invalid =
-            |error: millstream_record::Error| Error::new(ErrorKind::Invalid, error.to_string());
+        let invalid = |error| refusal_error(handle.topic(), &error);
         let batch = encode(records, Codec::None).map_err(invalid)?;
         let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules())
             .map_err(invalid)?;
@@ -402,6 +424,7 @@ impl Topics for LogTopics {
         let rules = handle.validation_rules();
         (0..records.len())
             .filter_map(|at| Some((at, refusal(records, at, &rules)?)))
+            .map(|(at, error)| (at, refusal_error(&topic.name, &error).message))
             .collect()
     }
 

@@ -72,6 +72,7 @@ impl Parts {
         ConnectorHost {
             runtime: runtime.clone(),
             topics,
+            schemas: Arc::new(QuorumSchemas(self.core.quorum.clone())),
             types,
             environment: self.environment.clone(),
             folders,

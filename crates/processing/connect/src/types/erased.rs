@@ -30,6 +30,7 @@ pub(crate) enum WorkerFactory {
 pub(crate) trait ErasedType: Send + Sync {
     fn about(&self) -> About;
     fn direction(&self) -> Direction;
+    fn declares_topics(&self) -> bool;
     fn describe(&self) -> ConnectorType;
     fn problems(&self, settings: &Value) -> Vec<Problem>;
     fn check(&self, settings: &Value) -> Result<(), Error>;
@@ -55,6 +56,7 @@ pub(super) struct Registered<C: Connector> {
     connector: Arc<C>,
     schema: Value,
     direction: Direction,
+    declares_topics: bool,
     claim: fn(&C, &C::Settings) -> Option<String>,
     snapshot: Snapshot<C>,
     worker_factory: fn(Arc<C>, Arc<C::Settings>) -> WorkerFactory,
@@ -64,6 +66,7 @@ impl<S: Source> Registered<S> {
     pub fn source(source: S) -> Self {
         Self {
             schema: settings_schema(&source),
+            declares_topics: source.declares_topics(),
             connector: Arc::new(source),
             direction: Direction::Source,
             claim: S::claim,
@@ -82,6 +85,7 @@ impl<S: Sink> Registered<S> {
             schema: settings_schema(&sink),
             connector: Arc::new(sink),
             direction: Direction::Sink,
+            declares_topics: false,
             claim: |_, _| None,
             snapshot: |sink, _, _, _| Err(Error::no_snapshots(sink.about().name)),
             worker_factory: |sink, settings| {
@@ -101,6 +105,10 @@ impl<C: Connector> ErasedType for Registered<C> {
         self.direction
     }
 
+    fn declares_topics(&self) -> bool {
+        self.declares_topics
+    }
+
     fn describe(&self) -> ConnectorType {
         let about = self.about();
         ConnectorType {
@@ -109,6 +117,7 @@ impl<C: Connector> ErasedType for Registered<C> {
             direction: self.direction,
             summary: about.summary.to_owned(),
             needs_admin: about.needs_admin,
+            declares_topics: self.declares_topics,
             settings: self.schema.clone(),
         }
     }

@@ -37,7 +37,7 @@ impl Batch {
 #[derive(Default)]
 pub(super) struct Log {
     pub(super) start: i64,
-    end: i64,
+    pub(super) end: i64,
     batches: Vec<Batch>,
     /// Offsets of damaged batches.
     pub(super) damaged: Range<i64>,

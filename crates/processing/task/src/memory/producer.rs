@@ -100,15 +100,17 @@ impl Producer for MemoryProducer {
             }),
             true,
         );
-        let kept = state.groups.entry(group.to_owned()).or_default();
-        kept.extend(
-            offsets
-                .iter()
-                .map(|offset| (offset.partition, offset.clone())),
-        );
+        for offset in offsets {
+            let kept = state.groups.entry(group.to_owned()).or_default();
+            kept.insert(offset.partition, offset.clone());
+        }
         let answered = state.fault(Operation::Ended);
         drop(state);
         self.changed.send_modify(|count| *count += 1);
         answered
+    }
+
+    async fn commit_durably(&self) -> Result<(), Error> {
+        self.commit(&self.id, &[]).await
     }
 }

@@ -317,6 +317,10 @@ impl Topics for MemoryTopics {
         Ok(self.state.lock().log(partition)?.bounds())
     }
 
+    async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        Ok(Offset(self.state.lock().log(partition)?.end))
+    }
+
     async fn read(
         &self,
         partition: TopicPartition,

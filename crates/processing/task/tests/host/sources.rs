@@ -56,7 +56,8 @@ impl Kind for Numbers {
             policy,
             dead_letter_topic: (policy == ErrorPolicy::DeadLetter).then(|| "dead".to_owned()),
             tasks: vec!["0".into()],
-            worker: Box::new(move |_, position| {
+            secrets: Default::default(),
+            worker: Box::new(move |_, position, _| {
                 workers.fetch_add(1, Ordering::SeqCst);
                 Ok(Box::new(Counting {
                     next: position.as_ref().and_then(Value::as_u64).unwrap_or(0),

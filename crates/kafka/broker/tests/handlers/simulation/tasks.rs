@@ -134,7 +134,8 @@ impl Kind for Numbered {
             policy: ErrorPolicy::Fail,
             dead_letter_topic: None,
             tasks: vec!["0".into()],
-            worker: Box::new(move |_, position| {
+            secrets: Default::default(),
+            worker: Box::new(move |_, position, _| {
                 let next = position.as_ref().and_then(Value::as_u64).unwrap_or(0);
                 Ok(Box::new(Reader {
                     next,

@@ -1,0 +1,162 @@
+//! The handle by which a source's worker declares and reads its topics, follows its committed
+//! position, and reports its progress.
+
+use crate::context::Context;
+use crate::input::Input;
+use crate::source_task::SourceJob;
+use crate::{Error, OperatorError, SourceProgress, start};
+use millstream_record::Columns;
+use millstream_types::{ErrorKind, Offset};
+use serde_json::Value;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Maximum number of output topics of one source.
+const OUTPUTS_MAX: usize = 10_000;
+
+/// Maximum number of log bytes per read.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Request to commit all batches that the worker has returned. The task answers after the commit.
+pub(crate) type CommitRequest = oneshot::Sender<()>;
+
+/// Access of one worker to the task runtime. It also works while the worker's poll waits.
+#[derive(Clone)]
+pub struct SourceHandle {
+    pub(crate) job: Arc<SourceJob>,
+    pub(crate) committed: watch::Receiver<Option<Value>>,
+    pub(crate) commit_requests: mpsc::Sender<CommitRequest>,
+}
+
+/// Reader of the committed records that an output topic had when the reader was created.
+pub struct OutputReader {
+    context: Arc<Context>,
+    unread: VecDeque<(Input, Range<Offset>)>,
+}
+
+impl SourceHandle {
+    /// Adds an output topic, and returns its index for [`SourceOutput::topic`]. A missing topic is
+    /// created with `configs`; an existing one is not changed.
+    ///
+    /// # Errors
+    /// The topic cannot be created or written, or the source has too many.
+    ///
+    /// [`SourceOutput::topic`]: crate::SourceOutput::topic
+    pub async fn declare(
+        &self,
+        topic: &str,
+        configs: &[(&str, &str)],
+    ) -> Result<usize, OperatorError> {
+        let job = &self.job;
+        let topics = job.context.topics.as_ref();
+        if job.output_count() >= OUTPUTS_MAX && topics.topic(topic).is_none() {
+            let message = format!(
+                "topic {topic:?} is one more than the {OUTPUTS_MAX} that a source can write: divide them among several connectors"
+            );
+            return Err(OperatorError::new(ErrorKind::Invalid, message));
+        }
+        let configs = configs
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        topics.check_writable(topic)?;
+        start::create_topic(topics, topic, job.plan.partitions, &configs).await?;
+        Ok(job.add_output(topic))
+    }
+
+    /// Follows the last position that is committed and survives a power failure. The external
+    /// system may discard its data up to there.
+    #[must_use]
+    pub fn committed(&self) -> watch::Receiver<Option<Value>> {
+        self.committed.clone()
+    }
+
+    /// Replaces the progress in the source's status.
+    pub fn report(&self, mut progress: SourceProgress) {
+        for text in progress.warnings.iter_mut().chain(&mut progress.origin) {
+            *text = self.job.plan.secrets.mask_in(text);
+        }
+        self.job.board.update(|head| head.progress = Some(progress));
+    }
+
+    /// Starts to read an output topic, including all batches that the worker has returned. It
+    /// returns only while the worker is polled, because the task commits these batches first.
+    ///
+    /// # Errors
+    /// The log cannot be read, or the worker was replaced.
+    pub async fn read(&self, topic: usize) -> Result<OutputReader, OperatorError> {
+        let (request, committed) = oneshot::channel();
+        if self.commit_requests.send(request).await.is_err() || committed.await.is_err() {
+            let message = "the task has stopped this worker";
+            return Err(OperatorError::new(ErrorKind::Unavailable, message));
+        }
+        let name = self.job.output(topic)?;
+        let context = self.job.context.clone();
+        let topic = context.topics.topic(&name);
+        let mut unread = VecDeque::new();
+        for partition in topic.iter().flat_map(|topic| topic.topic_partitions()) {
+            let offsets = context.topics.settled_offsets(partition).await?;
+            let input = Input {
+                topic: name.clone(),
+                partition,
+                bytes_max: READ_BYTES_MAX,
+            };
+            unread.push_back((input, offsets));
+        }
+        Ok(OutputReader { context, unread })
+    }
+
+    /// Returns the keys of an output topic whose last record is not a tombstone.
+    ///
+    /// # Errors
+    /// See [`Self::read`].
+    pub async fn live_keys(&self, topic: usize) -> Result<BTreeSet<Vec<u8>>, OperatorError> {
+        let mut reader = self.read(topic).await?;
+        let mut keys = BTreeSet::new();
+        while let Some(records) = reader.next().await? {
+            for (key, value) in records.keys.iter().zip(records.values.iter()) {
+                match (key, value) {
+                    (Some(key), Some(_)) => keys.insert(key.to_vec()),
+                    (Some(key), None) => keys.remove(key),
+                    (None, _) => continue,
+                };
+            }
+        }
+        Ok(keys)
+    }
+}
+
+impl OutputReader {
+    /// Returns the next records, or `None` at the end. It reads one partition after the other, and
+    /// may include records that were committed after its creation.
+    ///
+    /// # Errors
+    /// The log cannot be read, or it is damaged.
+    pub async fn next(&mut self) -> Result<Option<Columns>, OperatorError> {
+        while let Some((input, offsets)) = self.unread.front_mut() {
+            // Retention may have deleted records since the last read.
+            let bounds = self.context.topics.bounds(input.partition).await?;
+            offsets.start = offsets.start.max(bounds.log_start);
+            if offsets.is_empty() {
+                self.unread.pop_front();
+                continue;
+            }
+            let batch = input.read(&self.context, offsets.start).await?;
+            if let Some(damage) = batch.damage {
+                return Err(Error::damaged(damage.offsets, damage.message).into());
+            }
+            if batch.next == offsets.start {
+                // Compaction has removed the rest.
+                offsets.start = offsets.end;
+            } else {
+                offsets.start = batch.next;
+            }
+            if !batch.records.is_empty() {
+                return Ok(Some(batch.records));
+            }
+        }
+        Ok(None)
+    }
+}
