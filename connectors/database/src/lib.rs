@@ -1,3 +1,4 @@
 //! The parts that the database connectors share.
 
 pub mod source;
+pub mod testing;

@@ -125,7 +125,9 @@ impl Rows {
         let time = settings
             .timestamp
             .as_ref()
-            .map(|time| Ok((place("timestamp.column", &time.column)?, time.format)))
+            .map(|time| {
+                Ok::<_, OperatorError>((place("timestamp.column", &time.column)?, time.format))
+            })
             .transpose()?;
         let lead = |(at, name): (usize, &String)| {
             let mut lead = vec![if at == 0 { b'{' } else { b',' }];

@@ -59,6 +59,7 @@ pub fn install(root: &Path) -> Result<PathBuf, String> {
     install_java_program(&cache, &sources, "event-ruler", "EventRuler")?;
     install_java_program(&cache, &sources, "jdbc", "Jdbc")?;
     install_psql()?;
+    install_databases()?;
     install_kcat(&cache)?;
     install_iproute()?;
     install_chromium()?;
@@ -351,6 +352,59 @@ fn install_psql() -> Result<(), String> {
     }
     install_package("postgresql-client")
         .map_err(|error| format!("{error}\nthe tests need psql: install it"))
+}
+
+/// Installs Debian's PostgreSQL and MariaDB for the tests of the database connectors.
+fn install_databases() -> Result<(), String> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+    let has_postgres = versions
+        .flatten()
+        .any(|version| version.path().join("bin/initdb").exists());
+    let has_mariadb = Path::new("/usr/sbin/mariadbd").exists();
+    for (package, is_installed, program, variable) in [
+        (
+            "postgresql",
+            has_postgres,
+            "initdb",
+            "MILLSTREAM_TEST_POSTGRES",
+        ),
+        (
+            "mariadb-server",
+            has_mariadb,
+            "mariadbd",
+            "MILLSTREAM_TEST_MYSQL",
+        ),
+    ] {
+        if is_installed
+            || std::env::var_os(variable).is_some()
+            || Command::new(program).arg("--version").output().is_ok()
+        {
+            continue;
+        }
+        install_package(package).map_err(|error| {
+            format!("{error}\nthe tests of the database connectors need {package}: install it, or set {variable} to the folder with its `bin`")
+        })?;
+    }
+    Ok(())
+}
+
+/// Installs packages of conda-forge into a folder of this name, and returns it.
+pub fn install_conda(name: &str, packages: &[&str]) -> Result<PathBuf, String> {
+    // Root runs PostgreSQL as another user, who cannot read root's home.
+    let shared = Path::new("/var/cache/millstream");
+    let cache =
+        match fs::create_dir_all(shared).and_then(|()| fs::write(shared.join("writable"), "")) {
+            Ok(()) => shared.to_owned(),
+            Err(_) => folder()?,
+        };
+    let prefix = cache.join(name);
+    step(&cache, name, &packages.join(" "), || {
+        let mut create = Command::new("micromamba");
+        create.args(["create", "-q", "-y", "-c", "conda-forge", "-p"]);
+        passes(create.arg(&prefix).args(packages))
+            .map_err(|error| format!("{error}\nthe long tests install {name} with micromamba"))
+    })?;
+    Ok(prefix)
 }
 
 /// Installs a Debian package, which needs root.

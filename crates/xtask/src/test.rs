@@ -6,8 +6,16 @@ use crate::{clients, guests};
 use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
-/// front. Words are separated by spaces; there are no quotes.
+/// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] stand for
+/// the folders of these servers.
 struct Check(&'static str, &'static str);
+
+/// Database servers from conda-forge, which are installed for the checks that name them, as in
+/// `MILLSTREAM_TEST_MYSQL={mysql}`.
+const SERVERS: [(&str, &[&str]); 2] = [
+    ("mysql", &["mysql-server=8.4", "mysql-client=8.4"]),
+    ("postgres", &["postgresql=18"]),
+];
 
 const CHECKS: &[Check] = &[
     Check("format", "cargo fmt --all --check"),
@@ -147,8 +155,16 @@ impl Check {
     fn run(&self, root: &Path, clients: &Path) -> Result<(), String> {
         let Self(name, line) = self;
         eprintln!("== {name}: {line}");
+        let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        for (server, packages) in SERVERS {
+            let placeholder = format!("{{{server}}}");
+            for word in words.iter_mut().filter(|word| word.contains(&placeholder)) {
+                let folder = clients::install_conda(server, packages)?;
+                *word = word.replace(&placeholder, &folder.to_string_lossy());
+            }
+        }
         let status = plain("env")
-            .args(line.split(' '))
+            .args(words)
             .env(clients::VARIABLE, clients)
             .current_dir(root)
             .status()
