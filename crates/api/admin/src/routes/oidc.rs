@@ -12,7 +12,7 @@ use crate::ports::Node;
 use crate::query::Query;
 use crate::response::{ApiResult, not_found};
 use crate::route_doc::RouteDoc;
-use crate::routes::session::{self, set_cookie};
+use crate::routes::session::{self, CookieScope};
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -200,8 +200,14 @@ impl Oidc {
         Ok(body)
     }
 
-    fn is_secure(&self) -> bool {
-        self.config.redirect_url.starts_with("https:")
+    /// The redirect URL has the console's address as the browser sees it.
+    fn cookie_scope(&self) -> CookieScope {
+        let url = &self.config.redirect_url;
+        let parsed = Url::parse(url).ok();
+        let prefix = parsed
+            .as_ref()
+            .and_then(|url| url.path().strip_suffix(OIDC_CALLBACK));
+        CookieScope::new(prefix.unwrap_or(""), url.starts_with("https:"))
     }
 }
 
@@ -250,12 +256,9 @@ async fn begin(State(node): State<Arc<Node>>) -> ApiResult<Response> {
     let url = Url::parse_with_params(&oidc.discover().await?.authorization_endpoint, parameters)
         .map_err(provider_error)?;
     Ok((
-        [set_cookie(
-            LOGIN_COOKIE,
-            &secret,
-            LOGIN_TIMEOUT,
-            oidc.is_secure(),
-        )],
+        [oidc
+            .cookie_scope()
+            .set_cookie(LOGIN_COOKIE, &secret, LOGIN_TIMEOUT)],
         Redirect::to(url.as_str()),
     )
         .into_response())
@@ -294,11 +297,13 @@ async fn finish(
     }
     let lifetime = access.session_lifetime();
     let session = session::create(&node, &caller, OIDC_SESSION_PREFIX, lifetime).await?;
+    let scope = oidc.cookie_scope();
     let cookies = [
-        set_cookie(SESSION_COOKIE, &session, lifetime, oidc.is_secure()),
-        set_cookie(LOGIN_COOKIE, "", Duration::ZERO, oidc.is_secure()),
+        scope.set_cookie(SESSION_COOKIE, &session, lifetime),
+        scope.set_cookie(LOGIN_COOKIE, "", Duration::ZERO),
     ];
-    Ok((AppendHeaders(cookies), Redirect::to("/#/logged-in")).into_response())
+    let console = format!("{}#/logged-in", scope.path);
+    Ok((AppendHeaders(cookies), Redirect::to(&console)).into_response())
 }
 
 /// Derives a public value from the secret of a login. With an empty purpose it is PKCE's S256

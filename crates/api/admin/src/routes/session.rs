@@ -24,6 +24,8 @@ use utoipa::ToSchema;
 pub const PATH: &str = "/v1/session";
 /// Size limit of a login, which clients send before they are authenticated.
 pub const BODY_BYTES_MAX: usize = 8 << 10;
+/// Path below which a reverse proxy serves the node, such as `/kafka`. The console sends it itself.
+const PREFIX_HEADER: &str = "x-forwarded-prefix";
 /// Lifetime of a session of the command line.
 const BEARER_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 
@@ -140,8 +142,9 @@ async fn login(
         || headers
             .get(header::ORIGIN)
             .is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    let scope = CookieScope::new(prefix(&headers), is_secure);
     Ok((
-        [set_cookie(SESSION_COOKIE, &secret, lifetime, is_secure)],
+        [scope.set_cookie(SESSION_COOKIE, &secret, lifetime)],
         Json(json!({"user": login.user})),
     )
         .into_response())
@@ -150,6 +153,7 @@ async fn login(
 async fn logout(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
 ) -> ApiResult<Response> {
     if let Proof::Token {
         sha256,
@@ -159,9 +163,10 @@ async fn logout(
     {
         node.access.ask(DeleteToken { name: token.name }).await?;
     }
+    let scope = CookieScope::new(prefix(&headers), false);
     Ok((
         StatusCode::NO_CONTENT,
-        [set_cookie(SESSION_COOKIE, "", Duration::ZERO, false)],
+        [scope.set_cookie(SESSION_COOKIE, "", Duration::ZERO)],
     )
         .into_response())
 }
@@ -187,20 +192,65 @@ pub async fn create(
     Ok(secret)
 }
 
-/// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it
-/// only for a followed link.
-pub fn set_cookie(
-    name: &str,
-    value: &str,
-    lifetime: Duration,
+fn prefix(headers: &HeaderMap) -> &str {
+    let value = headers.get(PREFIX_HEADER);
+    value.and_then(|value| value.to_str().ok()).unwrap_or("")
+}
+
+/// The requests that carry a cookie. Behind a reverse proxy, other applications of the same host,
+/// and other clusters, must neither get the session nor replace it.
+pub struct CookieScope {
+    /// Path of the console in the browser. It starts and ends with a slash.
+    pub path: String,
     is_secure: bool,
-) -> (HeaderName, String) {
-    let secure = if is_secure { "; Secure" } else { "" };
-    (
-        header::SET_COOKIE,
-        format!(
-            "{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}",
-            lifetime.as_secs()
-        ),
-    )
+}
+
+impl CookieScope {
+    /// A `prefix` that is not a plain path counts as none.
+    pub fn new(prefix: &str, is_secure: bool) -> Self {
+        let is_plain = prefix.starts_with('/')
+            && !prefix.starts_with("//")
+            && prefix
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b";,\\".contains(&byte));
+        let prefix = if is_plain { prefix } else { "" };
+        Self {
+            path: format!("{}/", prefix.trim_end_matches('/')),
+            is_secure,
+        }
+    }
+
+    /// Returns the header for a cookie that scripts cannot read. Requests from other sites carry it
+    /// only for a followed link.
+    pub fn set_cookie(&self, name: &str, value: &str, lifetime: Duration) -> (HeaderName, String) {
+        let secure = if self.is_secure { "; Secure" } else { "" };
+        (
+            header::SET_COOKIE,
+            format!(
+                "{name}={value}; Path={}; Max-Age={}; HttpOnly; SameSite=Lax{secure}",
+                self.path,
+                lifetime.as_secs()
+            ),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_prefix_becomes_the_path_of_a_cookie() {
+        for (prefix, path) in [
+            ("", "/"),
+            ("/", "/"),
+            ("/kafka", "/kafka/"),
+            ("/tools/kafka/", "/tools/kafka/"),
+            ("kafka", "/"),
+            ("//example.com", "/"),
+            ("/a;Domain=example.com", "/"),
+        ] {
+            assert_eq!(CookieScope::new(prefix, false).path, path, "{prefix}");
+        }
+    }
 }
