@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use millstream_access::{Access, Caller};
-use millstream_connect::ConnectorTypes;
+use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
     Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records,
     Schemas, Tiering,
@@ -40,6 +40,8 @@ pub struct Node {
     /// Functions, streams, connectors and rules.
     pub host: Host,
     pub connector_types: Arc<ConnectorTypes>,
+    /// Checks of connectors against their external systems.
+    pub connectors: Arc<ConnectorHost>,
     /// Event buses and rule tests.
     pub buses: Arc<dyn Buses>,
     /// Tiered storage.

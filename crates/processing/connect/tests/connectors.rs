@@ -7,6 +7,8 @@
 mod description;
 #[path = "connectors/patterns.rs"]
 mod patterns;
+#[path = "connectors/setup.rs"]
+mod setup;
 
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};

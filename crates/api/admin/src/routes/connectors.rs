@@ -1,4 +1,4 @@
-//! `/v1/connector-types` and the creation of connectors.
+//! `/v1/connector-types` and the creation of connectors with the checks before it.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -10,8 +10,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
-use millstream_connect::ConnectorType;
-use millstream_task::{DeploymentKey, DeploymentKind};
+use millstream_connect::{ConnectorType, Severity, Table};
+use millstream_task::{DeploymentKey, DeploymentKind, Error};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -31,9 +31,16 @@ pub fn routes() -> Api {
     let create_doc = RouteDoc::new("Create a connector, or change its settings.")
         .needs(Permission::Login)
         .request::<Connector>(named.clone());
-    let validate_doc = RouteDoc::new("Check a connector's settings without creating anything.")
+    let validate_doc = RouteDoc::new("Check a connector's settings and its prerequisites in the external system, without creating anything.")
         .needs(Permission::Login)
         .request::<Connector>(named);
+    let finding = json!({"severity": "warning", "message": "max_slot_wal_keep_size is unlimited", "sql": "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';"});
+    let database = json!({"name": "shop", "type": "postgres-cdc", "settings": {"url": "postgres://app@db/shop"}});
+    let table = json!({"name": "public.orders", "columns": [{"name": "id", "type": "bigint"}], "key": ["id"], "estimated_rows": 1200});
+    let discover_doc = RouteDoc::new("List the tables that a database source can read.")
+        .needs(Permission::Login)
+        .request::<Connector>(database)
+        .response_like(json!([table]));
     Api::default()
         .get(
             "/v1/connector-types",
@@ -55,8 +62,10 @@ pub fn routes() -> Api {
         .post(
             "/v1/connectors/validate",
             validate,
-            validate_doc.response_like(json!({"name": "people", "valid": true})),
+            validate_doc
+                .response_like(json!({"name": "people", "valid": true, "findings": [finding]})),
         )
+        .post("/v1/connectors/discover", discover, discover_doc)
 }
 
 /// A connector as users write it: its name next to the fields of its spec (`type`, `topics`,
@@ -126,13 +135,39 @@ async fn validate(
     Extension(caller): Extension<Caller>,
     JsonBody(connector): JsonBody<Connector>,
 ) -> ApiResult<Json<Value>> {
+    let (key, spec) = authorized_spec(&node, &caller, connector)?;
+    node.host.validate(&key, spec.clone()).await?;
+    let findings = node.connectors.probe(&key.name, &spec).await;
+    let findings = findings.map_err(Error::from)?;
+    let is_valid = findings.iter().all(|one| one.severity != Severity::Error);
+    Ok(Json(
+        json!({"name": key.name, "valid": is_valid, "findings": findings}),
+    ))
+}
+
+async fn discover(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(connector): JsonBody<Connector>,
+) -> ApiResult<Json<Vec<Table>>> {
+    let (key, spec) = authorized_spec(&node, &caller, connector)?;
+    let tables = node.connectors.discover(&key.name, &spec).await;
+    Ok(Json(tables.map_err(Error::from)?))
+}
+
+/// Checks the rights to deploy a connector, and returns its spec with its stored secrets.
+fn authorized_spec(
+    node: &Node,
+    caller: &Caller,
+    connector: Connector,
+) -> ApiResult<(DeploymentKey, Value)> {
     let key = DeploymentKey {
         kind: DeploymentKind::Connector,
-        name: connector.name.clone(),
+        name: connector.name,
     };
     let spec = Value::Object(connector.spec);
-    require_stored(&node, &caller, &key)?;
+    require_stored(node, caller, &key)?;
     caller.require_deployment(&key, &spec)?;
-    node.host.validate(&key, spec).await?;
-    Ok(Json(json!({"name": connector.name, "valid": true})))
+    let spec = node.host.with_stored_secrets(&key, spec)?;
+    Ok((key, spec))
 }

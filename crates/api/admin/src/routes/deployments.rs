@@ -7,12 +7,14 @@ use self::cycles::Step;
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::query::Query;
 use crate::response::{ApiResult, JsonBody, not_found};
 use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::Caller;
+use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
 use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError};
 use millstream_types::{ErrorKind, TimestampMs};
@@ -45,13 +47,15 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
               Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
     let delete = move |State(node): State<Arc<Node>>,
                        Extension(caller): Extension<Caller>,
-                       Path(name): Path<String>| async move {
+                       Path(name): Path<String>,
+                       Query(deletion): Query<Deletion>| async move {
         let key = key(name);
         require_stored(&node, &caller, &key)?;
         match &node.sql {
             Some(sql) if kind == DeploymentKind::Stream => {
                 sql.delete_stream(&caller, &key.name).await?
             }
+            _ if deletion.force => node.host.force_delete(&key).await?,
             _ => node.host.delete(&key).await?,
         }
         audit(&caller, "delete", &key);
@@ -127,11 +131,18 @@ impl KindDocs {
     }
 
     fn delete(&self) -> RouteDoc {
-        RouteDoc::new(format!(
+        let doc = RouteDoc::new(format!(
             "Stop and delete a {}. Its topics are not deleted.",
             self.kind
         ))
-        .status(204)
+        .status(204);
+        if self.kind != DeploymentKind::Connector.as_str() {
+            return doc;
+        }
+        doc.query(
+            "force",
+            "`true` skips the cleanup in a database, such as dropping a replication slot.",
+        )
     }
 
     fn logs(&self) -> RouteDoc {
@@ -145,7 +156,7 @@ impl KindDocs {
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`. `restart-failed` restarts only the failed tasks and lists them in `restarted`.",
+            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
             self.kind
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -169,6 +180,19 @@ pub fn deploy_doc(kind: &str, name: &str, spec: Value) -> RouteDoc {
 struct Rollback {
     #[serde(default)]
     generation: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Deletion {
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+struct Snapshot {
+    #[serde(default)]
+    tables: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -224,6 +248,7 @@ async fn run_action(
                 .reset(&key, TopicPosition::parse(&reset.to)?.to_reset_target())
                 .await?;
         }
+        "snapshot" if key.kind == DeploymentKind::Connector => snapshot(node, &key, body).await?,
         other => {
             return Err(not_found(format!(
                 "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback or reset"
@@ -237,6 +262,30 @@ async fn run_action(
             .map(|deployment| deployment.generation)
     );
     Ok(Json(result))
+}
+
+async fn snapshot(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()> {
+    let request: Snapshot = if body.is_empty() {
+        Snapshot::default()
+    } else {
+        parse(body)?
+    };
+    let spec = node.host.deployment(key).map(|stored| stored.spec);
+    let spec = spec.unwrap_or_default();
+    let kind = spec["type"].as_str().unwrap_or_default();
+    if node.connector_types.direction(kind) == Some(Direction::Sink) {
+        let name = &key.name;
+        return Err(crate::response::invalid(format!(
+            "connector {name:?} is a sink, and only sources take snapshots: `millstream connector reset {name} --to earliest` writes its topics again"
+        )));
+    }
+    let edit = |position| {
+        Ok(node
+            .connector_types
+            .snapshot(&spec, position, &request.tables)?)
+    };
+    node.host.edit_positions(key, edit).await?;
+    Ok(())
 }
 
 fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {

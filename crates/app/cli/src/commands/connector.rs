@@ -1,5 +1,6 @@
 //! `millstream connector`: sources and sinks.
 
+mod findings;
 mod settings;
 
 use crate::args::Node;
@@ -14,7 +15,11 @@ use serde_json::{Map, Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+const VALIDATE: &str = "/v1/connectors/validate";
+
 const CREATE_EXAMPLES: &str = r"Examples:
+  millstream connector create shop --type postgres-cdc --set url=postgres://app@db/shop --set tables=orders,customers
+  millstream connector create report --type postgres --topic revenue --set url=postgres://app@db/reports
   millstream connector create people --type file --topic people --set path=/data/people.csv
   millstream connector create lake --type object-store --topic orders --set url=s3://lake/raw";
 
@@ -34,8 +39,11 @@ enum Verb {
         /// Print the settings of this type.
         name: Option<String>,
     },
-    /// Check settings without creating anything.
+    /// Check settings without creating anything. For a database, list every missing prerequisite
+    /// with the SQL that fixes it.
     Validate(Settings),
+    /// List the tables that a database source can read.
+    Discover(Settings),
     /// Create a connector, or change its settings with --replace.
     #[command(after_help = CREATE_EXAMPLES)]
     Create {
@@ -47,8 +55,38 @@ enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Copy tables of a database source again, while its changes keep arriving.
+    Snapshot {
+        /// The connector's name.
+        name: String,
+        /// The tables to copy [default: all].
+        #[arg(value_name = "TABLE")]
+        tables: Vec<String>,
+        #[command(flatten)]
+        wait: Wait,
+    },
     #[command(flatten)]
-    Shared(deployments::Verb),
+    Shared(deployments::Verb<Delete>),
+}
+
+#[derive(Args)]
+struct Delete {
+    /// The name, as `list` shows it.
+    name: String,
+    /// Skip the cleanup in the connector's database. A replication slot that remains there holds
+    /// WAL until you drop it.
+    #[arg(long)]
+    force: bool,
+}
+
+impl deployments::Deletion for Delete {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn query(&self) -> &'static str {
+        if self.force { "?force=true" } else { "" }
+    }
 }
 
 /// A connector's settings, from options and a file.
@@ -59,7 +97,8 @@ struct Settings {
     /// The connector's type: `millstream connector types` lists them.
     #[arg(long = "type", short = 't', value_name = "TYPE")]
     kind: Option<String>,
-    /// A topic that a source writes, or that a sink reads. Can be repeated.
+    /// A topic that a source writes, or that a sink reads. For a sink, `*` matches any characters.
+    /// Can be repeated.
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Partitions of the source's topic, if the connector has to create it.
@@ -104,16 +143,8 @@ pub async fn run(command: Connector) -> Result<(), Error> {
                 settings::text(&name, &schema)
             )?)
         }
-        Verb::Validate(settings) => {
-            let answer = client
-                .call(Method::POST, "/v1/connectors/validate", &body(&settings)?)
-                .await?;
-            print_result(
-                node.output,
-                &format!("{}: the settings are valid", settings.name),
-                &answer,
-            )
-        }
+        Verb::Validate(settings) => validate(node, &client, &settings).await,
+        Verb::Discover(settings) => discover(node, &client, &settings).await,
         Verb::Create {
             settings,
             replace,
@@ -121,26 +152,74 @@ pub async fn run(command: Connector) -> Result<(), Error> {
         } => {
             let mut request = body(&settings)?;
             request["replace"] = json!(replace);
+            // Missing prerequisites do not prevent the deploy: the database may only be down.
+            let checked = client.call(Method::POST, VALIDATE, &request).await?;
+            eprint!("{}", findings::text(&checked));
             let answer = client
                 .call(Method::POST, "/v1/connectors", &request)
                 .await?;
-            print_result(
-                node.output,
-                &format!(
-                    "{}: created, generation {}",
-                    settings.name, answer["generation"]
-                ),
-                &answer,
-            )?;
-            let deployed = Deployed {
-                path: "connectors",
-                name: &settings.name,
-                generation: &answer["generation"],
-            };
-            wait.run(&client, &deployed).await
+            let name = &settings.name;
+            let sentence = format!("{name}: created, generation {}", answer["generation"]);
+            print_result(node.output, &sentence, &answer)?;
+            wait.run(&client, &deployed(name, &answer)).await
+        }
+        Verb::Snapshot { name, tables, wait } => {
+            let path = format!("/v1/connectors/{}/snapshot", segment(&name));
+            let answer = client
+                .call(Method::POST, &path, &json!({"tables": tables}))
+                .await?;
+            print_result(node.output, &format!("{name}: snapshot accepted"), &answer)?;
+            wait.run(&client, &deployed(&name, &answer)).await
         }
         Verb::Shared(verb) => deployments::run(node, "connectors", verb).await,
     }
+}
+
+fn deployed<'a>(name: &'a str, answer: &'a Value) -> Deployed<'a> {
+    Deployed {
+        path: "connectors",
+        name,
+        generation: &answer["generation"],
+    }
+}
+
+async fn validate(node: &Node, client: &Client, settings: &Settings) -> Result<(), Error> {
+    let name = &settings.name;
+    let answer = client
+        .call(Method::POST, VALIDATE, &body(settings)?)
+        .await?;
+    let text = findings::text(&answer);
+    let problems = match findings::error_count(&answer) {
+        0 => {
+            let sentence = format!("{text}{name}: the settings are valid");
+            return print_result(node.output, &sentence, &answer);
+        }
+        1 => "1 problem keeps".to_owned(),
+        count => format!("{count} problems keep"),
+    };
+    print_result(node.output, text.trim_end(), &answer)?;
+    Err(Error::Node(format!(
+        "{problems} connector {name:?} from running"
+    )))
+}
+
+async fn discover(node: &Node, client: &Client, settings: &Settings) -> Result<(), Error> {
+    let answer = client
+        .call(Method::POST, "/v1/connectors/discover", &body(settings)?)
+        .await?;
+    let mut tables = rows(answer);
+    if node.output != Format::Json {
+        for table in &mut tables {
+            let key = table["key"].as_array().into_iter().flatten();
+            table["key"] = json!(key.filter_map(Value::as_str).collect::<Vec<_>>().join(", "));
+            table["columns"] = json!(table["columns"].as_array().map(Vec::len));
+        }
+    }
+    print(
+        node.output,
+        &["name", "key", "columns", "estimated_rows"],
+        &tables,
+    )
 }
 
 fn body(from: &Settings) -> Result<Value, Error> {

@@ -24,7 +24,7 @@ const COLUMNS: [&str; 9] = [
 ];
 
 #[derive(Subcommand)]
-pub enum Verb {
+pub enum Verb<D: Deletion = NameArgument> {
     /// List all, with state and lag.
     List,
     /// Show the settings, tasks, progress and last error.
@@ -42,7 +42,24 @@ pub enum Verb {
     /// Print the latest log lines.
     Logs(NameArgument),
     /// Stop and delete the deployment. Its topics remain.
-    Delete(NameArgument),
+    Delete(D),
+}
+
+/// Arguments of `delete`, which differ by kind.
+pub trait Deletion: ClapArgs {
+    /// Returns the name of the deployment.
+    fn name(&self) -> &str;
+
+    /// Returns the query string of the request, with its `?`.
+    fn query(&self) -> &'static str {
+        ""
+    }
+}
+
+impl Deletion for NameArgument {
+    fn name(&self) -> &str {
+        &self.name
+    }
 }
 
 #[derive(ClapArgs)]
@@ -80,7 +97,7 @@ pub struct Reset {
 
 /// Runs a shared subcommand. `path` is the kind of deployment in the API's paths: `functions`,
 /// `streams`, `connectors` or `rules`.
-pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
+pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(), Error> {
     let client = Client::new(&node.http);
     let at = |name: &str| format!("/v1/{path}/{}", segment(name));
     match verb {
@@ -142,9 +159,10 @@ pub async fn run(node: &Node, path: &str, verb: Verb) -> Result<(), Error> {
             &["time", "level", "message"],
             &rows(client.get(&format!("{}/logs", at(&named.name))).await?),
         ),
-        Verb::Delete(named) => {
-            let answer = client.delete(&at(&named.name)).await?;
-            print_result(node.output, &format!("{}: deleted", named.name), &answer)
+        Verb::Delete(deletion) => {
+            let name = deletion.name();
+            let answer = client.delete(&(at(name) + deletion.query())).await?;
+            print_result(node.output, &format!("{name}: deleted"), &answer)
         }
     }
 }

@@ -46,7 +46,7 @@ impl Parts {
         runtime: &Runtime,
         topics: Arc<dyn Topics>,
         store: Arc<dyn DeploymentStore>,
-    ) -> Host {
+    ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
             ..TaskConfig::default()
@@ -58,8 +58,9 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
-        host.register(Arc::new(self.connector_host(runtime, topics)));
-        host
+        let connectors = Arc::new(self.connector_host(runtime, topics));
+        host.register(connectors.clone());
+        (host, connectors)
     }
 
     fn connector_host(&self, runtime: &Runtime, topics: Arc<dyn Topics>) -> ConnectorHost {
@@ -147,7 +148,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         &runtime.tasks,
     ));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
-    let host = parts.host(runtime, topics.clone(), store.clone());
+    let (host, connectors) = parts.host(runtime, topics.clone(), store.clone());
     let buses = kinds::buses::start(
         runtime,
         metrics,
@@ -187,6 +188,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         schemas,
         host: host.clone(),
         connector_types: core.connector_types.clone(),
+        connectors,
         buses,
         tier: Arc::new(NodeTiering {
             tier: core.tier.clone(),

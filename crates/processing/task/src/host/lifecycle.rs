@@ -12,6 +12,13 @@ use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
 
+/// Treatment of what a deleted deployment keeps in external systems.
+#[derive(Clone, Copy)]
+enum Release {
+    Required,
+    Skipped,
+}
+
 impl Host {
     /// Returns a spec with `***` in place of each secret.
     #[must_use]
@@ -189,58 +196,128 @@ impl Host {
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
         };
-        let entry = self.entry(&current);
-        let mut slot = entry.slot.lock().await;
-        self.inner.stop_locked(&mut slot).await;
-        let moved = match offsets {
+        let kind = self.kind(key.kind)?;
+        self.restart_after(&current, async {
+            let Some(offsets) = offsets else {
+                kind.release(&current).await?;
+                let now = self.inner.context.runtime.clock.now();
+                return self.inner.positions.forget(key, now).await;
+            };
             // An open transaction is aborted first: otherwise its offsets could be committed after
             // the reset.
-            Some(offsets) => match topics.abort(&key.group()).await {
-                Ok(()) => match self.inner.forget_state(key).await {
-                    Ok(()) => topics.commit(&key.group(), &offsets).await,
-                    Err(error) => Err(error),
-                },
-                Err(error) => Err(error),
-            },
-            None => {
-                self.inner
-                    .positions
-                    .forget(key, self.inner.context.runtime.clock.now())
-                    .await
-            }
-        };
-        let stored = match moved {
-            // Read again, because there may have been a concurrent deploy.
-            Ok(()) => self.put(lifecycle::restart(&self.existing(key)?)).await,
-            Err(error) => Err(error),
-        };
-        drop(slot);
-        self.inner.reconcile_needed.notify_one();
-        stored
+            topics.abort(&key.group()).await?;
+            self.inner.forget_state(key).await?;
+            topics.commit(&key.group(), &offsets).await?;
+            // Offsets in a sink's target have priority, so the reset takes effect with this call.
+            kind.release(&current).await
+        })
+        .await
     }
 
-    /// Stops the deployment's tasks, and deletes the deployment and its progress. Its topics
-    /// remain.
+    /// Stops a source, replaces the stored position of each of its tasks by the result of `edit`,
+    /// and restarts it unless it is paused.
     ///
     /// # Errors
-    /// `NotFound`, or an error of the log or the store. After an error, the deployment still
-    /// exists.
+    /// `NotFound`, `Conflict` if no position is stored, or an error of `edit`, the log or the store.
+    pub async fn edit_positions(
+        &self,
+        key: &DeploymentKey,
+        edit: impl Fn(Value) -> Result<Value, Error>,
+    ) -> Result<Deployment, Error> {
+        let positions = &self.inner.positions;
+        self.restart_after(&self.existing(key)?, async {
+            let stored = positions.fence(key).await?;
+            if stored.is_empty() {
+                let name = &key.name;
+                let message = format!(
+                    "connector {name:?} has not stored a position yet, so it starts from the beginning anyway: `millstream connector describe {name}` shows its state"
+                );
+                return Err(Error::new(ErrorKind::Conflict, message));
+            }
+            for (task, position) in stored {
+                let now = self.inner.context.runtime.clock.now();
+                positions.store(key, &task, Some(&edit(position)?), now).await?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Stops the deployment's tasks, and deletes the deployment and its progress, also in external
+    /// systems. Its topics remain.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of an external system, the log or the store. After an error, the
+    /// deployment still exists.
     pub async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
+        self.remove(key, Release::Required).await
+    }
+
+    /// Like [`Self::delete`], but leaves what the deployment keeps in external systems.
+    ///
+    /// # Errors
+    /// `NotFound`, or an error of the log or the store.
+    pub async fn force_delete(&self, key: &DeploymentKey) -> Result<(), Error> {
+        self.remove(key, Release::Skipped).await
+    }
+
+    /// Returns `spec` with the stored secrets of the deployment `key` in place of each `***`.
+    ///
+    /// # Errors
+    /// `Invalid` if no such secret is stored for the address in `spec`.
+    pub fn with_stored_secrets(&self, key: &DeploymentKey, spec: Value) -> Result<Value, Error> {
+        self.restore_secrets(key.kind, spec, self.deployment(key).as_ref())
+    }
+
+    async fn remove(&self, key: &DeploymentKey, release: Release) -> Result<(), Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current);
         let mut slot = entry.slot.lock().await;
         self.inner.stop_locked(&mut slot).await;
-        // A new deployment with this name can take over the entry, and must not appear to have
-        // caught up. Its owner may lack the right to read the records that the errors quote.
-        entry.board().state(State::Starting);
-        entry.errors.clear();
-        let deleted = match self.inner.forget_progress(key).await {
-            Ok(()) => self.inner.store.delete(key).await,
-            Err(error) => Err(error),
-        };
+        let deleted = async {
+            if let (Release::Required, Ok(kind)) = (release, self.kind(key.kind)) {
+                kind.release(&current).await.map_err(|error| {
+                    let kind = key.kind.as_str();
+                    let name = &key.name;
+                    let message = format!(
+                        "{kind} {name:?} was not deleted, because its cleanup failed: {error}\n`millstream {kind} delete {name} --force` deletes it without the cleanup"
+                    );
+                    Error::new(ErrorKind::Conflict, message)
+                })?;
+            }
+            // A new deployment with this name can take over the entry, and must not appear to have
+            // caught up. Its owner may lack the right to read the records that the errors quote.
+            entry.board().state(State::Starting);
+            entry.errors.clear();
+            self.inner.forget_progress(key).await?;
+            self.inner.store.delete(key).await
+        }
+        .await;
         drop(slot);
         self.inner.reconcile_needed.notify_one();
         deleted
+    }
+
+    /// Runs `change` while the deployment's tasks are stopped, and then restarts them unless the
+    /// deployment is paused.
+    async fn restart_after(
+        &self,
+        current: &Deployment,
+        change: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Deployment, Error> {
+        let entry = self.entry(current);
+        let mut slot = entry.slot.lock().await;
+        self.inner.stop_locked(&mut slot).await;
+        let stored = async {
+            change.await?;
+            // Read again, because there may have been a concurrent deploy.
+            self.put(lifecycle::restart(&self.existing(&current.key)?))
+                .await
+        }
+        .await;
+        drop(slot);
+        self.inner.reconcile_needed.notify_one();
+        stored
     }
 
     fn secret_fields(&self, kind: DeploymentKind, spec: &Value) -> &'static [&'static str] {
