@@ -13,6 +13,7 @@ mod cold;
 mod consumer_groups;
 mod crash;
 mod damage;
+mod databases;
 mod demo;
 mod differential;
 mod event_ruler;

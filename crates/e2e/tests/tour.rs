@@ -66,6 +66,11 @@ fn guides_run_as_printed() {
 }
 
 #[test]
+fn database_example_runs_as_printed() {
+    run_page("examples/postgres-to-postgres/README.md");
+}
+
+#[test]
 fn guides_open_with_an_example() {
     for guide in guides() {
         let text = markdown::read(&guide);

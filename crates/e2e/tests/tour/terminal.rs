@@ -1,24 +1,33 @@
 //! A terminal of a new user, which runs the commands of a page and compares their output.
 //!
-//! The commands use the default ports (9092, 9080, 5432, 9000). To avoid conflicts with other
+//! The commands use the default ports (9092, 9080, 5432, 5433, 9000). To avoid conflicts with other
 //! programs, they run in their own network namespace, since other ports would change the printed
 //! output. Commands that install or build (`function build`) run outside the namespace, because
 //! they may need to download. `kafka-console-consumer` is replaced by the Java class that Apache's
 //! script starts, and `moto_server` is the copy that the other tests use.
 
 use super::network::Network;
-use millstream_e2e::{binary, clients_folder};
+use millstream_e2e::{binary, clients_folder, eventually};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// Command that runs a node until it is stopped.
 pub const SERVE: &str = "millstream serve";
 
 /// Command that runs an S3 server until it is stopped.
 const MOTO: &str = "moto_server";
+
+/// Command that runs a database until it is stopped. It prints a line when it is ready.
+const DATABASE: &str = "examples/postgres-to-postgres/database.sh";
+
+/// Start of the queries of a sink's target. Rows arrive there a moment after their change, so these
+/// are the only commands that run again until their output matches.
+const TARGET_QUERY: &str = "psql postgres://app@localhost:5433/reports";
+const TARGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Placeholder in a page for output that differs between runs.
 const ANYTHING: &str = "...";
@@ -49,6 +58,8 @@ impl Terminal {
             tools.join("moto_server"),
         )
         .unwrap();
+        let examples = super::markdown::root().join("examples");
+        std::os::unix::fs::symlink(examples, folder.path().join("tour/examples")).unwrap();
         let java = clients_folder().join("java/libs");
         let consumer = format!(
             "#!/bin/sh\nexec java -Xmx256m -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp '{}/*' \
@@ -60,7 +71,7 @@ impl Terminal {
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
         let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
         let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
-        let network = Network::with_free(&[9092, 9080, 5432, 9000]);
+        let network = Network::with_free(&[9092, 9080, 5432, 5433, 9000]);
         let ports = matches!(network, Network::Host).then_some(ports);
         Self {
             network,
@@ -115,6 +126,20 @@ impl Terminal {
                 let mut process = self.spawn(command);
                 drop(process.stdout.take());
                 return self.others.push(process);
+            }
+            [command] if command == DATABASE => {
+                let mut process = self.spawn(command);
+                let ready = BufReader::new(process.stdout.take().unwrap())
+                    .lines()
+                    .next();
+                assert!(ready.is_some(), "{place}: {}", self.log());
+                return self.others.push(process);
+            }
+            [command] if command.starts_with(TARGET_QUERY) => {
+                return eventually(&format!("{place}: {command}"), TARGET_TIMEOUT, || {
+                    let printed = String::from_utf8(self.run(command).stdout).unwrap();
+                    is_expected(command, expected.unwrap(), &printed).then_some(())
+                });
             }
             _ => {}
         }
