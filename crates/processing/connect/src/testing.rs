@@ -82,22 +82,9 @@ impl TestNode {
     /// Starts a task host, which runs the stored connectors.
     #[must_use]
     pub fn start(&self) -> Host {
-        let runtime = (self.runtime)();
-        let variables = self.environment.clone();
-        let has_users = self.has_users;
-        let connectors = ConnectorHost {
-            runtime: runtime.clone(),
-            topics: self.topics.clone(),
-            schemas: self.schemas.clone(),
-            types: self.types.clone(),
-            environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
-            folders: AllowedFolders {
-                folders: self.folders.clone(),
-                has_users: Arc::new(move || has_users),
-            },
-        };
+        let connectors = self.connectors();
         let ports = Ports {
-            runtime,
+            runtime: connectors.runtime.clone(),
             topics: self.topics.clone(),
             store: self.store.clone(),
             metrics: Metrics::new(),
@@ -106,6 +93,24 @@ impl TestNode {
         host.register(Arc::new(connectors));
         host.start();
         host
+    }
+
+    /// Returns the connector host alone, for probes.
+    #[must_use]
+    pub fn connectors(&self) -> ConnectorHost {
+        let variables = self.environment.clone();
+        let has_users = self.has_users;
+        ConnectorHost {
+            runtime: (self.runtime)(),
+            topics: self.topics.clone(),
+            schemas: self.schemas.clone(),
+            types: self.types.clone(),
+            environment: Arc::new(move |name| variables.get(name).map(|value| (*value).to_owned())),
+            folders: AllowedFolders {
+                folders: self.folders.clone(),
+                has_users: Arc::new(move || has_users),
+            },
+        }
     }
 
     /// Appends one batch of timestamps and values, all with the key `k`, to [`TOPIC`]. Creates the
