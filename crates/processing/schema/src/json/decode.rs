@@ -7,6 +7,8 @@ use crate::column::{Column, Store, end};
 use crate::mismatch::{DecodeResult, Mismatch};
 use crate::shape::{FieldShape, Shape};
 use arrow::datatypes::TimeUnit;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use std::collections::HashMap;
 
 /// Fields of an object with an index by name.
@@ -341,6 +343,8 @@ fn scalar(
             let text = cursor.string()?;
             push_text(&text, column)
         }
+        (Shape::Float64, b'"') => non_finite(cursor, column),
+        (Shape::Binary, b'"') => binary(cursor, column),
         (Shape::Date | Shape::Timestamp(..), b'"') => temporal(shape, cursor, column),
         _ => Err(type_mismatch(shape.type_name(), cursor)),
     }
@@ -356,6 +360,41 @@ fn push_text(text: &Quoted<'_>, column: &mut Column) -> DecodeResult {
         } else {
             data.extend_from_slice(text.raw);
         }
+        ends.push(end(data.len()));
+    }
+    column.pushed();
+    Ok(())
+}
+
+/// Reads the name of a float that JSON has no number for.
+fn non_finite(cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
+    let start = cursor.at;
+    let value = match cursor.string()?.raw {
+        b"NaN" => f64::NAN,
+        b"Infinity" => f64::INFINITY,
+        b"-Infinity" => f64::NEG_INFINITY,
+        _ => {
+            cursor.at = start;
+            return Err(type_mismatch(Shape::Float64.type_name(), cursor));
+        }
+    };
+    if let Store::F64(values) = &mut column.store {
+        values.push(value);
+    }
+    column.pushed();
+    Ok(())
+}
+
+fn binary(cursor: &mut Cursor<'_>, column: &mut Column) -> DecodeResult {
+    let start = cursor.at;
+    let mut text = Vec::new();
+    cursor.string()?.unescape(&mut text)?;
+    let Ok(bytes) = STANDARD.decode(text) else {
+        cursor.at = start;
+        return Err(type_mismatch("bytes in base64", cursor));
+    };
+    if let Store::Bytes { ends, data } = &mut column.store {
+        data.extend_from_slice(&bytes);
         ends.push(end(data.len()));
     }
     column.pushed();

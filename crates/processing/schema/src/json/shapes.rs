@@ -63,6 +63,7 @@ impl<'a> Walk<'a> {
             ["number"] | ["integer", "number"] | ["number", "integer"] => {
                 decimal(schema).unwrap_or(Shape::Float64)
             }
+            ["number", "string"] if source_type(schema).starts_with("float") => Shape::Float64,
             ["string"] => text(schema),
             ["array"] => self.list(schema, document),
             ["object"] => self.object(schema, document),
@@ -244,7 +245,16 @@ fn decimal(schema: &Json) -> Option<Shape> {
 fn text(schema: &Json) -> Shape {
     match schema.get("format").and_then(Json::as_str) {
         Some("date-time") => Shape::Timestamp(TimeUnit::Microsecond, true),
+        Some("date-time-local") => Shape::Timestamp(TimeUnit::Microsecond, false),
         Some("date") => Shape::Date,
+        _ if source_type(schema) == "bytes" => Shape::Binary,
         _ => Shape::Text,
     }
+}
+
+/// Returns the type that a database source gives to a column. Its floats may be the strings `NaN`,
+/// `Infinity` and `-Infinity`, and its bytes are base64.
+fn source_type(schema: &Json) -> &str {
+    let keyword = schema.get("millstream.type");
+    keyword.and_then(Json::as_str).unwrap_or_default()
 }
