@@ -7,16 +7,25 @@
 //! marker, and then writes the rows whose keys did not change in between. So no row of a snapshot
 //! overwrites a newer change, and the last key of the chunk is enough to resume.
 
+mod capture;
 mod database;
 pub mod debezium;
+mod encoder;
 pub mod json;
+mod layout;
+mod position;
 mod row;
+mod schemas;
 mod settings;
+mod sweep;
 mod table;
+mod worker;
 
 pub use database::{
     Change, Chunk, ChunkRequest, Committed, Context, Database, Event, Operation, Status,
 };
+pub use position::snapshot;
 pub use row::{Row, Value};
 pub use settings::{Format, Settings, Tables};
 pub use table::{Column, Encoding, Table, TableName, Type, Unfit};
+pub use worker::worker;

@@ -1,0 +1,241 @@
+//! Converts changes and the rows of snapshots to records, in both formats.
+
+use super::layout::{BadValue, Layout};
+use super::{Database, Format, Operation, Row, json};
+use millstream_record::Columns;
+
+/// Header with the operation in the format `row`: `r`, `c`, `u` or `d`, as in Debezium.
+const OPERATION_HEADER: &str = "millstream.op";
+/// Header with the id of a snapshot that must find the keys that it has not written.
+pub(super) const SNAPSHOT_HEADER: &str = "millstream.snapshot";
+/// Timestamp of a record that gets the time of its append.
+const APPEND_TIME: i64 = -1;
+/// Size above which a buffer is released after its record.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// Origin and destination of records.
+pub(super) struct Target<'a, D> {
+    pub database: &'a D,
+    pub layout: &'a Layout,
+    pub records: &'a mut Columns,
+    /// Value of [`SNAPSHOT_HEADER`].
+    pub snapshot_id: Option<&'a str>,
+    /// Time of the commit or of the snapshot.
+    pub time_ms: i64,
+    pub now_ms: i64,
+    /// Debezium's `source.snapshot`.
+    pub snapshot: &'static str,
+}
+
+/// Encoder of one connector, with buffers for one change.
+pub(super) struct Encoder {
+    format: Format,
+    /// Constant start of Debezium's `source`.
+    source: Vec<u8>,
+    key: Vec<u8>,
+    old_key: Vec<u8>,
+    value: Vec<u8>,
+    old_value: Vec<u8>,
+}
+
+/// The rows of one record, with Debezium's `op`.
+#[derive(Clone, Copy)]
+struct Images<'a> {
+    op: &'static str,
+    before: Option<&'a Row>,
+    after: Option<&'a Row>,
+}
+
+impl Encoder {
+    pub fn new<D: Database>(format: Format, prefix: &str) -> Self {
+        let version = env!("CARGO_PKG_VERSION");
+        let mut source = format!(
+            r#","source":{{"version":"{version}","connector":"{}","name":"#,
+            D::DEBEZIUM_NAME
+        )
+        .into_bytes();
+        json::string(prefix.as_bytes(), &mut source);
+        Self {
+            format,
+            source,
+            key: Vec::new(),
+            old_key: Vec::new(),
+            value: Vec::new(),
+            old_value: Vec::new(),
+        }
+    }
+
+    /// Adds the records of a change: all of them, or none.
+    pub fn change<'r, D: Database>(
+        &mut self,
+        target: &mut Target<'_, D>,
+        operation: &'r Operation,
+    ) -> Result<(), BadValue<'r>> {
+        let (op, before, after) = match operation {
+            Operation::Insert(after) => ("c", None, after),
+            Operation::Update { before, after } => ("u", before.as_ref(), after),
+            Operation::Delete(before) => {
+                self.encode_delete(target, before)?;
+                self.push_delete(target, None);
+                return Ok(());
+            }
+        };
+        target.layout.key(after, &mut self.key)?;
+        if let Some(before) = before {
+            target.layout.key(before, &mut self.old_key)?;
+            if self.old_key != self.key {
+                self.encode_delete(target, before)?;
+                self.encode(target, "c", None, after)?;
+                self.push_delete(target, Some(&self.key));
+                self.push(target, "c", Some(&self.old_key));
+                return Ok(());
+            }
+        }
+        self.encode(target, op, before, after)?;
+        self.push(target, op, None);
+        Ok(())
+    }
+
+    /// Adds the record of a snapshot's row, unless `is_changed` accepts its key.
+    pub fn snapshot_row<'r, D: Database>(
+        &mut self,
+        target: &mut Target<'_, D>,
+        row: &'r Row,
+        is_changed: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), BadValue<'r>> {
+        target.layout.key(row, &mut self.key)?;
+        if !is_changed(&self.key) {
+            self.encode(target, "r", None, row)?;
+            self.push(target, "r", None);
+        }
+        Ok(())
+    }
+
+    /// Adds a tombstone for a key that the table no longer has.
+    pub fn tombstone(&self, records: &mut Columns, key: &[u8]) {
+        records.push(APPEND_TIME, Some(key), None, self.operation_header("d"));
+    }
+
+    fn encode<'r, D: Database>(
+        &mut self,
+        target: &Target<'_, D>,
+        op: &'static str,
+        before: Option<&'r Row>,
+        after: &'r Row,
+    ) -> Result<(), BadValue<'r>> {
+        self.value.clear();
+        self.value.shrink_to(KEPT_BYTES_MAX);
+        if self.format == Format::Row {
+            return target.layout.row(after, &mut self.value);
+        }
+        let after = Some(after);
+        envelope(
+            target,
+            &self.source,
+            Images { op, before, after },
+            &mut self.value,
+        )
+    }
+
+    fn encode_delete<'r, D: Database>(
+        &mut self,
+        target: &Target<'_, D>,
+        before: &'r Row,
+    ) -> Result<(), BadValue<'r>> {
+        target.layout.key(before, &mut self.old_key)?;
+        if self.format == Format::Row {
+            return Ok(());
+        }
+        let images = Images {
+            op: "d",
+            before: Some(before),
+            after: None,
+        };
+        self.old_value.clear();
+        self.old_value.shrink_to(KEPT_BYTES_MAX);
+        envelope(target, &self.source, images, &mut self.old_value)
+    }
+
+    fn push<D>(&self, target: &mut Target<'_, D>, op: &'static str, old_key: Option<&[u8]>) {
+        let snapshot = target
+            .snapshot_id
+            .map(|id| (SNAPSHOT_HEADER, Some(id.as_bytes())));
+        let headers = (self.operation_header(op).into_iter())
+            .chain(self.key_header("__debezium.oldkey", old_key))
+            .chain(snapshot);
+        target
+            .records
+            .push(APPEND_TIME, Some(&self.key), Some(&self.value), headers);
+    }
+
+    fn push_delete<D>(&self, target: &mut Target<'_, D>, new_key: Option<&[u8]>) {
+        let key = Some(self.old_key.as_slice());
+        let header = self.key_header("__debezium.newkey", new_key);
+        if self.format == Format::Debezium {
+            target
+                .records
+                .push(APPEND_TIME, key, Some(&self.old_value), header);
+        }
+        target.records.push(
+            APPEND_TIME,
+            key,
+            None,
+            header.or(self.operation_header("d")),
+        );
+    }
+
+    fn operation_header<'a>(&self, op: &'a str) -> Option<(&'a str, Option<&'a [u8]>)> {
+        (self.format == Format::Row).then_some((OPERATION_HEADER, Some(op.as_bytes())))
+    }
+
+    fn key_header<'a>(
+        &self,
+        name: &'a str,
+        key: Option<&'a [u8]>,
+    ) -> Option<(&'a str, Option<&'a [u8]>)> {
+        (self.format == Format::Debezium && key.is_some()).then_some((name, key))
+    }
+}
+
+/// Appends Debezium's envelope.
+fn envelope<'r, D: Database>(
+    target: &Target<'_, D>,
+    source: &[u8],
+    images: Images<'r>,
+    out: &mut Vec<u8>,
+) -> Result<(), BadValue<'r>> {
+    let name = &target.layout.table.name;
+    out.extend_from_slice(b"{\"before\":");
+    match images.before {
+        Some(row) => target.layout.old_row(row, out)?,
+        None => out.extend_from_slice(b"null"),
+    }
+    out.extend_from_slice(b",\"after\":");
+    match images.after {
+        Some(row) => target.layout.row(row, out)?,
+        None => out.extend_from_slice(b"null"),
+    }
+    out.extend_from_slice(source);
+    times(target.time_ms, out);
+    out.extend_from_slice(b",\"snapshot\":");
+    json::string(target.snapshot.as_bytes(), out);
+    out.extend_from_slice(b",\"table\":");
+    json::string(name.name.as_bytes(), out);
+    target.database.write_source(name, images.op == "r", out);
+    out.extend_from_slice(b"},\"transaction\":null,\"op\":");
+    json::string(images.op.as_bytes(), out);
+    times(target.now_ms, out);
+    out.push(b'}');
+    Ok(())
+}
+
+fn times(time_ms: i64, out: &mut Vec<u8>) {
+    for (label, factor) in [
+        (",\"ts_ms\":", 1),
+        (",\"ts_us\":", 1000),
+        (",\"ts_ns\":", 1_000_000),
+    ] {
+        out.extend_from_slice(label.as_bytes());
+        json::integer(time_ms.saturating_mul(factor), out);
+    }
+}

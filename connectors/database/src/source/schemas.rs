@@ -1,0 +1,158 @@
+//! The JSON Schemas of a table's keys and values.
+//!
+//! The objects are closed, so that the registry accepts a new column. A dropped column stays as a
+//! deprecated property, because older records have it and views may select it.
+
+use super::{Column, Encoding, Format, Table, Type, debezium};
+use serde_json::{Map, Value, json};
+
+const FORMAT_KEYWORD: &str = "millstream.format";
+
+/// Derives the schemas of one table.
+pub(super) struct Schemas<'a> {
+    table: &'a Table,
+    format: Format,
+    database: &'static str,
+    /// Properties of the columns in the registered schema.
+    registered: Map<String, Value>,
+}
+
+impl<'a> Schemas<'a> {
+    /// `registered` is the latest schema of the topic's values.
+    pub fn new(
+        table: &'a Table,
+        format: Format,
+        database: &'static str,
+        registered: Option<&str>,
+    ) -> Self {
+        let properties = || {
+            let schema: Value = serde_json::from_str(registered?).ok()?;
+            let path = match schema.get(FORMAT_KEYWORD)?.as_str()? {
+                "row" => "/properties",
+                _ => "/properties/after/properties",
+            };
+            schema.pointer(path)?.as_object().cloned()
+        };
+        Self {
+            table,
+            format,
+            database,
+            registered: properties().unwrap_or_default(),
+        }
+    }
+
+    /// Returns whether a column has the name of a dropped one, whose values the topic still has.
+    pub fn reuses_name(&self) -> bool {
+        let mut properties = self
+            .table
+            .columns
+            .iter()
+            .filter_map(|column| self.registered.get(&column.name));
+        properties.any(|property| property.get("deprecated").is_some())
+    }
+
+    pub fn key(&self) -> String {
+        let columns = || self.table.key_columns();
+        let properties = columns().map(|column| (&column.name, self.property(column, false)));
+        let required = Value::from_iter(columns().map(|column| column.name.as_str()));
+        self.document(&format!(r#"{},"required":{required}"#, closed(properties)))
+    }
+
+    pub fn value(&self) -> String {
+        let columns = self.table.columns.iter();
+        let present = columns.map(|column| (&column.name, self.property(column, true)));
+        let dropped = (self.registered.iter())
+            .filter(|(name, property)| self.table.column(name).is_none() && property.is_object())
+            .map(|(name, property)| {
+                let mut property = property.clone();
+                property["deprecated"] = json!(true);
+                (name, property)
+            });
+        let row = closed(present.chain(dropped));
+        if self.format == Format::Row {
+            return self.document(&row);
+        }
+        let row = format!(r#"{{"type":["object","null"],{row}}}"#);
+        let integer = r#"{"type":"integer"}"#;
+        self.document(&format!(
+            r#""properties":{{"before":{row},"after":{row},"source":{{"type":"object"}},"transaction":{{}},"op":{{"type":"string"}},"ts_ms":{integer},"ts_us":{integer},"ts_ns":{integer}}}"#
+        ))
+    }
+
+    fn document(&self, members: &str) -> String {
+        format!(
+            r#"{{"$schema":"http://json-schema.org/draft-07/schema#","title":{},"{FORMAT_KEYWORD}":"{}","millstream.database":"{}","type":"object",{members}}}"#,
+            Value::from(self.table.name.to_string()),
+            self.format.name(),
+            self.database,
+        )
+    }
+
+    fn property(&self, column: &Column, is_nullable: bool) -> Value {
+        let mut property = self.typed(&column.kind, column.debezium, is_nullable);
+        property["millstream.native"] = json!(column.native);
+        property
+    }
+
+    fn typed(&self, kind: &Type, own: Option<&'static Encoding>, is_nullable: bool) -> Value {
+        let mut schema = json!({ "millstream.type": kind.name() });
+        let encoding = own.or_else(|| debezium::encoding(kind));
+        let encoding = encoding.filter(|_| self.format == Format::Debezium);
+        let mut types = match (kind, encoding) {
+            (Type::Array(item), _) => {
+                schema["items"] = self.typed(item, own, true);
+                vec!["array"]
+            }
+            (_, Some(encoding)) => {
+                schema["millstream.encoding"] = json!(encoding.name);
+                vec![encoding.json_type]
+            }
+            (_, None) => json_types(kind).to_vec(),
+        };
+        types.extend(is_nullable.then_some("null"));
+        schema["type"] = json!(types);
+        match (kind, encoding) {
+            (Type::Decimal { precision, scale }, _) => {
+                schema["millstream.decimal"] = json!([precision, scale]);
+                if encoding.is_some() {
+                    schema["millstream.scale"] = json!(scale);
+                }
+            }
+            (Type::Numeric { scale: Some(scale) }, _) => schema["millstream.scale"] = json!(scale),
+            (Type::Bytes, None) => schema["contentEncoding"] = json!("base64"),
+            (Type::Date, None) => schema["format"] = json!("date"),
+            (Type::Timestamp { .. }, None) => schema["format"] = json!("date-time-local"),
+            // Debezium writes `infinity` too.
+            (Type::TimestampTz { .. }, None) if self.format == Format::Row => {
+                schema["format"] = json!("date-time");
+            }
+            _ => {}
+        }
+        schema
+    }
+}
+
+const fn json_types(kind: &Type) -> &'static [&'static str] {
+    match kind {
+        Type::Boolean => &["boolean"],
+        Type::Int16 | Type::Int32 | Type::Int64 => &["integer"],
+        Type::Float32 | Type::Float64 => &["number", "string"],
+        Type::Decimal { .. } => &["number"],
+        Type::Array(_) => &["array"],
+        Type::Numeric { .. } | Type::Text | Type::Json | Type::Uuid | Type::Bytes => &["string"],
+        Type::Date | Type::Time { .. } | Type::Timestamp { .. } | Type::TimestampTz { .. } => {
+            &["string"]
+        }
+    }
+}
+
+/// Returns the members of the schema of a closed object. A JSON map would sort the properties.
+fn closed<'a>(properties: impl Iterator<Item = (&'a String, Value)>) -> String {
+    let members: Vec<String> = properties
+        .map(|(name, property)| format!("{}:{property}", Value::from(name.as_str())))
+        .collect();
+    format!(
+        r#""additionalProperties":false,"properties":{{{}}}"#,
+        members.join(",")
+    )
+}
