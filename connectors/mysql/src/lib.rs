@@ -2,3 +2,6 @@
 
 pub mod address;
 pub mod connection;
+mod sink;
+
+pub use sink::MysqlSink;

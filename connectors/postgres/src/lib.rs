@@ -2,4 +2,7 @@
 
 pub mod address;
 pub mod connection;
+mod sink;
 mod tls;
+
+pub use sink::PostgresSink;

@@ -9,7 +9,7 @@ pub struct SetupContext {
     pub runtime: Runtime,
     /// Name of the connector.
     pub connector: String,
-    /// Topics of the spec, as they are written there.
+    /// Topics of the spec, as they are written there, and those that match its patterns.
     pub topics: Vec<String>,
 }
 

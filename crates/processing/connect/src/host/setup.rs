@@ -4,6 +4,7 @@ use super::ConnectorHost;
 use crate::{Error, Finding, SetupContext, Spec, Table};
 use millstream_task::DeploymentKey;
 use millstream_task::secret::Secrets;
+use millstream_task::{is_pattern, matches_pattern};
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::time::Duration;
@@ -73,10 +74,16 @@ impl ConnectorHost {
     }
 
     fn setup_context(&self, name: &str, spec: &Spec) -> SetupContext {
+        let mut topics = spec.topics.clone();
+        let existing = self.topics.topics().into_iter().map(|topic| topic.name);
+        topics.extend(existing.filter(|name| {
+            let matches = |input: &String| is_pattern(input) && matches_pattern(input, name);
+            spec.topics.iter().any(matches)
+        }));
         SetupContext {
             runtime: self.runtime.clone(),
             connector: name.to_owned(),
-            topics: spec.topics.clone(),
+            topics,
         }
     }
 

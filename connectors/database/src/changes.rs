@@ -1,0 +1,148 @@
+//! Reads the records of a topic as changes of a table: typed keys, rows and deletes.
+//!
+//! JSON and Avro, with and without a registered schema, and Debezium's envelopes all become JSON
+//! text. A field's value stays a slice of that text until it is converted for its column, so a row
+//! of JSON costs one scan and no allocation, and numbers keep all their digits.
+
+mod column_type;
+mod encoding;
+mod inference;
+mod members;
+mod reader;
+mod record_schema;
+
+pub use column_type::{ColumnType, type_arguments};
+pub use encoding::Form;
+pub(crate) use reader::{Reader, Record};
+pub use record_schema::{Field, Native};
+
+use millstream_connect::Failure;
+use reader::Part;
+use record_schema::RecordSchema;
+use std::sync::Arc;
+
+/// Name of the field that a key without fields of its own becomes.
+pub(crate) const KEY: &str = "_key";
+
+/// Consecutive records with the same schemas.
+pub(crate) struct Changes<'a> {
+    pub key: Arc<RecordSchema>,
+    pub value: Arc<RecordSchema>,
+    /// Set if a record has Debezium's envelope.
+    pub has_envelopes: bool,
+    entries: Vec<Entry>,
+    /// For each entry the JSON text of its key fields, then of its value fields.
+    texts: Vec<Option<&'a [u8]>>,
+}
+
+/// Origin and operation of a change.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry {
+    /// Index of the record in its batch.
+    pub input: u32,
+    pub is_delete: bool,
+}
+
+/// One change. A field that its record lacks has no text.
+pub(crate) struct Change<'a> {
+    pub entry: Entry,
+    pub key: &'a [Option<&'a [u8]>],
+    pub value: &'a [Option<&'a [u8]>],
+}
+
+impl<'a> Changes<'a> {
+    /// Splits records where their schemas change. Adds a failure for each malformed record.
+    pub fn split(mut records: &'a [Record<'a>], failures: &mut Vec<Failure>) -> Vec<Self> {
+        let mut runs = Vec::new();
+        while !records.is_empty() {
+            let keys = same_schema(records.iter().map(|record| record.key.as_ref()));
+            let values = same_schema(records[..keys].iter().map(|record| record.value.as_ref()));
+            let (run, rest) = records.split_at(values);
+            runs.push(Self::new(run, failures));
+            records = rest;
+        }
+        runs
+    }
+
+    /// Returns no changes, with the fields of these schemas.
+    pub fn empty(key: Option<Arc<RecordSchema>>, value: Arc<RecordSchema>) -> Self {
+        Self {
+            key: key.unwrap_or_default(),
+            has_envelopes: value.is_envelope,
+            value,
+            entries: Vec::new(),
+            texts: Vec::new(),
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Change<'_>> {
+        let width = self.width();
+        self.entries.iter().enumerate().map(move |(at, entry)| {
+            let (key, value) = self.texts[at * width..][..width].split_at(self.key.fields.len());
+            Change {
+                entry: *entry,
+                key,
+                value,
+            }
+        })
+    }
+
+    /// Returns the names of the key's fields. A plain key has none.
+    pub fn key_names(&self) -> Vec<&str> {
+        let names = self.key.fields.iter().map(|field| field.name.as_str());
+        names.filter(|name| *name != KEY).collect()
+    }
+
+    fn new(records: &'a [Record<'a>], failures: &mut Vec<Failure>) -> Self {
+        let mut changes = Self {
+            key: schema_of(records.iter().filter_map(|record| record.key.as_ref())),
+            value: schema_of(records.iter().filter_map(|record| record.value.as_ref())),
+            has_envelopes: records.iter().any(|record| record.is_envelope),
+            entries: Vec::with_capacity(records.len()),
+            texts: Vec::new(),
+        };
+        let width = changes.width();
+        for record in records {
+            let start = changes.entries.len() * width;
+            changes.texts.truncate(start);
+            changes.texts.resize(start + width, None);
+            let (key, value) = changes.texts[start..].split_at_mut(changes.key.fields.len());
+            // A malformed key is an error only where a key is needed.
+            if let Some(part) = &record.key
+                && changes.key.read(part, key).is_err()
+            {
+                key.fill(None);
+            }
+            let part = record.value.as_ref();
+            match part.map_or(Ok(()), |part| changes.value.read(part, value)) {
+                Ok(()) => changes.entries.push(record.entry),
+                Err(reason) => failures.push(Failure {
+                    input: record.entry.input,
+                    message: format!("its value is no row: {reason}"),
+                }),
+            }
+        }
+        changes
+    }
+
+    fn width(&self) -> usize {
+        self.key.fields.len() + self.value.fields.len()
+    }
+}
+
+/// Returns the number of leading parts with the same schema. Null parts fit any schema.
+fn same_schema<'a>(parts: impl Iterator<Item = Option<&'a Part<'a>>>) -> usize {
+    let mut first = None;
+    let schema = |part: &Part<'_>| part.schema.as_ref().map(Arc::as_ptr);
+    parts
+        .take_while(|part| {
+            part.is_none_or(|part| *first.get_or_insert(schema(part)) == schema(part))
+        })
+        .count()
+}
+
+fn schema_of<'a>(parts: impl Iterator<Item = &'a Part<'a>>) -> Arc<RecordSchema> {
+    let mut parts = parts.peekable();
+    let declared = parts.peek().and_then(|part| part.schema.clone());
+    declared.unwrap_or_else(|| Arc::new(inference::infer(parts)))
+}

@@ -1,0 +1,244 @@
+//! Finds the schema of each key and value, converts Avro to JSON, and unwraps envelopes.
+
+use super::members::{is_json, members};
+use super::{Changes, Entry, KEY, RecordSchema};
+use millstream_connect::Failure;
+use millstream_record::Columns;
+use millstream_schema::{Registered, SchemaLookup, TableSchema, key_subject, value_subject, wire};
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Maximum number of cached schemas of the keys, and of the values, of a topic.
+const SCHEMAS_MAX: usize = 64;
+
+type Parsed = Result<Arc<RecordSchema>, String>;
+
+/// A record whose key and value are JSON text.
+pub(crate) struct Record<'a> {
+    pub(super) entry: Entry,
+    pub(super) key: Option<Part<'a>>,
+    /// For a delete: the old row, if the record has it.
+    pub(super) value: Option<Part<'a>>,
+    pub(super) is_envelope: bool,
+}
+
+/// The key or the value of a record.
+pub(super) struct Part<'a> {
+    pub schema: Option<Arc<RecordSchema>>,
+    /// Set for a key that is not JSON, or no object and without a schema.
+    pub is_plain: bool,
+    text: Cow<'a, [u8]>,
+    /// Place of the row in `text`, inside its envelopes.
+    row: Range<usize>,
+}
+
+impl<'a> Part<'a> {
+    fn new(text: Cow<'a, [u8]>, schema: Option<Arc<RecordSchema>>) -> Self {
+        Self {
+            schema,
+            is_plain: false,
+            row: 0..text.len(),
+            text,
+        }
+    }
+
+    pub fn row(&self) -> &[u8] {
+        &self.text[self.row.clone()]
+    }
+
+    /// Returns the place of a slice of `text`.
+    fn place_of(&self, inner: &[u8]) -> Range<usize> {
+        let start = inner.as_ptr().addr() - self.text.as_ptr().addr();
+        start..start + inner.len()
+    }
+
+    fn contains(&self, word: &str) -> bool {
+        std::str::from_utf8(self.row()).is_ok_and(|text| text.contains(word))
+    }
+}
+
+/// Reads the records of one topic.
+pub(crate) struct Reader {
+    keys: Subject,
+    values: Subject,
+}
+
+impl Reader {
+    pub fn new(topic: &str, registry: &Arc<dyn SchemaLookup>) -> Self {
+        let subject = |name, single_field| Subject {
+            name,
+            single_field,
+            registry: registry.clone(),
+            latest: None,
+            by_id: HashMap::new(),
+            embedded: None,
+        };
+        Self {
+            keys: subject(key_subject(topic), KEY),
+            values: subject(value_subject(topic), TableSchema::SINGLE),
+        }
+    }
+
+    /// Returns no changes, with the fields of the latest schemas, if the values have a schema.
+    pub fn declared(&mut self) -> Option<Changes<'static>> {
+        self.values.refresh();
+        self.keys.refresh();
+        let key = self.keys.latest.clone().and_then(Result::ok);
+        Some(Changes::empty(key, self.values.latest.clone()?.ok()?))
+    }
+
+    /// Decodes a batch. Adds a failure for each record that cannot be decoded.
+    pub fn read<'a>(&mut self, input: &'a Columns, failures: &mut Vec<Failure>) -> Vec<Record<'a>> {
+        self.values.refresh();
+        self.keys.refresh();
+        let mut records = Vec::with_capacity(input.len());
+        for (input, (key, value)) in (0..).zip(input.keys.iter().zip(input.values.iter())) {
+            let mut record = Record {
+                entry: Entry {
+                    input,
+                    is_delete: value.is_none(),
+                },
+                key: key.map(|key| self.key(key)),
+                value: None,
+                is_envelope: false,
+            };
+            match value.map_or(Ok(()), |value| self.read_value(value, &mut record)) {
+                Ok(()) => records.push(record),
+                Err(reason) => failures.push(Failure {
+                    input,
+                    message: format!("its value is no row: {reason}"),
+                }),
+            }
+        }
+        records
+    }
+
+    fn key<'a>(&mut self, key: &'a [u8]) -> Part<'a> {
+        let is_typed = |part: &Part<'_>| match &part.schema {
+            Some(schema) => schema.is_object || is_json(part.row()),
+            None => part.row().starts_with(b"{") && is_json(part.row()),
+        };
+        let typed = self.keys.decode(key).ok().filter(is_typed);
+        typed.unwrap_or_else(|| Part {
+            is_plain: true,
+            ..Part::new(Cow::Borrowed(key), None)
+        })
+    }
+
+    fn read_value<'a>(&mut self, value: &'a [u8], record: &mut Record<'a>) -> Result<(), String> {
+        let mut part = self.values.decode(value)?;
+        let may_be_envelope = match &part.schema {
+            Some(schema) => schema.is_envelope,
+            None => part.contains("\"op\""),
+        };
+        if may_be_envelope
+            && let [Some(op), Some(_), Some(before), Some(after)] =
+                members(part.row(), ["op", "source", "before", "after"])?
+        {
+            record.is_envelope = true;
+            record.entry.is_delete = op == b"\"d\"";
+            let row = if record.entry.is_delete {
+                before
+            } else {
+                after
+            };
+            if row == b"null" && record.entry.is_delete {
+                return Ok(());
+            }
+            if row == b"null" {
+                let op = String::from_utf8_lossy(op);
+                return Err(format!("Debezium's operation {op} changes no single row"));
+            }
+            part.row = part.place_of(row);
+        }
+        record.value = Some(part);
+        Ok(())
+    }
+}
+
+/// Schemas of the keys or of the values of a topic.
+struct Subject {
+    name: String,
+    /// Name of the only field of a schema that is no object.
+    single_field: &'static str,
+    registry: Arc<dyn SchemaLookup>,
+    /// Schema of records without an id.
+    latest: Option<Parsed>,
+    by_id: HashMap<i32, Parsed>,
+    /// The last schema that Kafka Connect's JSON converter wrote into a record, with its text.
+    embedded: Option<(Vec<u8>, Arc<RecordSchema>)>,
+}
+
+impl Subject {
+    /// Looks up the latest schema. It is registered before its records are written.
+    fn refresh(&mut self) {
+        let latest = self.registry.latest(&self.name);
+        self.latest = latest.map(|registered| self.parsed(&registered));
+    }
+
+    fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, String> {
+        let framed = wire::split(bytes);
+        let (schema, payload) = match framed.id.and_then(|id| self.with_id(id)) {
+            Some(schema) => (Some(schema?), framed.payload),
+            None => (self.latest.clone().transpose()?, bytes),
+        };
+        let text = match schema.as_ref().and_then(|schema| schema.avro.as_ref()) {
+            Some(avro) => avro.decode(payload).map_err(|error| error.to_string())?,
+            None => Cow::Borrowed(framed.payload),
+        };
+        if std::str::from_utf8(&text).is_err() {
+            return Err(match framed.id {
+                Some(id) => format!("it is not JSON, and the registry has no Avro schema {id}"),
+                None => "it is not JSON, and the topic has no Avro schema".to_owned(),
+            });
+        }
+        let mut part = Part::new(text, schema);
+        if part.schema.is_none() && part.row().starts_with(b"{\"schema\"") {
+            self.unwrap_payload(&mut part)?;
+        }
+        Ok(part)
+    }
+
+    /// Reads `{"schema": …, "payload": …}`, the default of Kafka Connect's JSON converter.
+    fn unwrap_payload(&mut self, part: &mut Part<'_>) -> Result<(), String> {
+        let [Some(text @ [b'{', ..]), Some(payload)] = members(part.row(), ["schema", "payload"])?
+        else {
+            return Ok(());
+        };
+        if self
+            .embedded
+            .as_ref()
+            .is_none_or(|(known, _)| known != text)
+        {
+            let schema = RecordSchema::of_connect(text, self.single_field);
+            self.embedded = schema.map(|schema| (text.to_vec(), Arc::new(schema)));
+        }
+        if let Some((_, schema)) = &self.embedded {
+            part.row = part.place_of(payload);
+            part.schema = Some(schema.clone());
+        }
+        Ok(())
+    }
+
+    fn with_id(&mut self, id: i32) -> Option<Parsed> {
+        let cached = self.by_id.get(&id).cloned();
+        cached.or_else(|| Some(self.parsed(&self.registry.by_id(id)?)))
+    }
+
+    fn parsed(&mut self, registered: &Registered) -> Parsed {
+        if self.by_id.len() > SCHEMAS_MAX {
+            self.by_id.clear();
+        }
+        let parse = || {
+            RecordSchema::of(registered, self.registry.as_ref(), self.single_field)
+                .map(Arc::new)
+                .map_err(|error| format!("schema {} cannot be used: {error}", registered.id))
+        };
+        self.by_id
+            .entry(registered.id)
+            .or_insert_with(parse)
+            .clone()
+    }
+}

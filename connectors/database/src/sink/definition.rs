@@ -1,0 +1,135 @@
+//! Creates tables, and adds and widens their columns. Nothing is ever dropped.
+
+use super::mapping::{Layout, Source};
+use super::{Session, Table, TableName};
+use crate::changes::{ColumnType, Field};
+use millstream_connect::OperatorError;
+use millstream_types::ErrorKind;
+
+/// Returns the SQL type for a field. Between databases of one kind it is the source's own type.
+pub(super) fn sql_type<S: Session>(field: &Field) -> String {
+    match &field.native {
+        Some(native) if native.database == S::NAME => native.sql.clone(),
+        _ => S::sql_type(&field.kind),
+    }
+}
+
+/// Returns the columns and the key of a new table.
+pub(super) fn definitions<S: Session>(layout: &Layout<'_>) -> String {
+    let keys = &layout.sources[..layout.key_len];
+    // A view has a group for NULL, which a primary key would refuse.
+    let is_primary = !keys.iter().any(|source| source.allows_null);
+    let mut definitions = Vec::new();
+    for source in layout.in_order().filter(|source| source.needs_column()) {
+        let null = if source.is_key && is_primary {
+            "NOT NULL"
+        } else {
+            "NULL"
+        };
+        let sql_type = column_type::<S>(source, layout.key_len);
+        definitions.push(format!("{} {sql_type} {null}", S::quote(source.name)));
+    }
+    if !keys.is_empty() {
+        let names: Vec<String> = keys.iter().map(|source| S::quote(source.name)).collect();
+        let constraint = if is_primary { "PRIMARY KEY" } else { "UNIQUE" };
+        definitions.push(format!("{constraint} ({})", names.join(", ")));
+    }
+    definitions.join(", ")
+}
+
+/// Returns the statement that makes a table fit for the fields, if it needs one.
+pub(super) fn alteration<S: Session>(layout: &Layout<'_>, table: &Table) -> Option<String> {
+    let mut clauses = Vec::new();
+    for source in layout.in_order().filter(|source| source.needs_column()) {
+        let wanted = column_type::<S>(source, layout.key_len);
+        let Some(column) = source.column.map(|at| &table.columns[at]) else {
+            clauses.push(format!(
+                "ADD COLUMN {} {wanted} NULL",
+                S::quote(source.name)
+            ));
+            continue;
+        };
+        // One stray record must not change the type of a key.
+        let may_widen =
+            table.is_own && !column.has_default && (layout.is_declared || !source.is_key);
+        let kind = S::column_type(&wanted);
+        let wider = column.kind.widened(&kind).filter(|_| may_widen);
+        let wider = wider.map(|wider| {
+            if wider == kind {
+                wanted
+            } else {
+                S::sql_type(&wider)
+            }
+        });
+        if let Some(wider) = wider.filter(|wider| is_wider::<S>(wider, &column.kind)) {
+            clauses.push(S::change_type(&S::quote(&column.name), &wider));
+        }
+    }
+    let name = table.name.quoted::<S>();
+    (!clauses.is_empty()).then(|| format!("ALTER TABLE {name} {}", clauses.join(", ")))
+}
+
+/// Creates a table, and its schema if that is missing too.
+pub(super) async fn create<S: Session>(
+    session: &mut S,
+    table: &TableName,
+    definitions: &str,
+) -> Result<(), OperatorError> {
+    let action = format!("create table {table}");
+    if table.name.len() > S::NAME_BYTES_MAX {
+        let message = format!(
+            "cannot {action}: its name has more than {} bytes; choose a shorter one with the setting `table`",
+            S::NAME_BYTES_MAX
+        );
+        return Err(OperatorError::new(ErrorKind::Invalid, message));
+    }
+    let sql = session.create_table(table, definitions);
+    let mut created = session.run(&action, &sql).await;
+    if let (Err(error), Some(schema)) = (&created, &table.schema)
+        && error.kind == ErrorKind::NotFound
+    {
+        let with_schema = format!("CREATE SCHEMA IF NOT EXISTS {}; {sql}", S::quote(schema));
+        created = session.run(&action, &with_schema).await;
+    }
+    match created {
+        Err(error) if error.kind.is_retriable() => Err(error),
+        // Another connector may have created the table at the same time.
+        Err(error) if session.describe(table).await?.is_none() => {
+            let message = format!("{error}; or create the table yourself: {sql}");
+            Err(OperatorError::new(error.kind, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs the statement of [`alteration`].
+pub(super) async fn alter<S: Session>(
+    session: &mut S,
+    table: &TableName,
+    sql: &str,
+) -> Result<(), OperatorError> {
+    match session.run(&format!("alter table {table}"), sql).await {
+        Err(error) if !error.kind.is_retriable() => {
+            let message = format!(
+                "{error}; set alter_table=false to leave out fields without a column, or run this as the table's owner and resume: {sql}"
+            );
+            Err(OperatorError::new(error.kind, message))
+        }
+        altered => altered.map(drop),
+    }
+}
+
+fn column_type<S: Session>(source: &Source<'_>, key_len: usize) -> String {
+    let sql_type = sql_type::<S>(source.field);
+    if source.is_key {
+        S::key_type(sql_type, key_len)
+    } else {
+        sql_type
+    }
+}
+
+/// Returns whether a database's type really holds more. Its widest decimal may not.
+fn is_wider<S: Session>(sql_type: &str, present: &ColumnType) -> bool {
+    let kind = S::column_type(sql_type);
+    kind != *present && kind.holds(present)
+}

@@ -1,0 +1,128 @@
+//! The table of offsets in the target: one row for each connector, topic id and partition.
+
+use super::{Lines, Session, TableName, definition};
+use millstream_connect::{OperatorError, SinkContext};
+use millstream_types::{ErrorKind, Offset};
+
+const DEFINITIONS: &str = "connector varchar(255) NOT NULL, topic_id varchar(36) NOT NULL, \
+    topic_partition integer NOT NULL, topic varchar(255) NOT NULL, next_offset bigint NOT NULL, \
+    PRIMARY KEY (connector, topic_id, topic_partition)";
+
+/// The row of one task.
+pub(super) struct OffsetRow {
+    table: TableName,
+    /// Values of the columns before `next_offset`.
+    values: String,
+    condition: String,
+    action: String,
+}
+
+impl OffsetRow {
+    pub fn new<S: Session>(table: TableName, context: &SinkContext) -> Self {
+        let connector = S::literal(&context.connector);
+        let id = S::literal(&context.topic_id.to_string());
+        let partition = context.partition;
+        Self {
+            values: format!(
+                "{connector}, {id}, {partition}, {}",
+                S::literal(&context.topic)
+            ),
+            condition: format!(
+                "connector = {connector} AND topic_id = {id} AND topic_partition = {partition}"
+            ),
+            action: format!("update the offset in table {table}"),
+            table,
+        }
+    }
+
+    /// Returns the stored offset, which is `initial` if there was none. The lock waits for a commit
+    /// that is still under way on a connection that was lost.
+    pub async fn load<S: Session>(
+        &self,
+        session: &mut S,
+        initial: Offset,
+    ) -> Result<Offset, OperatorError> {
+        let sql = format!(
+            "{}; INSERT INTO {} (connector, topic_id, topic_partition, topic, next_offset) VALUES ({}, {initial}) {}; {}; {}",
+            S::BEGIN,
+            self.table.quoted::<S>(),
+            self.values,
+            S::KEEP_OFFSET,
+            self.lock::<S>(),
+            S::COMMIT
+        );
+        let lines = session.run(&self.action, &sql).await?;
+        offset_in(&lines).ok_or_else(|| self.moved(ErrorKind::Unavailable, initial, None))
+    }
+
+    /// Creates the table if it does not exist.
+    pub async fn create_table<S: Session>(&self, session: &mut S) -> Result<(), OperatorError> {
+        if session.describe(&self.table).await?.is_none() {
+            definition::create(session, &self.table, DEFINITIONS).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts a transaction that holds the lock on the row. Fails with `Fenced` unless the row has
+    /// the expected offset.
+    pub async fn begin<S: Session>(
+        &self,
+        session: &mut S,
+        expected: Offset,
+    ) -> Result<(), OperatorError> {
+        let sql = format!("{}; {}", S::BEGIN, self.lock::<S>());
+        let stored = match session.run(&self.action, &sql).await {
+            Err(error) if error.kind == ErrorKind::NotFound => None,
+            lines => offset_in(&lines?),
+        };
+        if stored != Some(expected) {
+            return Err(self.moved(ErrorKind::Fenced, expected, stored));
+        }
+        Ok(())
+    }
+
+    /// Stores the offset and commits the transaction of [`Self::begin`].
+    pub async fn commit<S: Session>(
+        &self,
+        session: &mut S,
+        next: Offset,
+    ) -> Result<(), OperatorError> {
+        let table = self.table.quoted::<S>();
+        let condition = &self.condition;
+        let sql = format!(
+            "UPDATE {table} SET next_offset = {next} WHERE {condition}; {}",
+            S::COMMIT
+        );
+        session.run(&self.action, &sql).await.map(drop)
+    }
+
+    fn lock<S: Session>(&self) -> String {
+        let table = self.table.quoted::<S>();
+        format!(
+            "SELECT next_offset FROM {table} WHERE {} FOR UPDATE",
+            self.condition
+        )
+    }
+
+    fn moved(&self, kind: ErrorKind, expected: Offset, stored: Option<Offset>) -> OperatorError {
+        let stored = stored.map_or("no offset".to_owned(), |offset| format!("offset {offset}"));
+        let message = format!(
+            "table {} has {stored} for this task instead of {expected}: another node has written, or the database was restored; the task reads the offset again",
+            self.table
+        );
+        OperatorError::new(kind, message)
+    }
+}
+
+/// Returns the statement that deletes the rows of a connector.
+pub(super) fn delete<S: Session>(table: &TableName, connector: &str) -> String {
+    let table = table.quoted::<S>();
+    format!(
+        "DELETE FROM {table} WHERE connector = {}",
+        S::literal(connector)
+    )
+}
+
+fn offset_in(lines: &Lines) -> Option<Offset> {
+    lines.first()?.first()?.as_ref()?.parse().ok().map(Offset)
+}

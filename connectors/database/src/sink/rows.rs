@@ -1,0 +1,379 @@
+//! Converts changes to the values of a table's columns, and groups them into statements.
+
+use super::mapping::{Layout, Source};
+use super::{Column, Table};
+use crate::changes::{Change, Changes, Entry, Form};
+use millstream_connect::Failure;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Debezium's replacement for a value that has not changed: as text, as bytes, and in an array.
+const UNAVAILABLE: [&[u8]; 3] = [
+    br#""__debezium_unavailable_value""#,
+    br#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
+    br#"["__debezium_unavailable_value"]"#,
+];
+/// Maximum number of bytes of a value in a message.
+const SHOWN_BYTES_MAX: usize = 60;
+
+/// Effect of a [`Statement`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Operation {
+    Delete,
+    Upsert,
+    Insert,
+}
+
+/// A value for a column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Value<'a> {
+    pub form: Form,
+    pub bytes: &'a [u8],
+}
+
+/// Rows with the same operation and the same columns.
+pub struct Statement<'a> {
+    pub operation: Operation,
+    pub table: &'a Table,
+    /// Columns of the values. Those of the key come first, and a delete has no others.
+    pub columns: Vec<&'a Column>,
+    /// Number of key columns of an upsert.
+    pub key_len: usize,
+    /// Key columns that are NULL in all rows to delete. They are not among `columns`.
+    pub null_columns: Vec<&'a Column>,
+    cells: Vec<Cell>,
+    text: &'a [u8],
+}
+
+impl Statement<'_> {
+    #[must_use]
+    pub fn row_count(&self) -> usize {
+        self.cells
+            .len()
+            .checked_div(self.columns.len())
+            .unwrap_or(1)
+    }
+
+    /// Returns the value of a row for one of `columns`.
+    #[must_use]
+    pub fn value(&self, row: usize, column: usize) -> Value<'_> {
+        self.cells[row * self.columns.len() + column].value(self.text)
+    }
+}
+
+/// A converted value in the text of its rows.
+#[derive(Debug, Clone, Copy)]
+struct Cell {
+    /// `None` leaves the column out: a new row gets its default, and an existing row keeps it.
+    form: Option<Form>,
+    start: usize,
+    end: usize,
+}
+
+impl Cell {
+    const KEEP: Self = Self::empty(None);
+    const NULL: Self = Self::empty(Some(Form::Null));
+
+    const fn empty(form: Option<Form>) -> Self {
+        Self {
+            form,
+            start: 0,
+            end: 0,
+        }
+    }
+
+    fn is_null(&self) -> bool {
+        self.form == Some(Form::Null)
+    }
+
+    fn value(self, text: &[u8]) -> Value<'_> {
+        Value {
+            form: self.form.unwrap_or(Form::Null),
+            bytes: &text[self.start..self.end],
+        }
+    }
+}
+
+/// Changes in the order of the log, with a value for each column that they write.
+pub(super) struct Rows<'a> {
+    table: &'a Table,
+    /// Written columns, those of the key first.
+    columns: Vec<&'a Column>,
+    key_len: usize,
+    pub entries: Vec<Entry>,
+    cells: Vec<Cell>,
+    text: Vec<u8>,
+}
+
+/// A written column, and the origin of its values.
+struct Slot<'a> {
+    column: &'a Column,
+    source: Option<&'a Source<'a>>,
+    /// Cell for a record without the field.
+    absent: Cell,
+}
+
+impl<'a> Rows<'a> {
+    /// Converts changes. Adds a failure for each one that has no row. Appends leave out deletes.
+    pub fn new(
+        changes: &Changes<'_>,
+        layout: &Layout<'_>,
+        table: &'a Table,
+        failures: &mut Vec<Failure>,
+    ) -> Self {
+        let (slots, columns) = slots(layout, table);
+        let mut rows = Self {
+            table,
+            columns,
+            key_len: layout.key_len,
+            entries: Vec::new(),
+            cells: Vec::new(),
+            text: Vec::new(),
+        };
+        for change in changes.iter() {
+            if change.entry.is_delete && layout.key_len == 0 {
+                continue;
+            }
+            match rows.push(changes, &change, &slots) {
+                Ok(()) => rows.entries.push(change.entry),
+                Err(message) => {
+                    rows.cells.truncate(rows.entries.len() * slots.len());
+                    let input = change.entry.input;
+                    failures.push(Failure { input, message });
+                }
+            }
+        }
+        rows
+    }
+
+    /// Returns statements with the effect of a range of the changes.
+    pub fn statements(&self, range: Range<usize>) -> Vec<Statement<'_>> {
+        if self.key_len == 0 {
+            return self.appends(range);
+        }
+        // All tasks write in the order of the keys, so they cannot deadlock each other.
+        let mut order: Vec<usize> = range.collect();
+        order.sort_by(|a, b| self.compare_keys(*a, *b));
+        let mut groups = Groups::default();
+        let mut row = Vec::new();
+        for changes in order.chunk_by(|a, b| self.compare_keys(*a, *b).is_eq()) {
+            let last_delete = changes.iter().rposition(|at| self.entries[*at].is_delete);
+            let upserts = &changes[last_delete.map_or(0, |at| at + 1)..];
+            let key = &self.row(changes[0])[..self.key_len];
+            // No unique index finds a key with NULL.
+            let has_null = key.iter().any(Cell::is_null);
+            row.clear();
+            row.resize(self.columns.len(), Cell::KEEP);
+            for upsert in upserts {
+                let cells = row.iter_mut().zip(self.row(*upsert));
+                cells
+                    .filter(|(_, new)| new.form.is_some())
+                    .for_each(|(cell, new)| *cell = *new);
+            }
+            let is_partial = row.iter().any(|cell| cell.form.is_none());
+            if has_null || upserts.is_empty() || (last_delete.is_some() && is_partial) {
+                groups.add(Operation::Delete, key, |cell| !cell.is_null());
+            }
+            if !upserts.is_empty() {
+                let operation = if has_null {
+                    Operation::Insert
+                } else {
+                    Operation::Upsert
+                };
+                groups.add(operation, &row, |cell| cell.form.is_some());
+            }
+        }
+        let statement = |((operation, mask), cells): ((_, Vec<bool>), _)| {
+            self.statement(operation, &mask, cells)
+        };
+        groups.cells.into_iter().map(statement).collect()
+    }
+
+    fn appends(&self, range: Range<usize>) -> Vec<Statement<'_>> {
+        let mask = |at: usize| self.row(at).iter().map(|cell| cell.form.is_some());
+        let order: Vec<usize> = range.collect();
+        let statement = |rows: &[usize]| {
+            let cells = rows.iter().flat_map(|at| self.row(*at));
+            let cells = cells.filter(|cell| cell.form.is_some()).copied().collect();
+            self.statement(Operation::Insert, &Vec::from_iter(mask(rows[0])), cells)
+        };
+        order
+            .chunk_by(|a, b| mask(*a).eq(mask(*b)))
+            .map(statement)
+            .collect()
+    }
+
+    fn statement(&self, operation: Operation, mask: &[bool], cells: Vec<Cell>) -> Statement<'_> {
+        let with = |wanted: bool| {
+            let columns = self.columns.iter().zip(mask);
+            columns
+                .filter(|(_, is_in)| **is_in == wanted)
+                .map(|(column, _)| *column)
+                .collect()
+        };
+        Statement {
+            operation,
+            table: self.table,
+            columns: with(true),
+            key_len: self.key_len,
+            null_columns: if operation == Operation::Delete {
+                with(false)
+            } else {
+                Vec::new()
+            },
+            cells,
+            text: &self.text,
+        }
+    }
+
+    fn row(&self, at: usize) -> &[Cell] {
+        &self.cells[at * self.columns.len()..][..self.columns.len()]
+    }
+
+    /// Orders keys by length first, which is the order of the index for positive integers.
+    fn compare_keys(&self, a: usize, b: usize) -> Ordering {
+        let key = |at: usize| {
+            self.row(at)[..self.key_len].iter().map(|cell| {
+                let value = cell.value(&self.text);
+                (cell.is_null(), value.bytes.len(), value.bytes)
+            })
+        };
+        key(a).cmp(key(b))
+    }
+
+    fn push(
+        &mut self,
+        changes: &Changes<'_>,
+        change: &Change<'_>,
+        slots: &[Slot<'_>],
+    ) -> Result<(), String> {
+        let table = &self.table.name;
+        let mut has_field = false;
+        for (at, slot) in slots.iter().enumerate() {
+            let is_key = at < self.key_len;
+            let column = slot.column;
+            let found = slot
+                .source
+                .filter(|_| is_key || !change.entry.is_delete)
+                .and_then(|source| {
+                    let key = source
+                        .in_key
+                        .and_then(|at| Some((&changes.key.fields[at], change.key[at]?)));
+                    let value = source
+                        .in_value
+                        .and_then(|at| Some((source.field, change.value[at]?)));
+                    // Tombstones have only the key, so its fields identify the row.
+                    let is_named = key.is_some_and(|(field, _)| field.name == source.field.name);
+                    if is_key && is_named {
+                        key
+                    } else {
+                        value.or(key)
+                    }
+                });
+            let cell = match found {
+                None if is_key => {
+                    return Err(format!(
+                        "it lacks the key column {:?} of table {table}",
+                        column.name
+                    ));
+                }
+                None => slot.absent,
+                Some((_, json))
+                    if changes.has_envelopes && !is_key && UNAVAILABLE.contains(&json) =>
+                {
+                    Cell::KEEP
+                }
+                Some((field, json)) => {
+                    has_field = true;
+                    let start = self.text.len();
+                    let form = field.convert(json, &column.kind, &mut self.text);
+                    let form = form.map_err(|reason| unfit(self.table, column, json, &reason))?;
+                    Cell {
+                        form: Some(form),
+                        start,
+                        end: self.text.len(),
+                    }
+                }
+            };
+            self.cells.push(cell);
+        }
+        if !has_field {
+            return Err(format!("none of its fields has a column in table {table}"));
+        }
+        Ok(())
+    }
+}
+
+/// Rows by operation and columns. Deletes sort first, which frees their values in unique indexes.
+#[derive(Default)]
+struct Groups {
+    cells: BTreeMap<(Operation, Vec<bool>), Vec<Cell>>,
+    /// Reused for lookups.
+    mask: Vec<bool>,
+}
+
+impl Groups {
+    fn add(&mut self, operation: Operation, row: &[Cell], is_written: fn(&Cell) -> bool) {
+        let mut group = (operation, std::mem::take(&mut self.mask));
+        group.1.clear();
+        group.1.extend(row.iter().map(is_written));
+        let written = row.iter().copied().filter(is_written);
+        match self.cells.get_mut(&group) {
+            Some(cells) => cells.extend(written),
+            None => drop(self.cells.insert(group.clone(), written.collect())),
+        }
+        self.mask = group.1;
+    }
+}
+
+fn slots<'a, 't: 'a>(layout: &'a Layout<'a>, table: &'t Table) -> (Vec<Slot<'a>>, Vec<&'t Column>) {
+    let mut sources: Vec<_> = layout
+        .sources
+        .iter()
+        .filter_map(|source| Some((source.column?, Some(source))))
+        .collect();
+    // Without a schema, only a table of our own shows which columns the topic has.
+    let knows_fields = layout.is_declared || table.is_own || layout.key_len == 0;
+    if !layout.is_declared && table.is_own {
+        let is_mapped = |at: &usize| {
+            layout
+                .sources
+                .iter()
+                .any(|source| source.column == Some(*at))
+        };
+        sources.extend(
+            (0..table.columns.len())
+                .filter(|at| !is_mapped(at))
+                .map(|at| (at, None)),
+        );
+    }
+    sources.retain(|(at, source)| {
+        !table.columns[*at].is_generated || source.is_some_and(|source| source.is_key)
+    });
+    let slot = |(at, source): (usize, _)| {
+        let column = &table.columns[at];
+        let absent = if column.has_default || !knows_fields {
+            Cell::KEEP
+        } else {
+            Cell::NULL
+        };
+        (
+            Slot {
+                column,
+                source,
+                absent,
+            },
+            column,
+        )
+    };
+    sources.into_iter().map(slot).unzip()
+}
+
+fn unfit(table: &Table, column: &Column, json: &[u8], reason: &str) -> String {
+    let shown = String::from_utf8_lossy(&json[..json.len().min(SHOWN_BYTES_MAX)]);
+    format!(
+        "column {:?} of table {} is {} and cannot take {shown}: {reason}; change the column's type with ALTER TABLE",
+        column.name, table.name, column.sql_type
+    )
+}

@@ -1,0 +1,87 @@
+//! Reads the definition of a target table.
+
+use super::session::MysqlSession;
+use super::types;
+use crate::connection::{Flavor, quote};
+use millstream_connect::OperatorError;
+use millstream_connector_database::changes::ColumnType;
+use millstream_connector_database::sink::{Column, Session, Table, TableName};
+
+/// Gives one line for the table, and one for each column, column of a unique index, and foreign
+/// key. MariaDB shows a missing default as the text NULL.
+const DESCRIBE: &str = "
+    SELECT 'table', table_comment, e.transactions
+    FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine
+    WHERE $TABLE;
+    SELECT 'column', column_name, column_type, coalesce(column_default, 'NULL') <> 'NULL', extra
+    FROM information_schema.columns WHERE $TABLE ORDER BY ordinal_position;
+    SELECT 'unique', index_name, column_name
+    FROM information_schema.statistics WHERE $TABLE AND non_unique = 0
+    ORDER BY index_name, seq_in_index;
+    SELECT DISTINCT 'foreign', constraint_name
+    FROM information_schema.key_column_usage WHERE $TABLE AND referenced_table_name IS NOT NULL";
+
+/// MariaDB's `json` is `longtext` with a check.
+const CHECKS: &str =
+    "; SELECT 'check', check_clause FROM information_schema.check_constraints WHERE ";
+
+pub(super) async fn describe(
+    session: &mut MysqlSession,
+    name: &TableName,
+) -> Result<Option<Table>, OperatorError> {
+    let schema = name
+        .schema
+        .as_deref()
+        .map_or("DATABASE()".to_owned(), MysqlSession::literal);
+    let condition = format!(
+        "schema = {schema} AND table_name = {}",
+        MysqlSession::literal(&name.name)
+    );
+    let mut sql = DESCRIBE.replace("$TABLE", &format!("table_{condition}"));
+    if session.flavor() == Flavor::MariaDb {
+        sql = format!("{sql}{CHECKS}constraint_{condition}");
+    }
+    let lines = session
+        .run(&format!("read the definition of table {name}"), &sql)
+        .await?;
+    let mut table = Table::new(name);
+    for line in &lines {
+        let texts: Vec<&str> = line
+            .iter()
+            .map(|text| text.as_deref().unwrap_or_default())
+            .collect();
+        match texts[..] {
+            ["table", comment, transactions] => {
+                table.is_own = comment == Table::COMMENT;
+                table.has_transactions = transactions != "NO";
+            }
+            ["column", name, sql_type, has_default, extra] => table.columns.push(Column {
+                name: name.to_owned(),
+                sql_type: sql_type.to_owned(),
+                base_type: sql_type.to_owned(),
+                kind: types::column_type(sql_type),
+                has_default: has_default == "1" || !extra.is_empty(),
+                is_generated: extra.contains(" GENERATED"),
+            }),
+            ["unique", index, column] => {
+                table.add_index_column(
+                    index,
+                    Some(column).filter(|name| !name.is_empty()),
+                    index == "PRIMARY",
+                );
+            }
+            ["foreign", name] => table.foreign_keys.push(name.to_owned()),
+            ["check", clause] => {
+                let is_json =
+                    |column: &&mut Column| clause == format!("json_valid({})", quote(&column.name));
+                table
+                    .columns
+                    .iter_mut()
+                    .filter(is_json)
+                    .for_each(|column| column.kind = ColumnType::Json);
+            }
+            _ => {}
+        }
+    }
+    Ok((!table.columns.is_empty()).then_some(table))
+}

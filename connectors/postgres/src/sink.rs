@@ -1,0 +1,95 @@
+//! The connector type `postgres`, which writes topics to tables.
+
+mod catalog;
+mod session;
+mod types;
+mod write;
+
+use crate::address::Address;
+use crate::connection::Server;
+use async_trait::async_trait;
+use millstream_connect::{
+    About, Connector, Error, Finding, LocalPath, Operator, SetupContext, Sink, SinkContext,
+};
+use millstream_connector_database::sink::{self, Settings};
+use millstream_runtime::Runtime;
+use millstream_schema::SchemaLookup;
+use session::PostgresSession;
+use std::sync::Arc;
+
+/// The connector type `postgres`.
+pub struct PostgresSink {
+    schemas: Arc<dyn SchemaLookup>,
+}
+
+impl PostgresSink {
+    /// Creates the type. The schemas of the topics give the columns their types.
+    #[must_use]
+    pub fn new(schemas: Arc<dyn SchemaLookup>) -> Self {
+        Self { schemas }
+    }
+}
+
+#[async_trait]
+impl Connector for PostgresSink {
+    type Settings = Settings;
+
+    fn about(&self) -> About {
+        About {
+            name: "postgres",
+            version: env!("CARGO_PKG_VERSION"),
+            summary: "Writes topics to PostgreSQL tables exactly once, as upserts and deletes or as appended rows. Creates the tables and adds columns.",
+            one_topic: false,
+            needs_admin: true,
+            secret_fields: &["password"],
+        }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        let address = Address::parse(&settings.url).ok();
+        let file = address.as_ref().and_then(Address::ca_file);
+        Vec::from_iter(file.map(|file| LocalPath {
+            field: "url",
+            path: file.to_owned(),
+        }))
+    }
+
+    fn check(&self, settings: &Settings) -> Result<(), Error> {
+        settings.check(Address::parse(&settings.url).err())
+    }
+
+    async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
+        match server(settings, &context.runtime) {
+            Ok(server) => sink::probe::<PostgresSession>(&server, settings, context).await,
+            Err(error) => vec![Finding::error(error.to_string())],
+        }
+    }
+
+    async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
+        let server = server(settings, &context.runtime)?;
+        sink::cleanup::<PostgresSession>(&server, settings, context).await
+    }
+}
+
+impl Sink for PostgresSink {
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        context: SinkContext,
+    ) -> Result<Box<dyn Operator>, Error> {
+        let server = server(settings, &context.runtime)?;
+        Ok(sink::worker::<PostgresSession>(
+            server,
+            settings,
+            &self.schemas,
+            context,
+        ))
+    }
+}
+
+fn server(settings: &Settings, runtime: &Runtime) -> Result<Server, Error> {
+    let address =
+        Address::parse(&settings.url).map_err(|expected| Settings::url_error(&expected))?;
+    let address = address.with_password(settings.password.as_deref());
+    Ok(Server::new(address, runtime.clone()))
+}

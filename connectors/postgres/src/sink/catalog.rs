@@ -1,0 +1,87 @@
+//! Reads the definition of a target table.
+
+use super::session::PostgresSession;
+use super::types;
+use crate::connection::literal;
+use millstream_connect::OperatorError;
+use millstream_connector_database::sink::{Column, Session, Table, TableName};
+
+/// Gives one line for the table, and one for each column, column of a unique index, and foreign
+/// key. A domain counts as its base type.
+const DESCRIBE: &str = "
+    SELECT 'table', obj_description(oid, 'pg_class'),
+           relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity
+    FROM pg_class WHERE oid = $TABLE;
+    SELECT 'column', attname,
+           CASE WHEN typtype = 'd' THEN format_type(typbasetype, typtypmod)
+                ELSE format_type(atttypid, atttypmod) END,
+           format_type(CASE WHEN typtype = 'd' THEN typbasetype ELSE atttypid END, -1),
+           atthasdef OR attidentity <> '' OR typdefault IS NOT NULL, attgenerated <> ''
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+    WHERE attrelid = $TABLE AND attnum > 0 AND NOT attisdropped ORDER BY attnum;
+    SELECT 'unique', indexrelid::regclass, attname, indisprimary,
+           indisvalid AND indimmediate AND indpred IS NULL AND indexprs IS NULL
+    FROM pg_index CROSS JOIN generate_series(0, indnkeyatts - 1) place
+         LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[place]
+    WHERE indrelid = $TABLE AND indisunique ORDER BY indexrelid, place;
+    SELECT 'foreign', conname FROM pg_constraint WHERE conrelid = $TABLE AND contype = 'f'";
+
+pub(super) async fn describe(
+    session: &mut PostgresSession,
+    name: &TableName,
+) -> Result<Option<Table>, OperatorError> {
+    // `to_regclass` would fail for a schema that the user may not use.
+    let oid = match &name.schema {
+        Some(schema) => format!(
+            "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = {} AND relname = {})",
+            literal(schema),
+            literal(&name.name)
+        ),
+        None => format!(
+            "to_regclass({})",
+            literal(&name.quoted::<PostgresSession>())
+        ),
+    };
+    let action = format!("read the definition of table {name}");
+    let lines = session
+        .run(&action, &DESCRIBE.replace("$TABLE", &oid))
+        .await?;
+    let mut table = Table::new(name);
+    for line in &lines {
+        let texts: Vec<&str> = line
+            .iter()
+            .map(|text| text.as_deref().unwrap_or_default())
+            .collect();
+        match texts[..] {
+            ["table", comment, is_plain] => {
+                table.is_own = comment == Table::COMMENT;
+                table.is_plain = is_plain == "t";
+            }
+            [
+                "column",
+                name,
+                sql_type,
+                base_type,
+                has_default,
+                is_generated,
+            ] => table.columns.push(Column {
+                name: name.to_owned(),
+                sql_type: sql_type.to_owned(),
+                base_type: base_type.to_owned(),
+                kind: types::column_type(sql_type),
+                has_default: has_default == "t",
+                is_generated: is_generated == "t",
+            }),
+            ["unique", index, column, is_primary, is_usable] => {
+                table.add_index_column(
+                    index,
+                    (is_usable == "t").then_some(column),
+                    is_primary == "t",
+                );
+            }
+            ["foreign", name] => table.foreign_keys.push(name.to_owned()),
+            _ => {}
+        }
+    }
+    Ok((!lines.is_empty()).then_some(table))
+}

@@ -1,0 +1,161 @@
+//! PostgreSQL as the target of a sink.
+
+use super::{catalog, types, write};
+use crate::connection::{Connection, Server, literal, quote};
+use async_trait::async_trait;
+use millstream_connect::OperatorError;
+use millstream_connector_database::changes::ColumnType;
+use millstream_connector_database::sink::{
+    Lines, Refusal, Session, Statement, Table, TableName, Violation, time_limit,
+};
+use tokio_postgres::SimpleQueryMessage;
+use tokio_postgres::error::DbError;
+
+/// Compiling a plan takes longer than any of our statements runs.
+const SESSION: &str =
+    "SET idle_in_transaction_session_timeout = '60s'; SET lock_timeout = '30s'; SET jit = off";
+
+pub(super) struct PostgresSession {
+    server: Server,
+    connection: Connection,
+}
+
+#[async_trait]
+impl Session for PostgresSession {
+    type Server = Server;
+
+    const NAME: &'static str = "postgres";
+    const NAME_BYTES_MAX: usize = 63;
+    const BEGIN: &'static str =
+        "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE";
+    const COMMIT: &'static str = "COMMIT";
+    const ROLLBACK: &'static str = "ROLLBACK";
+    const KEEP_OFFSET: &'static str = "ON CONFLICT DO NOTHING";
+
+    fn quote(name: &str) -> String {
+        quote(name)
+    }
+
+    fn literal(text: &str) -> String {
+        literal(text)
+    }
+
+    fn sql_type(kind: &ColumnType) -> String {
+        types::sql_type(kind)
+    }
+
+    fn key_type(sql_type: String, _: usize) -> String {
+        if sql_type == "json" {
+            "jsonb".to_owned()
+        } else {
+            sql_type
+        }
+    }
+
+    fn column_type(sql_type: &str) -> ColumnType {
+        types::column_type(sql_type)
+    }
+
+    fn change_type(column: &str, sql_type: &str) -> String {
+        format!("ALTER COLUMN {column} TYPE {sql_type} USING {column}::{sql_type}")
+    }
+
+    async fn open(server: &Server) -> Result<Self, OperatorError> {
+        let mut session = Self {
+            server: server.clone(),
+            connection: server.connect().await?,
+        };
+        session.run("set up the session", SESSION).await?;
+        Ok(session)
+    }
+
+    fn create_table(&self, table: &TableName, definitions: &str) -> String {
+        let name = table.quoted::<Self>();
+        let comment = literal(Table::COMMENT);
+        format!("CREATE TABLE {name} ({definitions}); COMMENT ON TABLE {name} IS {comment}")
+    }
+
+    async fn run(&mut self, action: &str, sql: &str) -> Result<Lines, OperatorError> {
+        let call = self.connection.simple_query(sql);
+        let messages = self.server.within(time_limit(sql), action, call).await?;
+        let line = |message| match message {
+            SimpleQueryMessage::Row(row) => {
+                let text = |at| row.try_get(at).ok().flatten().map(str::to_owned);
+                Some((0..row.len()).map(text).collect())
+            }
+            _ => None,
+        };
+        Ok(messages.into_iter().filter_map(line).collect())
+    }
+
+    async fn describe(&mut self, table: &TableName) -> Result<Option<Table>, OperatorError> {
+        catalog::describe(self, table).await
+    }
+
+    async fn write(&mut self, statement: &Statement<'_>) -> Result<(), Refusal> {
+        let action = format!("write table {}", statement.table.name);
+        let call = write::write(&self.connection, statement);
+        let written = self
+            .server
+            .limited(time_limit("INSERT"), &action, call)
+            .await?;
+        written.map_err(|error| {
+            let of_rows = error.as_db_error().and_then(refusal_of_rows);
+            of_rows.unwrap_or_else(|| self.server.error(&action, &error).into())
+        })
+    }
+
+    async fn is_read_only(&mut self) -> Result<bool, OperatorError> {
+        Ok(self
+            .text("read a setting", "SHOW transaction_read_only")
+            .await?
+            == "on")
+    }
+
+    async fn grant_create(&mut self, table: &TableName) -> Result<Option<String>, OperatorError> {
+        let schema = table
+            .schema
+            .as_deref()
+            .map_or("coalesce(current_schema(), 'public')".to_owned(), literal);
+        let sql = format!(
+            "SELECT CASE WHEN n.oid IS NULL AND NOT has_database_privilege(current_database(), 'CREATE')
+                         THEN format('CREATE SCHEMA %I AUTHORIZATION %I;', name, current_user)
+                         WHEN NOT (has_schema_privilege(n.oid, 'CREATE') AND has_schema_privilege(n.oid, 'USAGE'))
+                         THEN format('GRANT USAGE, CREATE ON SCHEMA %I TO %I;', name, current_user) END
+             FROM (SELECT {schema}::text AS name) wanted LEFT JOIN pg_namespace n ON nspname = name"
+        );
+        let grant = self.text("check a privilege", &sql).await?;
+        Ok((!grant.is_empty()).then_some(grant))
+    }
+
+    async fn grantee(&mut self) -> Result<String, OperatorError> {
+        self.text("read the user's name", "SELECT quote_ident(current_user)")
+            .await
+    }
+}
+
+/// Returns the refusal for an error that the values of a row cause.
+fn refusal_of_rows(error: &DbError) -> Option<Refusal> {
+    let code = error.code().code();
+    let violation = match (code.get(..2)?, code) {
+        // 21000: two keys of a batch are equal for the database, such as 1.0 and 1.00.
+        (_, "23505" | "21000") => Violation::Unique,
+        (_, "23503") => Violation::ForeignKey,
+        ("23" | "44" | "P0", _) => Violation::Constraint,
+        ("22", _) => Violation::Type,
+        ("54", _) => Violation::Other,
+        _ => return None,
+    };
+    let mut reason = error.message().to_owned();
+    if let Some(detail) = error.detail() {
+        reason = format!("{reason}: {detail}");
+    }
+    if code == "22021" || code == "22P05" {
+        let remedy = "PostgreSQL's text cannot contain NUL or characters outside of the database's encoding: remove them with a stream, or use a bytea column";
+        return Some(Refusal::Rows(
+            Violation::Other,
+            format!("{reason}; {remedy}"),
+        ));
+    }
+    Some(Refusal::Rows(violation, reason))
+}
