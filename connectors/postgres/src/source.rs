@@ -1,0 +1,124 @@
+//! The connector type `postgres-cdc`: logical replication, with snapshots beside it.
+
+mod catalog;
+mod copy;
+mod encodings;
+mod pgoutput;
+mod probe;
+mod replication;
+mod session;
+mod slot;
+mod sql;
+mod types;
+mod visibility;
+mod wire;
+
+use crate::address::Address;
+use async_trait::async_trait;
+use millstream_connect::{
+    About, Connector, Error, Finding, LocalPath, OperatorError, SetupContext, Source,
+    SourceContext, SourceWorker, Table,
+};
+use millstream_connector_database::source::{self, Settings};
+use millstream_types::ErrorKind;
+use serde_json::Value;
+use session::Session;
+use slot::Slot;
+use sql::Sql;
+use std::sync::Arc;
+
+/// Schema of the tables that the settings name without one.
+const DEFAULT_SCHEMA: &str = "public";
+
+/// Source connector that captures the changes of PostgreSQL tables.
+pub struct PostgresSource;
+
+#[async_trait]
+impl Connector for PostgresSource {
+    type Settings = Settings;
+
+    fn about(&self) -> About {
+        About {
+            name: "postgres-cdc",
+            version: env!("CARGO_PKG_VERSION"),
+            summary: "Copies tables of PostgreSQL 14 or later to one topic each, and then follows their inserts, updates and deletes through logical replication, exactly once.",
+            one_topic: false,
+            needs_admin: true,
+            secret_fields: &["password"],
+        }
+    }
+
+    fn local_paths(&self, settings: &Settings) -> Vec<LocalPath> {
+        Address::parse(&settings.url).map_or_else(|_| Vec::new(), |address| address.local_paths())
+    }
+
+    fn check(&self, settings: &Settings) -> Result<(), Error> {
+        settings.check(Address::parse(&settings.url).err())
+    }
+
+    async fn probe(&self, settings: &Settings, context: &SetupContext) -> Vec<Finding> {
+        let findings = async {
+            let sql = Sql::connect(settings, &context.runtime).await?;
+            probe::check_primary(&sql).await?;
+            probe::findings(&sql, settings, &slot::name(&context.connector)).await
+        };
+        findings
+            .await
+            .unwrap_or_else(|error| vec![Finding::error(error.message)])
+    }
+
+    async fn discover(
+        &self,
+        settings: &Settings,
+        context: &SetupContext,
+    ) -> Result<Vec<Table>, Error> {
+        let tables =
+            async { probe::discover(&Sql::connect(settings, &context.runtime).await?).await };
+        tables
+            .await
+            .map_err(|error| Error::external(error.kind, error.message))
+    }
+
+    async fn cleanup(&self, settings: &Settings, context: &SetupContext) -> Result<(), Error> {
+        let removed = match Sql::connect(settings, &context.runtime).await {
+            Ok(sql) => {
+                Slot::new(&sql.server, &context.connector)
+                    .remove(&sql)
+                    .await
+            }
+            // The slots of a database are dropped with it.
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        };
+        removed.map_err(|OperatorError { kind, message }| {
+            let name = slot::name(&context.connector);
+            let message = format!(
+                "{message}. The slot retains WAL until it is dropped; by hand: SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION IF EXISTS {name};"
+            );
+            Error::external(kind, message)
+        })
+    }
+}
+
+impl Source for PostgresSource {
+    fn declares_topics(&self) -> bool {
+        true
+    }
+
+    fn worker(
+        &self,
+        settings: &Arc<Settings>,
+        context: SourceContext,
+    ) -> Result<Box<dyn SourceWorker>, Error> {
+        source::worker::<Session>(settings, context)
+    }
+
+    fn snapshot(
+        &self,
+        settings: &Settings,
+        position: Value,
+        tables: &[String],
+    ) -> Result<Value, Error> {
+        source::snapshot::<Session>(settings, position, tables)
+    }
+}

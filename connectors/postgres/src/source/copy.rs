@@ -1,0 +1,138 @@
+//! Reads rows of a table with COPY, whose texts equal those of the log.
+
+use super::catalog::Relation;
+use super::sql::Sql;
+use crate::connection::{literal, quote};
+use futures::TryStreamExt;
+use millstream_connector_database::source::{Chunk, ChunkRequest, Column, Row, Table, Value};
+
+/// Reads the next rows in key order.
+pub(super) async fn chunk(
+    sql: &Sql,
+    relation: &Relation,
+    request: ChunkRequest<'_>,
+) -> Result<Chunk, tokio_postgres::Error> {
+    let table = request.table;
+    let key = names(table.key_columns());
+    let condition = request
+        .after
+        .and_then(serde_json::Value::as_array)
+        .map(|after| {
+            let texts = after.iter().filter_map(serde_json::Value::as_str);
+            format!("WHERE ({key}) > ({})", literals(texts))
+        });
+    let query = format!(
+        "SELECT {} FROM {} {} ORDER BY {key} LIMIT {}",
+        names(table.columns.iter()),
+        relation.source(),
+        condition.unwrap_or_default(),
+        request.rows_max
+    );
+    let (rows, is_cut) = rows(sql, &query, table.columns.len(), request.bytes_max).await?;
+    let has_more = is_cut || rows.len() == request.rows_max;
+    let last_key = rows
+        .last()
+        .filter(|_| has_more)
+        .map(|row| key_texts(table, row).into());
+    Ok(Chunk { rows, last_key })
+}
+
+/// Reads some columns of the row with the key of `row`, which has the columns of `table`.
+pub(super) async fn columns_of(
+    sql: &Sql,
+    relation: &Relation,
+    (table, row): (&Table, &Row),
+    columns: &[usize],
+) -> Result<Option<Row>, tokio_postgres::Error> {
+    // The table may have been altered since the change.
+    let present = |column: &Column| {
+        let mut all = relation.table.columns.iter();
+        let same =
+            all.find(|other| other.id == column.id || column.id == 0 && other.name == column.name);
+        same.map_or_else(|| "NULL".to_owned(), |column| quote(&column.name))
+    };
+    let wanted: Vec<String> = columns
+        .iter()
+        .map(|at| present(&table.columns[*at]))
+        .collect();
+    let key: Vec<String> = table.key_columns().map(present).collect();
+    let query = format!(
+        "SELECT {} FROM {} WHERE ({}) = ({}) LIMIT 1",
+        wanted.join(", "),
+        relation.source(),
+        key.join(", "),
+        literals(key_texts(table, row).iter().map(String::as_str))
+    );
+    Ok(rows(sql, &query, columns.len(), 1).await?.0.pop())
+}
+
+/// Returns the rows of a query up to `bytes_max`, and whether it has more.
+async fn rows(
+    sql: &Sql,
+    query: &str,
+    columns: usize,
+    bytes_max: usize,
+) -> Result<(Vec<Row>, bool), tokio_postgres::Error> {
+    let statement = format!("COPY ({query}) TO STDOUT");
+    let mut lines = std::pin::pin!(sql.connection.copy_out(&statement).await?);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut is_cut = false;
+    // The server sends each row in a message of its own.
+    while let Some(line) = lines.try_next().await? {
+        is_cut = bytes >= bytes_max;
+        if !is_cut {
+            let row = parse(line.strip_suffix(b"\n").unwrap_or(&line), columns);
+            bytes += row.bytes();
+            rows.push(row);
+        }
+    }
+    Ok((rows, is_cut))
+}
+
+fn parse(line: &[u8], columns: usize) -> Row {
+    let mut row = Row::with_capacity(columns, line.len());
+    for field in line.split(|byte| *byte == b'\t') {
+        if field == b"\\N" {
+            row.push_null();
+        } else if field.contains(&b'\\') {
+            row.push_with(|out| unescape(field, out));
+        } else {
+            row.push(field);
+        }
+    }
+    row
+}
+
+fn unescape(mut rest: &[u8], out: &mut Vec<u8>) {
+    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+        out.extend_from_slice(&rest[..at]);
+        out.extend(rest.get(at + 1).map(|escaped| match escaped {
+            b'b' => 8,
+            b't' => b'\t',
+            b'n' => b'\n',
+            b'v' => 11,
+            b'f' => 12,
+            b'r' => b'\r',
+            other => *other,
+        }));
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    out.extend_from_slice(rest);
+}
+
+fn key_texts(table: &Table, row: &Row) -> Vec<String> {
+    let text = |at: &usize| match row.get(*at) {
+        Value::Text(text) => String::from_utf8_lossy(text).into_owned(),
+        Value::Null | Value::Unchanged => String::new(),
+    };
+    table.key.iter().map(text).collect()
+}
+
+fn names<'a>(columns: impl Iterator<Item = &'a Column>) -> String {
+    Vec::from_iter(columns.map(|column| quote(&column.name))).join(", ")
+}
+
+fn literals<'a>(texts: impl Iterator<Item = &'a str>) -> String {
+    Vec::from_iter(texts.map(literal)).join(", ")
+}

@@ -1,0 +1,284 @@
+//! The prerequisites of capturing changes, each with the SQL that provides it, and the list of
+//! tables to choose from.
+
+use super::DEFAULT_SCHEMA;
+use super::catalog::{Catalog, Relation};
+use super::slot::create_publication;
+use super::sql::{Sql, get, qualified};
+use crate::connection::quote;
+use millstream_connect::{Finding, OperatorError, Table, TableColumn};
+use millstream_connector_database::source::{Format, Settings, TableName};
+use millstream_types::ErrorKind;
+
+const ACTION: &str = "check the prerequisites";
+/// Maximum number of tables that `discover` lists.
+const DISCOVERED_MAX: i64 = 5000;
+
+const SERVER: &str = "
+    SELECT current_setting('wal_level'),
+        current_setting('max_replication_slots')::int8,
+        (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> $1::text),
+        current_setting('max_wal_senders')::int8,
+        (SELECT count(*) FROM pg_stat_replication WHERE pid NOT IN (
+            SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1::text AND active)),
+        (SELECT coalesce(database::text, 'none') FROM pg_replication_slots
+            WHERE slot_name = $1::text AND database IS DISTINCT FROM current_database()),
+        (SELECT rolsuper OR rolreplication FROM pg_roles WHERE rolname = current_user),
+        (SELECT pg_has_role(oid, 'USAGE') FROM pg_roles WHERE rolname = 'rds_replication'),
+        current_setting('max_slot_wal_keep_size') = '-1',
+        current_setting('synchronous_standby_names') LIKE '%*%'";
+
+const PRIVILEGES: &str = "
+    SELECT has_schema_privilege(relnamespace, 'USAGE'), has_table_privilege(oid, 'SELECT'),
+        row_security_active(oid), pg_has_role(relowner, 'USAGE')
+    FROM pg_class WHERE oid = $1";
+
+const PUBLICATION: &str = "
+    SELECT has_database_privilege(current_database(), 'CREATE'), pg_has_role(pubowner, 'USAGE'),
+        pubinsert AND pubupdate AND pubdelete AND pubtruncate AND pubviaroot, puballtables
+    FROM (SELECT) one LEFT JOIN pg_publication ON pubname = $1::text";
+
+/// The tables of users. Partitions are captured with their root.
+const TABLES: &str = "
+    SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't'
+        AND nspname NOT IN ('pg_catalog', 'information_schema')
+        AND ($1::text IS NULL OR lower(relname) = lower($1))
+    ORDER BY 1, 2 LIMIT $2";
+
+/// Fails with a retriable error on a standby, which may be about to be promoted.
+pub(super) async fn check_primary(sql: &Sql) -> Result<(), OperatorError> {
+    if !get::<bool>(
+        &sql.row(ACTION, "SELECT pg_is_in_recovery()", &[]).await?,
+        0,
+    )? {
+        return Ok(());
+    }
+    let reason = "the server is a standby; `url` must lead to the primary";
+    Err(sql
+        .server
+        .failure(ErrorKind::Unavailable, "capture changes", reason))
+}
+
+/// Returns all missing prerequisites and risks. `slot` is the name of the slot and publication.
+pub(super) async fn findings(
+    sql: &Sql,
+    settings: &Settings,
+    slot: &str,
+) -> Result<Vec<Finding>, OperatorError> {
+    let row = sql.row(ACTION, SERVER, &[&slot]).await?;
+    let mut findings = server_errors(&row, slot, &quote(sql.server.address.user()))?;
+    let names = settings.table_names(DEFAULT_SCHEMA);
+    let relations = Catalog::new(slot).relations(sql, &names).await?;
+    let mut publishable = Vec::new();
+    let mut owns_all = true;
+    for name in &names {
+        let Some(relation) = relations.iter().find(|other| other.table.name == *name) else {
+            findings.push(missing_table(sql, name).await?);
+            continue;
+        };
+        let is_owner = check_privileges(sql, relation, &mut findings).await?;
+        match relation.problem(&relations) {
+            Some(problem) => findings.push(problem),
+            // Publishing a table with a problem could make the application's updates fail.
+            None if !relation.is_published => {
+                owns_all &= is_owner;
+                publishable.push(relation.source());
+            }
+            None => {}
+        }
+        findings.extend(table_warnings(relation, settings.format));
+    }
+    findings.extend(publication(sql, slot, &publishable, owns_all).await?);
+    findings.extend(server_warnings(&row)?);
+    Ok(findings)
+}
+
+pub(super) async fn discover(sql: &Sql) -> Result<Vec<Table>, OperatorError> {
+    let names = tables(sql, None).await?;
+    let mut relations = Catalog::new("").relations(sql, &names).await?;
+    relations.sort_by(|a, b| a.table.name.cmp(&b.table.name));
+    let describe = |Relation { table, .. }: Relation| Table {
+        name: table.name.to_string(),
+        key: table
+            .key_columns()
+            .map(|column| column.name.clone())
+            .collect(),
+        columns: Vec::from_iter(table.columns.into_iter().map(|column| TableColumn {
+            name: column.name,
+            data_type: column.native,
+        })),
+        estimated_rows: table.estimated_rows,
+    };
+    Ok(relations.into_iter().map(describe).collect())
+}
+
+fn server_errors(
+    row: &tokio_postgres::Row,
+    slot: &str,
+    user: &str,
+) -> Result<Vec<Finding>, OperatorError> {
+    const RESTART: &str = "change it as a superuser and restart the server";
+    let mut findings = Vec::new();
+    let wal_level: &str = get(row, 0)?;
+    if wal_level != "logical" {
+        let message = format!("wal_level is {wal_level:?}, expected \"logical\": {RESTART}");
+        findings.push(Finding::error(message).with_sql("ALTER SYSTEM SET wal_level = logical;"));
+    }
+    for (setting, at) in [("max_replication_slots", 1), ("max_wal_senders", 3)] {
+        let limit: i64 = get(row, at)?;
+        if get::<i64>(row, at + 1)? >= limit {
+            let message =
+                format!("{setting} is {limit}, and none is free for the connector: {RESTART}");
+            let statement = format!("ALTER SYSTEM SET {setting} = {};", limit + 10);
+            findings.push(Finding::error(message).with_sql(statement));
+        }
+    }
+    if let Some(database) = get::<Option<&str>>(row, 5)? {
+        findings.push(Finding::error(format!(
+            "replication slot {slot} exists for another database ({database}): give the connector another name, or drop that slot if nothing uses it"
+        )));
+    }
+    let is_rds_member: Option<bool> = get(row, 7)?;
+    if !get::<bool>(row, 6)? && is_rds_member != Some(true) {
+        let message = format!("user {user} may not use replication: allow it as a superuser");
+        findings.push(Finding::error(message).with_sql(match is_rds_member {
+            Some(_) => format!("GRANT rds_replication TO {user};"),
+            None => format!("ALTER ROLE {user} REPLICATION;"),
+        }));
+    }
+    Ok(findings)
+}
+
+fn server_warnings(row: &tokio_postgres::Row) -> Result<Vec<Finding>, OperatorError> {
+    let mut findings = Vec::new();
+    if get(row, 8)? {
+        let message = "max_slot_wal_keep_size is unlimited, so the WAL can fill the database's disk while the connector is paused or down";
+        let statement =
+            "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();";
+        findings.push(Finding::warning(message).with_sql(statement));
+    }
+    if get(row, 9)? {
+        findings.push(Finding::warning(
+            "synchronous_standby_names contains *, so the connector can become a synchronous standby that commits wait for: list the real standbys by name",
+        ));
+    }
+    Ok(findings)
+}
+
+/// Adds the missing privileges on a table, and returns whether the user owns it.
+async fn check_privileges(
+    sql: &Sql,
+    relation: &Relation,
+    findings: &mut Vec<Finding>,
+) -> Result<bool, OperatorError> {
+    let row = sql.row(ACTION, PRIVILEGES, &[&relation.oid]).await?;
+    let name = &relation.table.name;
+    let user = quote(sql.server.address.user());
+    if !get::<bool>(&row, 0)? {
+        let schema = quote(&name.schema);
+        let finding = Finding::error(format!("user {user} may not use schema {schema}"))
+            .with_sql(format!("GRANT USAGE ON SCHEMA {schema} TO {user};"));
+        if !findings.contains(&finding) {
+            findings.push(finding);
+        }
+    }
+    if !get::<bool>(&row, 1)? {
+        let statement = format!("GRANT SELECT ON {} TO {user};", qualified(name));
+        findings.push(
+            Finding::error(format!("user {user} may not read table {name}")).with_sql(statement),
+        );
+    }
+    if get(&row, 2)? {
+        let message = format!(
+            "row-level security hides rows of table {name} from user {user}: exempt the user as a superuser"
+        );
+        findings.push(Finding::error(message).with_sql(format!("ALTER ROLE {user} BYPASSRLS;")));
+    }
+    get(&row, 3)
+}
+
+fn table_warnings(relation: &Relation, format: Format) -> Vec<Finding> {
+    let name = &relation.table.name;
+    let mut findings = Vec::new();
+    if format == Format::Debezium && !relation.has_full_identity {
+        let message = format!(
+            "updates of table {name} will have no `before`, which readers such as Flink's debezium-json need"
+        );
+        let statement = format!("ALTER TABLE {} REPLICA IDENTITY FULL;", qualified(name));
+        findings.push(Finding::warning(message).with_sql(statement));
+    }
+    if !relation.generated.is_empty() {
+        findings.push(Finding::warning(format!(
+            "records of table {name} will lack its generated columns ({}), which PostgreSQL does not send: compute them in a view",
+            relation.generated.join(", ")
+        )));
+    }
+    findings
+}
+
+/// Checks that the publication exists with the `missing` tables, or that the user can make it so.
+async fn publication(
+    sql: &Sql,
+    name: &str,
+    missing: &[String],
+    owns_missing: bool,
+) -> Result<Vec<Finding>, OperatorError> {
+    let row = sql.row(ACTION, PUBLICATION, &[&name]).await?;
+    let user = quote(sql.server.address.user());
+    let mut findings = Vec::new();
+    let Some(is_owner) = get::<Option<bool>>(&row, 1)? else {
+        if !(owns_missing && get(&row, 0)?) {
+            let message = format!(
+                "user {user} cannot create publication {name}, which takes CREATE on the database and ownership of the tables: create it as a superuser"
+            );
+            findings.push(Finding::error(message).with_sql(create_publication(name, missing)));
+        }
+        return Ok(findings);
+    };
+    if get(&row, 3)? {
+        let message = format!("publication {name} is FOR ALL TABLES, expected a list of tables");
+        let statement = format!(
+            "DROP PUBLICATION {name}; {}",
+            create_publication(name, missing)
+        );
+        return Ok(vec![Finding::error(message).with_sql(statement)]);
+    }
+    if !get::<bool>(&row, 2)? {
+        let message = format!(
+            "publication {name} leaves out changes, or sends those of partitions under their own names"
+        );
+        findings.push(Finding::error(message).with_sql(format!(
+            "ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate', publish_via_partition_root = true);"
+        )));
+    }
+    if !(missing.is_empty() || is_owner && owns_missing) {
+        let message = format!(
+            "user {user} cannot add tables to publication {name}, which takes ownership of it and of them: add them as a superuser"
+        );
+        let statement = format!("ALTER PUBLICATION {name} ADD TABLE {};", missing.join(", "));
+        findings.push(Finding::error(message).with_sql(statement));
+    }
+    Ok(findings)
+}
+
+async fn missing_table(sql: &Sql, name: &TableName) -> Result<Finding, OperatorError> {
+    let remedy = match tables(sql, Some(&name.name)).await?.first() {
+        Some(similar) => format!("write {similar} in `tables` if you mean that one"),
+        None => "create it, or correct `tables`".to_owned(),
+    };
+    let database = sql.server.address.database();
+    Ok(Finding::error(format!(
+        "table {name} does not exist in database {database:?}: {remedy}"
+    )))
+}
+
+/// Lists all tables, or those with a name in any case and schema.
+async fn tables(sql: &Sql, name: Option<&str>) -> Result<Vec<TableName>, OperatorError> {
+    let rows = sql
+        .query("list the tables", TABLES, &[&name, &DISCOVERED_MAX])
+        .await?;
+    rows.iter()
+        .map(|row| Ok(TableName::new(get(row, 0)?, get(row, 1)?)))
+        .collect()
+}

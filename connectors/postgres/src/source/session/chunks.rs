@@ -1,0 +1,161 @@
+//! The queries that must fit the log: chunks of snapshots, and the values that updates omit.
+
+use super::Session;
+use crate::source::catalog::Relation;
+use crate::source::copy;
+use crate::source::sql::{QUERY_LIMIT, get};
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{Chunk, ChunkRequest, Row, Table, Value};
+use millstream_types::ErrorKind;
+use std::time::Duration;
+use tokio_postgres::error::SqlState;
+
+/// Time that the log waits until queries see a transaction.
+const VISIBLE_LIMIT: Duration = Duration::from_secs(30);
+const VISIBLE_POLL: Duration = Duration::from_millis(10);
+
+impl Session {
+    /// Reads a chunk in a transaction of its own, and writes its marker.
+    pub(super) async fn try_chunk(
+        &mut self,
+        request: ChunkRequest<'_>,
+    ) -> Result<Option<Chunk>, OperatorError> {
+        let name = &request.table.name;
+        let Some(relation) = self.known.get(name) else {
+            return Ok(None);
+        };
+        if !self.visibility.is_settled(&self.sql, relation).await? {
+            return Ok(None);
+        }
+        let action = format!("copy table {name}");
+        // A rewrite hides the rows from older snapshots, so the lock comes first.
+        let begin = format!(
+            "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL lock_timeout = '100ms'; LOCK TABLE {} IN ACCESS SHARE MODE; SET LOCAL lock_timeout = '5s'",
+            relation.source()
+        );
+        let lock = self.sql.connection.batch_execute(&begin);
+        let chunk = match self.sql.server.limited(QUERY_LIMIT, &action, lock).await? {
+            Ok(()) => self.read_locked(request, &action).await?,
+            Err(error)
+                if is_gone(&error) || error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) =>
+            {
+                None
+            }
+            Err(error) => return Err(self.sql.server.error(&action, &error)),
+        };
+        let mut end = "ROLLBACK".to_owned();
+        if chunk.is_some() {
+            self.marker = format!("{:016x}", self.sql.server.runtime.random.next_u64());
+            end += &format!(
+                "; SELECT pg_logical_emit_message(true, 'millstream', '{}')",
+                self.marker
+            );
+        }
+        self.sql.execute(&action, &end).await?;
+        Ok(chunk)
+    }
+
+    /// Replaces the unchanged values of a row. The table may have newer ones; then a later change
+    /// of the log has them too.
+    pub(super) async fn read_unchanged(
+        &mut self,
+        table: &Table,
+        row: &mut Row,
+    ) -> Result<bool, OperatorError> {
+        let action = format!(
+            "read the large values of an updated row of table {}",
+            table.name
+        );
+        self.wait_until_visible(&action).await?;
+        let columns: Vec<usize> = row.unchanged().collect();
+        let mut is_retry = false;
+        let found = loop {
+            let Some(relation) = self.known.get(&table.name) else {
+                break None;
+            };
+            let read = copy::columns_of(&self.sql, relation, (table, row), &columns);
+            match self.sql.server.limited(QUERY_LIMIT, &action, read).await? {
+                Ok(found) => break found,
+                Err(error) if is_gone(&error) => break None,
+                Err(error) if !is_retry && error.code() == Some(&SqlState::UNDEFINED_COLUMN) => {
+                    self.read_catalog().await?;
+                    is_retry = true;
+                }
+                Err(error) => return Err(self.sql.server.error(&action, &error)),
+            }
+        };
+        let Some(found) = found else {
+            return Ok(false);
+        };
+        for (at, column) in columns.into_iter().enumerate() {
+            match found.get(at) {
+                Value::Text(text) => row.set(column, Some(text)),
+                Value::Null | Value::Unchanged => row.set(column, None),
+            }
+        }
+        Ok(true)
+    }
+
+    async fn read_locked(
+        &mut self,
+        request: ChunkRequest<'_>,
+        action: &str,
+    ) -> Result<Option<Chunk>, OperatorError> {
+        self.observe().await?;
+        let table = request.table;
+        let present = self
+            .catalog
+            .relations(&self.sql, std::slice::from_ref(&table.name))
+            .await?;
+        let is_same = |other: &&Relation| {
+            let other = &other.table;
+            other.id == table.id && other.columns == table.columns && other.key == table.key
+        };
+        match present.iter().find(is_same) {
+            Some(relation) if self.visibility.is_current() => {
+                let read = copy::chunk(&self.sql, relation, request);
+                self.sql
+                    .server
+                    .within(QUERY_LIMIT, action, read)
+                    .await
+                    .map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    async fn wait_until_visible(&mut self, action: &str) -> Result<(), OperatorError> {
+        let clock = self.sql.server.runtime.clock.clone();
+        let deadline = clock.elapsed() + VISIBLE_LIMIT;
+        let xid = self.transaction.as_ref().map_or(0, |open| open.xid);
+        while !self.visibility.has_seen(xid) {
+            self.observe().await?;
+            if self.visibility.has_seen(xid) {
+                break;
+            }
+            if clock.elapsed() > deadline {
+                let reason = format!(
+                    "transaction {xid} is committed but not visible; check the synchronous standbys in pg_stat_replication"
+                );
+                return Err(self.sql.server.failure(ErrorKind::Timeout, action, &reason));
+            }
+            clock.sleep(VISIBLE_POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn observe(&mut self) -> Result<(), OperatorError> {
+        const SNAPSHOT: &str = "SELECT pg_current_snapshot()::text";
+        let row = self
+            .sql
+            .row("read the running transactions", SNAPSHOT, &[])
+            .await?;
+        self.visibility.observe(get(&row, 0)?);
+        Ok(())
+    }
+}
+
+fn is_gone(error: &tokio_postgres::Error) -> bool {
+    let codes = [SqlState::UNDEFINED_TABLE, SqlState::INVALID_SCHEMA_NAME];
+    error.code().is_some_and(|code| codes.contains(code))
+}

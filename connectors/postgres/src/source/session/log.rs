@@ -1,0 +1,193 @@
+//! Converts the messages of the replication stream to events.
+
+use super::Session;
+use crate::source::catalog::Relation;
+use crate::source::pgoutput::{self, Attribute, Message};
+use crate::source::slot::Position;
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{Change, Event, Table};
+use millstream_types::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The transaction whose changes arrive.
+pub(super) struct Transaction {
+    pub xid: u32,
+    time_ms: i64,
+    /// Number of its changes so far. The rows of one COPY share their LSN, so they are counted.
+    changes: u64,
+}
+
+impl Session {
+    pub(super) async fn next_event(
+        &mut self,
+        wait: Duration,
+    ) -> Result<Option<Event<Position>>, OperatorError> {
+        loop {
+            if let Some(relation) = self.truncated.pop() {
+                if let Some((table, ordinal, _)) = self.count_change(relation)? {
+                    let table = table.name.clone();
+                    return Ok(Some(Event::Truncate { table, ordinal }));
+                }
+            } else if let Some(content) = self.replication.buffered()? {
+                match pgoutput::decode(&content).ok_or_else(|| self.corrupt("is malformed"))? {
+                    Message::Relation(relation) => self.describe(relation).await?,
+                    message => {
+                        if let Some(event) = self.event(message)? {
+                            return Ok(Some(event));
+                        }
+                    }
+                }
+            } else if !self.replication.fill(wait).await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn event(&mut self, message: Message<'_>) -> Result<Option<Event<Position>>, OperatorError> {
+        Ok(match message {
+            // A keepalive may lag behind the last commit, or behind the start.
+            Message::Keepalive(lsn) if self.transaction.is_none() => {
+                self.position.lsn = self.position.lsn.max(lsn);
+                Some(Event::Idle(self.position))
+            }
+            Message::Begin { xid, time_ms } => {
+                self.transaction = Some(Transaction {
+                    xid,
+                    time_ms,
+                    changes: 0,
+                });
+                None
+            }
+            Message::Commit(lsn) => {
+                self.transaction = None;
+                self.position.lsn = lsn;
+                Some(Event::Commit(self.position))
+            }
+            Message::Change {
+                lsn,
+                relation,
+                operation,
+            } => {
+                self.change_lsn = lsn;
+                self.count_change(relation)?
+                    .map(|(table, ordinal, time_ms)| {
+                        Event::Change(Change {
+                            table,
+                            ordinal,
+                            time_ms,
+                            operation,
+                        })
+                    })
+            }
+            Message::Truncate(relations) => {
+                self.truncated = relations;
+                None
+            }
+            Message::Logical { content } => {
+                (!content.is_empty() && content == self.marker.as_bytes()).then_some(Event::Marker)
+            }
+            Message::Keepalive(_) | Message::Relation(_) | Message::Other => None,
+        })
+    }
+
+    /// Counts a change. Returns its table, ordinal and time if the table is selected.
+    fn count_change(
+        &mut self,
+        relation: u32,
+    ) -> Result<Option<(Arc<Table>, u64, i64)>, OperatorError> {
+        let (Some(transaction), Some(table)) = (&mut self.transaction, self.logged.get(&relation))
+        else {
+            return Err(self.corrupt("has a change without its table or transaction"));
+        };
+        let ordinal = transaction.changes;
+        if ordinal == 0 {
+            self.visibility.deliver(transaction.xid);
+        }
+        transaction.changes += 1;
+        Ok(table
+            .clone()
+            .map(|table| (table, ordinal, transaction.time_ms)))
+    }
+
+    /// Takes over the log's description of a table, with what only the catalog knows.
+    async fn describe(&mut self, logged: pgoutput::Relation) -> Result<(), OperatorError> {
+        let is_current = |known: &Relation| {
+            let names = known.table.columns.iter().map(|column| &column.name);
+            let attributes = logged
+                .attributes
+                .iter()
+                .map(|other| (&other.name, &other.kind));
+            known.oid == logged.oid && attributes.eq(names.zip(&known.kinds))
+        };
+        if self
+            .known
+            .get(&logged.name)
+            .is_some_and(|known| !is_current(known))
+        {
+            self.read_catalog().await?;
+        }
+        // A selected table may have had another name at the time of the change.
+        let renamed = || self.known.values().find(|known| known.oid == logged.oid);
+        let known = self.known.get(&logged.name).or_else(renamed);
+        let name = known
+            .map_or(&logged.name, |known| &known.table.name)
+            .clone();
+        if !self.selected.contains(&name) {
+            self.logged.insert(logged.oid, None);
+            return Ok(());
+        }
+        let mut columns = Vec::new();
+        for Attribute { name, kind, .. } in &logged.attributes {
+            let same = known.and_then(|known| {
+                let mut columns = known.table.columns.iter().zip(&known.kinds);
+                columns.find(|(column, other)| column.name == *name && *other == kind)
+            });
+            columns.push(match same {
+                Some((column, _)) => column.clone(),
+                None => self.catalog.types.column(&self.sql, name, *kind).await?,
+            });
+        }
+        let table = Table {
+            name,
+            columns,
+            key: key(&logged, known),
+            ..Table::default()
+        };
+        self.logged.insert(logged.oid, Some(Arc::new(table)));
+        Ok(())
+    }
+
+    fn corrupt(&self, problem: &str) -> OperatorError {
+        let reason = format!("the message after {} {problem}", self.change_lsn);
+        self.sql
+            .server
+            .failure(ErrorKind::Corrupt, "read the replication slot", &reason)
+    }
+}
+
+/// Returns the catalog's key, which has an order, if the log has its columns. Otherwise the key has
+/// changed since, and the snapshot that follows removes the records with the old one.
+fn key(logged: &pgoutput::Relation, known: Option<&Relation>) -> Vec<usize> {
+    let attributes = &logged.attributes;
+    let all = 0..attributes.len();
+    let identity = Vec::from_iter(all.clone().filter(|at| attributes[*at].is_identity));
+    let index = |name: &String| {
+        identity
+            .iter()
+            .copied()
+            .find(|at| attributes[*at].name == *name)
+    };
+    let key: Option<Vec<usize>> = known.and_then(|known| {
+        known
+            .table
+            .key_columns()
+            .map(|column| index(&column.name))
+            .collect()
+    });
+    match key {
+        Some(key) if !key.is_empty() && (logged.is_full || key.len() == identity.len()) => key,
+        _ if identity.is_empty() => all.collect(),
+        _ => identity,
+    }
+}

@@ -1,0 +1,350 @@
+//! The connector's replication slot and publication, and its position in the WAL.
+
+use super::catalog::Relation;
+use super::sql::{Sql, get};
+use super::wire::Wire;
+use crate::connection::{CONNECT_LIMIT, Server};
+use millstream_connect::OperatorError;
+use millstream_types::ErrorKind;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+/// Maximum length of a name in PostgreSQL.
+const NAME_BYTES_MAX: usize = 63;
+/// Time that the process of a slot gets to end, in milliseconds.
+const TERMINATE_MS: i64 = 5000;
+const CREATE_LIMIT: Duration = Duration::from_secs(20);
+
+/// A position in the WAL.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(super) struct Lsn(pub u64);
+
+impl Lsn {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (high, low) = text.split_once('/')?;
+        let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+        Some(Self(half(high)? << 32 | half(low)?))
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 & 0xffff_ffff)
+    }
+}
+
+impl From<Lsn> for String {
+    fn from(lsn: Lsn) -> Self {
+        lsn.to_string()
+    }
+}
+
+impl TryFrom<String> for Lsn {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::parse(&text).ok_or("expected an LSN such as 0/16B3748")
+    }
+}
+
+/// A position with the WAL that it belongs to. The field names are stored: never rename.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub lsn: Lsn,
+    /// The cluster's system identifier. It is stored like an LSN, because JavaScript rounds 64 bits.
+    system: Lsn,
+    timeline: u32,
+    /// OID of the publication. The WAL from before its creation cannot be decoded.
+    publication: u32,
+}
+
+/// The slot and the publication of a connector, which have the same name.
+pub(super) struct Slot {
+    pub server: Server,
+    pub name: String,
+    connector: String,
+}
+
+/// Returns the name of a connector's slot and publication, which needs no quotes.
+pub(super) fn name(connector: &str) -> String {
+    let is_legal = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '_');
+    let exact = format!("millstream_{connector}");
+    if exact.len() <= NAME_BYTES_MAX && exact.chars().all(is_legal) {
+        return exact;
+    }
+    let hash = ring::digest::digest(&ring::digest::SHA256, connector.as_bytes());
+    let hash: String = hash.as_ref()[..4]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    let similar = exact
+        .to_ascii_lowercase()
+        .replace(|letter| !is_legal(letter), "_");
+    format!("{similar:.*}_{hash}", NAME_BYTES_MAX - hash.len() - 1)
+}
+
+/// Returns the statement that creates a publication for tables, each as [`Relation::source`].
+pub(super) fn create_publication(name: &str, tables: &[String]) -> String {
+    let tables = match tables {
+        [] => String::new(),
+        tables => format!(" FOR TABLE {}", tables.join(", ")),
+    };
+    format!("CREATE PUBLICATION {name}{tables} WITH (publish_via_partition_root = true);")
+}
+
+impl Slot {
+    pub fn new(server: &Server, connector: &str) -> Self {
+        Self {
+            server: server.clone(),
+            name: name(connector),
+            connector: connector.to_owned(),
+        }
+    }
+
+    /// Creates the publication if it is missing, and then a new slot. Returns the slot's position.
+    pub async fn create(&self, sql: &Sql, wire: &mut Wire) -> Result<Position, OperatorError> {
+        let name = &self.name;
+        if self.publication(sql).await?.is_none() {
+            let action = format!("create publication {name}");
+            sql.execute(&action, &create_publication(name, &[])).await?;
+        }
+        // A slot without a position is from a start that ended before its first commit.
+        self.drop_slot(sql).await?;
+        let failover = if sql.connection.version >= 170_000 {
+            ", failover => true"
+        } else {
+            ""
+        };
+        let create = format!(
+            "SET LOCAL lock_timeout = 0; SET LOCAL statement_timeout = {}; SELECT pg_create_logical_replication_slot('{name}', 'pgoutput'{failover})",
+            CREATE_LIMIT.as_millis()
+        );
+        let created = sql
+            .execute(&format!("create replication slot {name}"), &create)
+            .await;
+        created.map_err(|mut error| {
+            if error.message.contains("SQLSTATE 57014") {
+                error.message += "; a new slot waits for all open transactions that have written: end those with a backend_xid in pg_stat_activity";
+            }
+            error
+        })?;
+        let lsn = self.confirmed(sql).await?;
+        let publication = self.publication(sql).await?.unwrap_or_default();
+        Ok(Position {
+            lsn,
+            publication,
+            ..self.identify(wire).await?
+        })
+    }
+
+    /// Checks that the slot still continues at a position; the server would skip a gap in silence.
+    /// Returns the position on the server's timeline.
+    pub async fn resume(
+        &self,
+        sql: &Sql,
+        wire: &mut Wire,
+        stored: Position,
+    ) -> Result<Position, OperatorError> {
+        let end = self.identify(wire).await?;
+        let lsn = stored.lsn;
+        if end.system != stored.system {
+            return Err(self.gap(&format!(
+                "the server has the system identifier {}, but the connector has read from {}; if `url` is wrong, correct it",
+                end.system.0, stored.system.0
+            )));
+        }
+        if lsn > self.end_of_timeline(wire, end, stored.timeline).await? {
+            return Err(self.gap(&format!(
+                "the server's WAL does not reach the connector's position {lsn}, as after a restore or a failover that lost transactions"
+            )));
+        }
+        let confirmed = self.confirmed(sql).await?;
+        if confirmed > lsn {
+            return Err(self.gap(&format!(
+                "replication slot {} is at {confirmed}, ahead of the connector's position {lsn}, so something else has read or recreated it",
+                self.name
+            )));
+        }
+        self.check_publication(sql, stored).await?;
+        Ok(Position {
+            timeline: end.timeline,
+            ..stored
+        })
+    }
+
+    /// Fails if the publication of a position is gone.
+    pub async fn check_publication(
+        &self,
+        sql: &Sql,
+        position: Position,
+    ) -> Result<(), OperatorError> {
+        if self.publication(sql).await? == Some(position.publication) {
+            return Ok(());
+        }
+        Err(self.gap(&format!("publication {} was dropped", self.name)))
+    }
+
+    /// Adds a table to the publication (`ADD`) or removes it (`DROP`). This does not block writes.
+    pub async fn alter(
+        &self,
+        sql: &Sql,
+        verb: &str,
+        table: &Relation,
+    ) -> Result<(), OperatorError> {
+        let statement = format!(
+            "ALTER PUBLICATION {} {verb} TABLE {}",
+            self.name,
+            table.source()
+        );
+        sql.execute(&format!("run {statement}"), &statement).await
+    }
+
+    /// Removes all other tables from the publication, as far as the user may.
+    pub async fn keep_only(&self, sql: &Sql, selected: &[Relation]) -> Result<(), OperatorError> {
+        const OTHERS: &str = "
+            SELECT prrelid::regclass::text FROM pg_publication_rel r
+            JOIN pg_publication p ON p.oid = prpubid JOIN pg_class c ON c.oid = prrelid
+            WHERE pubname = $1::text AND prrelid <> ALL ($2)
+                AND pg_has_role(pubowner, 'USAGE') AND pg_has_role(relowner, 'USAGE')";
+        let oids: Vec<u32> = selected.iter().map(|relation| relation.oid).collect();
+        for row in sql
+            .query("read the publication", OTHERS, &[&self.name, &oids])
+            .await?
+        {
+            let table: &str = get(&row, 0)?;
+            let statement = format!("ALTER PUBLICATION {} DROP TABLE ONLY {table}", self.name);
+            sql.execute(&format!("run {statement}"), &statement).await?;
+        }
+        Ok(())
+    }
+
+    /// Drops the slot, and the publication unless another user has provided it.
+    pub async fn remove(&self, sql: &Sql) -> Result<(), OperatorError> {
+        const TERMINATE: &str = "
+            SELECT pg_terminate_backend(active_pid, $2) FROM pg_replication_slots
+            WHERE slot_name = $1::text AND database = current_database()";
+        const OWN: &str = "SELECT FROM pg_publication WHERE pubname = $1::text AND pg_has_role(pubowner, 'USAGE')";
+        let name = &self.name;
+        let action = format!("drop replication slot and publication {name}");
+        sql.query(&action, TERMINATE, &[name, &TERMINATE_MS])
+            .await?;
+        self.drop_slot(sql).await?;
+        if !sql.query(&action, OWN, &[name]).await?.is_empty() {
+            sql.execute(&action, &format!("DROP PUBLICATION {name}"))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn drop_slot(&self, sql: &Sql) -> Result<(), OperatorError> {
+        const DROP: &str = "
+            SELECT pg_drop_replication_slot(slot_name)::text FROM pg_replication_slots
+            WHERE slot_name = $1::text AND database = current_database()";
+        let action = format!("drop replication slot {}", self.name);
+        sql.query(&action, DROP, &[&self.name]).await.map(drop)
+    }
+
+    async fn publication(&self, sql: &Sql) -> Result<Option<u32>, OperatorError> {
+        const OID: &str = "SELECT oid FROM pg_publication WHERE pubname = $1::text";
+        let rows = sql
+            .query("read the publication", OID, &[&self.name])
+            .await?;
+        rows.first().map(|row| get(row, 0)).transpose()
+    }
+
+    /// Returns the position before which the slot sends nothing.
+    async fn confirmed(&self, sql: &Sql) -> Result<Lsn, OperatorError> {
+        const SLOT: &str = "
+            SELECT confirmed_flush_lsn::text, wal_status FROM pg_replication_slots
+            WHERE slot_name = $1::text AND database = current_database()";
+        let name = &self.name;
+        let rows = sql
+            .query("read the replication slot", SLOT, &[name])
+            .await?;
+        let Some(row) = rows.first() else {
+            return Err(self.gap(&format!("replication slot {name} no longer exists")));
+        };
+        let lsn = get::<Option<&str>>(row, 0)?.and_then(Lsn::parse);
+        let is_lost = get::<Option<&str>>(row, 1)? == Some("lost");
+        lsn.filter(|_| !is_lost).ok_or_else(|| {
+            self.gap(&format!(
+                "replication slot {name} is lost, because the server has removed WAL that it needs (see max_slot_wal_keep_size)"
+            ))
+        })
+    }
+
+    /// Returns the end of the server's WAL, without a publication.
+    async fn identify(&self, wire: &mut Wire) -> Result<Position, OperatorError> {
+        let values = self.command(wire, "IDENTIFY_SYSTEM").await?;
+        let parse = || {
+            Some(Position {
+                system: Lsn(values.first()?.parse().ok()?),
+                timeline: values.get(1)?.parse().ok()?,
+                lsn: Lsn::parse(values.get(2)?)?,
+                publication: 0,
+            })
+        };
+        let reason = || format!("unexpected answer {values:?}");
+        parse().ok_or_else(|| {
+            self.server
+                .failure(ErrorKind::Corrupt, "identify the server", &reason())
+        })
+    }
+
+    /// Returns the position up to which the server's WAL is that of a timeline.
+    async fn end_of_timeline(
+        &self,
+        wire: &mut Wire,
+        end: Position,
+        timeline: u32,
+    ) -> Result<Lsn, OperatorError> {
+        if timeline >= end.timeline {
+            return Ok(if timeline == end.timeline {
+                end.lsn
+            } else {
+                Lsn(0)
+            });
+        }
+        let values = self
+            .command(wire, &format!("TIMELINE_HISTORY {}", end.timeline))
+            .await?;
+        let start = format!("{timeline}\t");
+        let mut lines = values.iter().flat_map(|history| history.lines());
+        let switch =
+            lines.find_map(|line| Lsn::parse(line.strip_prefix(&start)?.split('\t').next()?));
+        Ok(switch.unwrap_or_default())
+    }
+
+    async fn command(&self, wire: &mut Wire, command: &str) -> Result<Vec<String>, OperatorError> {
+        let action = format!("run {command}");
+        let values = self
+            .server
+            .limited(CONNECT_LIMIT, &action, wire.query(command))
+            .await?;
+        values.map_err(|failure| failure.explain(&self.server, &action))
+    }
+
+    fn gap(&self, reason: &str) -> OperatorError {
+        let reason = format!(
+            "{reason}. Changes may be missing: `millstream connector reset {} --to earliest` copies all tables again and removes the keys that are gone",
+            self.connector
+        );
+        self.server.failure(ErrorKind::Invalid, "continue", &reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn similar_connectors_have_different_slots() {
+        let long = "x".repeat(80);
+        let names = ["a_b", "a-b", "A_b", &long, &long[1..]].map(name);
+        assert_eq!(names[0], "millstream_a_b");
+        assert!(names.iter().all(|name| name.len() <= NAME_BYTES_MAX));
+        assert_eq!(std::collections::BTreeSet::from(names).len(), 5);
+    }
+}

@@ -1,0 +1,105 @@
+//! The source's connection for queries.
+
+use crate::address::Address;
+use crate::connection::{Connection, Server, quote};
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{Settings, TableName};
+use millstream_runtime::Runtime;
+use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio_postgres::types::{FromSql, ToSql};
+use tokio_postgres::{Row, Statement};
+
+/// Time limit of a statement. The server's own limit is a little shorter.
+pub(super) const QUERY_LIMIT: Duration = Duration::from_secs(70);
+
+/// Row security is off, so that a policy is an error and does not hide rows. Markers do not wait for
+/// standbys.
+const SESSION: &str = "SET statement_timeout = '60s'; SET lock_timeout = '5s'; SET jit = off; \
+    SET idle_in_transaction_session_timeout = '60s'; SET row_security = off; \
+    SET synchronous_commit = local; SET default_transaction_read_only = off; \
+    SET default_transaction_isolation = 'read committed'";
+
+pub(super) struct Sql {
+    pub server: Server,
+    pub connection: Connection,
+    prepared: Mutex<HashMap<&'static str, Statement>>,
+}
+
+impl Sql {
+    pub async fn connect(settings: &Settings, runtime: &Runtime) -> Result<Self, OperatorError> {
+        let address = Address::parse(&settings.url).map_err(|expected| {
+            OperatorError::new(
+                ErrorKind::Invalid,
+                format!("settings.url: expected {expected}"),
+            )
+        })?;
+        let address = address.with_password(settings.password.as_deref());
+        let server = Server::new(address, runtime.clone());
+        let connection = server.connect().await?;
+        if connection.version < 140_000 {
+            let version = connection.version / 10_000;
+            let reason = format!("the server has version {version}; upgrade it to 14 or later");
+            return Err(server.failure(ErrorKind::Invalid, "capture changes", &reason));
+        }
+        let sql = Self {
+            server,
+            connection,
+            prepared: Mutex::default(),
+        };
+        sql.execute("set up the session", SESSION).await?;
+        Ok(sql)
+    }
+
+    /// Runs a query, which is prepared once. `action` follows "cannot" in messages.
+    pub async fn query(
+        &self,
+        action: &str,
+        query: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, OperatorError> {
+        let call = async {
+            let known = self.prepared.lock().get(query).cloned();
+            let statement = match known {
+                Some(statement) => statement,
+                None => self.connection.prepare(query).await?,
+            };
+            self.prepared.lock().insert(query, statement.clone());
+            self.connection.query(&statement, parameters).await
+        };
+        self.server.within(QUERY_LIMIT, action, call).await
+    }
+
+    /// Runs a query that returns one row.
+    pub async fn row(
+        &self,
+        action: &str,
+        query: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Row, OperatorError> {
+        let row = self.query(action, query, parameters).await?.pop();
+        row.ok_or_else(|| {
+            self.server
+                .failure(ErrorKind::Internal, action, "the query gave no row")
+        })
+    }
+
+    pub async fn execute(&self, action: &str, statements: &str) -> Result<(), OperatorError> {
+        let call = self.connection.batch_execute(statements);
+        self.server.within(QUERY_LIMIT, action, call).await
+    }
+}
+
+pub(super) fn get<'a, T: FromSql<'a>>(row: &'a Row, index: usize) -> Result<T, OperatorError> {
+    row.try_get(index).map_err(|error| {
+        let message = format!("PostgreSQL's catalog has an unexpected form: {error}");
+        OperatorError::new(ErrorKind::Internal, message)
+    })
+}
+
+/// Returns a table's name for statements.
+pub(super) fn qualified(name: &TableName) -> String {
+    format!("{}.{}", quote(&name.schema), quote(&name.name))
+}
