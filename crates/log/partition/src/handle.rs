@@ -7,8 +7,9 @@ use crate::{
 };
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
-use millstream_storage::{ClosedSegment, Epochs, Log};
+use millstream_storage::{ClosedSegment, Epochs, Log, RecordCount};
 use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,6 +67,13 @@ impl PartitionHandle {
     #[must_use]
     pub fn bounds(&self) -> Bounds {
         self.0.bounds()
+    }
+
+    /// Counts the records in `offsets` that a read_committed consumer would get now: see
+    /// [`Log::count_records`].
+    pub async fn count_records(&self, offsets: Range<Offset>, deadline: Duration) -> RecordCount {
+        let stable = offsets.start..offsets.end.min(self.bounds().last_stable);
+        self.0.log.count_records(stable, deadline).await
     }
 
     /// Current rules of the topic for batches from clients.

@@ -596,7 +596,9 @@ fn answer_all(
             .duplicate
             .map_or(next, |duplicate| duplicate.base_offset);
         for batch in own {
-            records += i64::from(batch.record_count());
+            if !batch.is_control() {
+                records += i64::from(batch.record_count());
+            }
             bytes += batch.size();
             next = next + i64::from(batch.last_offset_delta()) + 1;
         }

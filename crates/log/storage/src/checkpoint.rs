@@ -9,10 +9,12 @@
 //! sizes 0 80213 900 80107      optional: base offset and bytes of each closed segment below the recovery point
 //! missing 900 1800             optional, repeated: offsets whose files were deleted while the node was down
 //! aborted 900 2 81723          optional, repeated: base offset, entries and checksum of a transaction index
+//! counts 0 900 850 1           optional: for each range its start, end, records, and 1 if none of these is aborted
 //! crc32c 1290347               optional, last: CRC-32C of all lines before it
 //! ```
 
 use crate::error::Error;
+use crate::tally::Span;
 use crate::txn_index::Digest;
 use bytes::Bytes;
 use millstream_record::crc32c;
@@ -31,6 +33,7 @@ const SEGMENTS: &str = "segments";
 const SIZES: &str = "sizes";
 const MISSING: &str = "missing";
 const ABORTED: &str = "aborted";
+const COUNTS: &str = "counts";
 const CRC: &str = "crc32c";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,6 +50,8 @@ pub struct Checkpoint {
     pub missing: Vec<Range<Offset>>,
     /// Synced content of the transaction indexes, by base offset.
     pub aborted: BTreeMap<Offset, Digest>,
+    /// Numbers of records below the recovery point, so that a restart needs no scan to count them.
+    pub counts: Vec<Span>,
 }
 
 /// Reason why a checkpoint cannot be used.
@@ -110,6 +115,18 @@ impl Checkpoint {
         for (base, digest) in &self.aborted {
             let _ = writeln!(text, "{ABORTED} {base} {} {}", digest.entries, digest.sum);
         }
+        if !self.counts.is_empty() {
+            let span = |span: &Span| {
+                let Range { start, end } = span.offsets;
+                format!(
+                    "{start} {end} {} {}",
+                    span.records,
+                    u8::from(span.is_settled)
+                )
+            };
+            let counts: Vec<String> = self.counts.iter().map(span).collect();
+            let _ = writeln!(text, "{COUNTS} {}", counts.join(" "));
+        }
         let crc = crc32c(&[text.as_bytes()]);
         let _ = writeln!(text, "{CRC} {crc}");
         text
@@ -163,6 +180,7 @@ impl Checkpoint {
                         .map(|pair| (pair[0], pair[1].0.unsigned_abs()))
                         .collect();
                 }
+                (COUNTS, numbers) => checkpoint.counts = spans(numbers),
                 (MISSING, &[start, end]) if start < end => checkpoint.missing.push(start..end),
                 (ABORTED, &[base, entries, sum]) => {
                     let digest = usize::try_from(entries.0)
@@ -177,6 +195,24 @@ impl Checkpoint {
         }
         Ok(checkpoint)
     }
+}
+
+/// Decodes the counts. Implausible ones are dropped, because they can be derived from the log.
+fn spans(numbers: &[Offset]) -> Vec<Span> {
+    let mut spans: Vec<Span> = Vec::new();
+    for span in numbers.chunks_exact(4) {
+        let offsets = span[0]..span[1];
+        let follows = spans.last().is_none_or(|last| last.offsets.end <= span[0]);
+        if follows && !offsets.is_empty() && span[2].0 <= offsets.end - offsets.start {
+            spans.push(Span {
+                offsets,
+                records: span[2].0.unsigned_abs(),
+                is_settled: span[3].0 == 1,
+                segment: Offset::NONE,
+            });
+        }
+    }
+    spans
 }
 
 fn offset(text: &str) -> Option<Offset> {
@@ -215,6 +251,7 @@ mod tests {
                 sizes,
                 missing,
                 aborted,
+                counts: spans(&[0, 8, 6, 1, 8, 9, 1, 0].map(Offset)),
             },
             Checkpoint {
                 log_start: Offset(7),

@@ -32,6 +32,7 @@ mod producer_snapshot;
 mod repair;
 mod scan;
 mod segment;
+mod tally;
 mod txn_index;
 
 pub use clean::{Cleaned, CleaningBudget, Dirty, LastRecord};
@@ -52,4 +53,5 @@ pub use producer_snapshot::{
 };
 pub use repair::{ClosedPartition, Repaired};
 pub use segment::Damage;
+pub use tally::RecordCount;
 pub use txn_index::{AbortedTxn, decode as decode_txn_index};

@@ -5,6 +5,7 @@ mod aborted_check;
 mod append;
 mod clean;
 mod copy;
+mod count;
 mod delete;
 mod flush;
 mod group_sync;
@@ -44,6 +45,7 @@ use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::partition_metadata;
 use crate::segment::Segment;
+use crate::tally::Tally;
 use bytes::Bytes;
 use millstream_runtime::Runtime;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicPartition};
@@ -126,6 +128,7 @@ struct State {
     producer_state_offset: Offset,
     /// Below this offset every key has only its last record.
     cleaned_to: Option<Offset>,
+    tally: Tally,
     epochs: Epochs,
     /// Set if the epochs file lacks entries of `epochs`. Recovery finds them in the unsynced
     /// batches, so the file must be complete only before the recovery point moves.
@@ -496,6 +499,7 @@ impl Shared {
             sizes: state.closed_sizes(recovery_point),
             missing: state.missing.clone(),
             aborted: self.txn_indexes.lock().digests.clone(),
+            counts: state.tally.stored(&(state.log_start..recovery_point)),
         }
     }
 

@@ -215,10 +215,11 @@ impl<'a> ClosedPartition<'a> {
                 .or_default()
                 .push(damage);
         }
-        if !self.checkpoint.sizes.is_empty() {
+        if !self.checkpoint.sizes.is_empty() || !self.checkpoint.counts.is_empty() {
             // Repaired segments are smaller. The next start stores their sizes.
             let checkpoint = Checkpoint {
                 sizes: BTreeMap::new(),
+                counts: Vec::new(),
                 missing: missing.iter().map(|one| one.offsets.clone()).collect(),
                 ..self.checkpoint.clone()
             };
@@ -248,6 +249,7 @@ impl<'a> ClosedPartition<'a> {
         let mut checkpoint = Checkpoint {
             segments: self.bases.clone(),
             sizes: BTreeMap::new(),
+            counts: Vec::new(),
             missing: Vec::new(),
             ..self.checkpoint.clone()
         };

@@ -150,6 +150,13 @@ impl<'a> Scan<'a> {
         (end <= self.chunk.len()).then(|| self.chunk.slice(start..end))
     }
 
+    /// Returns the header of the batch at `place`, without its records.
+    pub async fn header(&mut self, place: &BatchPosition) -> Result<Batch, Error> {
+        let header = self.bytes(place.position, BATCH_HEADER_BYTES).await?;
+        Batch::header(&header)
+            .map_err(|error| Error::corrupt(self.path, place.position, error.to_string()))
+    }
+
     /// Reads the batch at `place` and checks its CRC.
     pub async fn batch(&mut self, place: &BatchPosition) -> Result<Batch, Error> {
         let corrupt = |problem: String| Error::corrupt(self.path, place.position, problem);
@@ -173,10 +180,7 @@ impl<'a> Scan<'a> {
     /// Checks the CRC of the batch at `place`. Memory use is bounded even if the length field is
     /// wrong.
     pub async fn check_crc(&mut self, place: &BatchPosition) -> Result<(), Error> {
-        let header = self.bytes(place.position, BATCH_HEADER_BYTES).await?;
-        let stored = Batch::header(&header)
-            .map_err(|error| Error::corrupt(self.path, place.position, error.to_string()))?
-            .crc();
+        let stored = self.header(place).await?.crc();
         let mut crc = Crc32c::new();
         let mut position = place.position + CRC_COVERS_FROM as u64;
         while position < place.end() {

@@ -1,6 +1,7 @@
 //! A segment: a `.log` file, its two indexes, and its state in memory.
 
 mod cleaned;
+mod count;
 mod damage;
 mod lookup;
 mod preallocation;

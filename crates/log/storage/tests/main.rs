@@ -5,6 +5,7 @@
 mod aborted;
 mod compaction;
 mod copying;
+mod counting;
 mod faults;
 mod golden;
 mod group_sync;

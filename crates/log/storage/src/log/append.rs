@@ -5,6 +5,7 @@ use super::{Log, Shared};
 use crate::error::Error;
 use crate::scan::BatchPosition;
 use crate::segment::{NextBatch, Segment};
+use crate::tally::Span;
 use bytes::Bytes;
 use millstream_record::Batch;
 use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig};
@@ -26,6 +27,21 @@ pub struct Appended {
 struct PlacedBatch {
     place: BatchPosition,
     buffers: [Bytes; 2],
+    /// Number of records; 0 for a marker.
+    records: u64,
+    is_transactional: bool,
+}
+
+impl PlacedBatch {
+    fn new(batch: &Batch, place: BatchPosition, buffers: [Bytes; 2]) -> Self {
+        let records = u64::try_from(batch.record_count()).unwrap_or(0);
+        Self {
+            place,
+            buffers,
+            records: if batch.is_control() { 0 } else { records },
+            is_transactional: batch.is_transactional(),
+        }
+    }
 }
 
 impl Log {
@@ -54,10 +70,8 @@ impl Log {
                 epoch,
             };
             next = place.next;
-            placed.push(PlacedBatch {
-                place,
-                buffers: batch.with_offsets(place.base, epoch, append_time),
-            });
+            let buffers = batch.with_offsets(place.base, epoch, append_time);
+            placed.push(PlacedBatch::new(batch, place, buffers));
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended {
@@ -91,10 +105,12 @@ impl Log {
             check_epoch(newest, batch.partition_leader_epoch())?;
             newest = Some(batch.partition_leader_epoch());
             next = batch.next_offset();
-            placed.push(PlacedBatch {
-                place: BatchPosition::of(batch, 0),
-                buffers: [batch.bytes().clone(), Bytes::new()],
-            });
+            let buffers = [batch.bytes().clone(), Bytes::new()];
+            placed.push(PlacedBatch::new(
+                batch,
+                BatchPosition::of(batch, 0),
+                buffers,
+            ));
         }
         let rolled = self.0.append_all(placed, &config).await?;
         Ok(Appended {
@@ -189,7 +205,9 @@ impl Shared {
         let mut rolled = false;
         loop {
             let (run, others) = rest.split_at_mut(fitting(&active, rest, rolled, config, now));
+            let start = active.extent().next;
             write_run(&active, run, config).await?;
+            self.tally_run(&active, start, run);
             let Some(first) = others.first() else { break };
             // Boxed, like other rare branches, to keep the future of every append small.
             active = Box::pin(self.roll_to(&active, first.place.base)).await?;
@@ -199,6 +217,17 @@ impl Shared {
             self.preallocate_in_background(active, len);
         }
         Ok(rolled)
+    }
+
+    /// Adds batches that were written to `segment`, which ended at `start`, to the tally.
+    fn tally_run(&self, segment: &Segment, start: Offset, run: &[PlacedBatch]) {
+        let Some(last) = run.last() else { return };
+        self.state.lock().tally.append(Span {
+            offsets: start..last.place.next,
+            records: run.iter().map(|placed| placed.records).sum(),
+            is_settled: !run.iter().any(|placed| placed.is_transactional),
+            segment: segment.base,
+        });
     }
 
     /// Preallocates disk space for a segment of `len` bytes in the background.

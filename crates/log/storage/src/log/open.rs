@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::names::{self, Suffix};
 use crate::partition_metadata::{self, MetadataState};
 use crate::segment::{Cut, RecoveryScope, Segment};
+use crate::tally::Tally;
 use crate::txn_index::Digest;
 use millstream_runtime::Runtime;
 use millstream_types::{Offset, TopicConfig};
@@ -137,6 +138,7 @@ impl Log {
         );
         log.0.state.lock().epochs_unstored = unstored;
         log.0.state.lock().missing = missing;
+        log.0.state.lock().load_tally();
         *log.0.txn_indexes.lock() = TxnIndexes::new(digests);
         log.reconcile_files(&listing, recovery).await?;
         Ok(log)
@@ -176,6 +178,7 @@ impl Log {
             replaced: Offset::ZERO..Offset::ZERO,
             producer_state_offset: Offset::ZERO,
             cleaned_to: None,
+            tally: Tally::default(),
             epochs,
             epochs_unstored: false,
             truncations: 0,

@@ -106,6 +106,8 @@ impl Shared {
         old.iter()
             .for_each(|segment| drop(state.segments.remove(&segment.base)));
         state.segments.insert(base, Arc::new(segment));
+        let replaced = state.replaced.clone();
+        state.tally.forget(&replaced);
         let mut indexes = self.txn_indexes.lock();
         old.iter().for_each(|segment| indexes.forget(segment.base));
         if !aborted.is_empty() {

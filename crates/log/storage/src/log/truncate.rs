@@ -168,6 +168,7 @@ impl Shared {
         {
             let mut state = self.state.lock();
             state.segments.clear();
+            state.tally.forget(&(Offset::ZERO..Offset(i64::MAX)));
             state.segments.insert(start, Arc::new(segment));
             state.log_start = log_start;
             state.recovery_point = start;
@@ -184,6 +185,7 @@ impl Shared {
         {
             let mut state = self.state.lock();
             state.truncations += 1;
+            state.tally.forget(&(end..Offset(i64::MAX)));
             state.recovery_point = state.recovery_point.min(end);
             state.cleaned_to = state.cleaned_to.map(|to| to.min(end));
         }
