@@ -22,6 +22,7 @@ mod kafka_format;
 mod kcat;
 mod listeners;
 mod migration;
+mod numbers;
 mod operations;
 mod postgres;
 mod serializers;

@@ -22,7 +22,7 @@ pub use middleware::forwarding::{Connection, Home};
 pub use ports::{Node, Sql};
 pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
-pub use routes::traffic::Traffic;
+pub use routes::traffic::{Traffic, TrafficSources};
 
 use crate::middleware::{
     authentication, authorization, body_timeout, cross_site, forwarding, metrics,

@@ -1,5 +1,6 @@
 //! The port to topics and brokers, with its types.
 
+use crate::EffectiveOption;
 use async_trait::async_trait;
 use millstream_task::Error;
 use serde::{Deserialize, Serialize};
@@ -25,8 +26,10 @@ pub struct TopicRow {
     pub internal: bool,
     /// Number of partitions.
     pub partitions: i32,
-    /// Records between log start and high watermark, over all partitions that this node leads.
+    /// Records that a read_committed consumer gets, over all partitions on this node.
     pub records: i64,
+    /// True if `records` is an estimate.
+    pub records_estimated: bool,
     /// Size on the local disk in bytes.
     pub bytes: u64,
     /// `cleanup.policy`.
@@ -45,6 +48,8 @@ pub struct TopicDetail {
     pub row: TopicRow,
     /// Topic options that are set explicitly.
     pub configs: BTreeMap<String, String>,
+    /// All topic options with their values in effect.
+    pub options: Vec<EffectiveOption>,
     /// Partitions in order.
     pub partition_details: Vec<PartitionDetail>,
 }
@@ -69,6 +74,10 @@ pub struct PartitionDetail {
     pub log_start: Option<i64>,
     /// High watermark.
     pub high_watermark: Option<i64>,
+    /// Records that a read_committed consumer gets.
+    pub records: Option<i64>,
+    /// True if `records` is an estimate.
+    pub records_estimated: bool,
     /// Size on the local disk in bytes.
     pub bytes: Option<u64>,
     /// Problem of the partition on this node, with the next step for the operator.
@@ -156,7 +165,11 @@ pub trait Cluster: Send + Sync + 'static {
         Vec::new()
     }
     /// Lists all topics by name.
-    fn topics(&self) -> Vec<TopicRow>;
+    async fn topics(&self) -> Vec<TopicRow>;
+    /// Lists the options that a new topic gets unless it sets them.
+    fn topic_options(&self) -> Vec<EffectiveOption>;
+    /// Lists the options of this node.
+    fn node_options(&self) -> Vec<EffectiveOption>;
     async fn topic(&self, name: &str) -> Result<TopicDetail, Error>;
     async fn create_topic(&self, topic: NewTopic) -> Result<TopicDetail, Error>;
     async fn alter_topic(&self, name: &str, change: AlterTopic) -> Result<TopicDetail, Error>;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A consumer group in a list.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct GroupRow {
     /// Group id.
     pub group: String,
@@ -19,8 +19,10 @@ pub struct GroupRow {
     pub group_type: String,
     /// Number of members.
     pub members: usize,
-    /// Total lag in records, over all partitions with a committed offset.
+    /// Total lag in records, over all partitions that are assigned or have a committed offset.
     pub lag: i64,
+    /// True if `lag` is an estimate.
+    pub lag_estimated: bool,
     /// Lag by topic.
     pub topics: BTreeMap<String, i64>,
 }
@@ -32,8 +34,33 @@ pub struct GroupDetail {
     pub row: GroupRow,
     /// Members of the group.
     pub member_details: Vec<GroupMember>,
-    /// Committed offsets.
+    /// Partitions that are assigned or have a committed offset.
     pub offsets: Vec<GroupOffset>,
+}
+
+impl GroupDetail {
+    /// Creates a group with these members and no offsets.
+    #[must_use]
+    pub fn new(row: GroupRow, members: Vec<GroupMember>) -> Self {
+        Self {
+            row: GroupRow {
+                members: members.len(),
+                ..row
+            },
+            member_details: members,
+            offsets: Vec::new(),
+        }
+    }
+
+    /// Sets the lags of the row from those of the partitions.
+    pub fn add_up_lags(&mut self) {
+        self.row.topics.clear();
+        for one in &self.offsets {
+            *self.row.topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0);
+        }
+        self.row.lag = self.row.topics.values().sum();
+        self.row.lag_estimated = self.offsets.iter().any(|one| one.lag_estimated);
+    }
 }
 
 /// A member of a group.
@@ -47,26 +74,29 @@ pub struct GroupMember {
     pub client_host: String,
 }
 
-/// Committed offset of a group in one partition.
+/// Position of a group in one partition.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct GroupOffset {
     /// Topic name.
     pub topic: String,
     /// Partition number.
     pub partition: i32,
-    /// Committed offset: the next one to read.
-    pub offset: i64,
+    /// Committed offset: the next one to read. Null without a commit.
+    pub offset: Option<i64>,
     /// High watermark; null if the topic does not exist.
     pub high_watermark: Option<i64>,
-    /// Lag: the high watermark minus the committed offset.
+    /// Records that a read_committed consumer gets from `offset` on, or all without a commit.
     pub lag: Option<i64>,
+    /// True if `lag` is an estimate.
+    pub lag_estimated: bool,
     /// Id of the member to which the partition is assigned.
     pub member: Option<String>,
 }
 
 #[async_trait]
 pub trait Groups: Send + Sync + 'static {
-    async fn list(&self) -> Result<Vec<GroupRow>, Error>;
+    /// Describes all groups, sorted by id.
+    async fn describe_all(&self) -> Result<Vec<GroupDetail>, Error>;
     async fn describe(&self, group: &str) -> Result<GroupDetail, Error>;
     /// Deletes a group, which must have no members.
     async fn delete(&self, group: &str) -> Result<(), Error>;

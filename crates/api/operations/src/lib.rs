@@ -8,6 +8,7 @@
 mod cluster;
 mod deployments;
 mod groups;
+mod options;
 mod position;
 mod query;
 mod records;
@@ -21,6 +22,7 @@ pub use cluster::{
 };
 pub use deployments::{Buses, Components, DryRun};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};
+pub use options::{EffectiveOption, OptionSource};
 pub use position::TopicPosition;
 pub use query::{Condition, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{

@@ -46,10 +46,14 @@ pub struct Move {
     old_offset: Option<i64>,
     /// New committed offset.
     new_offset: i64,
-    /// Number of offsets that the group reads again.
-    read_again: Option<i64>,
-    /// Number of offsets that the group skips.
-    skipped: Option<i64>,
+    /// Number of records that the group reads again.
+    read_again: Option<u64>,
+    /// True if `read_again` is an estimate.
+    read_again_estimated: bool,
+    /// Number of records that the group skips.
+    skipped: Option<u64>,
+    /// True if `skipped` is an estimate.
+    skipped_estimated: bool,
 }
 
 /// Result of an offset reset.
@@ -200,15 +204,18 @@ async fn plan(
                 return Err(Error::new(ErrorKind::Invalid, message));
             }
         };
-        // Records before the log start are deleted, so they do not count as skipped.
-        let from = old.map(|old| old.max(bounds.log_start));
+        let from = old.unwrap_or(new);
+        let read_again = topics.count(*partition, new..from).await?;
+        let skipped = topics.count(*partition, from..new).await?;
         moves.push(Move {
             topic: topic.to_owned(),
             partition: index,
             old_offset: old.map(|old| old.0),
             new_offset: new.0,
-            read_again: from.map(|from| (from.0 - new.0).max(0)),
-            skipped: from.map(|from| (new.0 - from.0).max(0)),
+            read_again: old.map(|_| read_again.records),
+            read_again_estimated: read_again.is_estimate,
+            skipped: old.map(|_| skipped.records),
+            skipped_estimated: skipped.is_estimate,
         });
     }
     Ok(moves)
@@ -422,6 +429,9 @@ mod tests {
                 new_offset: new,
                 read_again: Some(again),
                 skipped: Some(skipped),
+                // These topics know only offsets.
+                read_again_estimated: again > 0,
+                skipped_estimated: skipped > 0,
             };
             assert_eq!(planned, [expected], "{to}");
         }
@@ -466,6 +476,7 @@ mod tests {
             group_type: "classic".into(),
             members: 7,
             lag: 0,
+            lag_estimated: false,
         };
         let mut group = GroupDetail {
             row,

@@ -5,7 +5,7 @@ use millstream_access::Caller;
 use millstream_schema::{key_subject, value_subject};
 use millstream_sql::system_rows::MaterializedViewRow;
 use millstream_sql::{StreamSpec, ViewCreation, decide_view, refuse_if_read};
-use millstream_task::{Deployment, Error, Host};
+use millstream_task::{Deployment, DeploymentStatus, Error};
 
 impl Streams {
     /// Runs a `CREATE MATERIALIZED VIEW` statement that compiled to `spec`.
@@ -131,9 +131,11 @@ impl Streams {
 }
 
 /// Returns the row of `system.materialized_views` if the deployment is a view.
-pub(crate) fn system_row(host: &Host, deployment: &Deployment) -> Option<MaterializedViewRow> {
+pub(crate) fn system_row(
+    deployment: &Deployment,
+    status: DeploymentStatus,
+) -> Option<MaterializedViewRow> {
     let spec = StreamSpec::of(deployment)?;
-    let status = host.deployment_status(&deployment.key)?;
     Some(MaterializedViewRow {
         key_columns: spec.view?.key_columns,
         name: spec.name,
@@ -143,6 +145,7 @@ pub(crate) fn system_row(host: &Host, deployment: &Deployment) -> Option<Materia
         late_topic: spec.late_topic,
         state_bytes: status.state_bytes,
         lag: status.lag.map(|lag| lag.amount),
+        lag_estimated: status.lag_estimated,
         last_error: status.last_error.map(|error| error.message),
     })
 }

@@ -27,7 +27,7 @@ type Row = Map<String, Value>;
 impl SystemTables for System {
     async fn rows(&self, table: SystemTable) -> Result<Vec<Row>, Error> {
         match table {
-            SystemTable::Topics => Ok(self.topics()),
+            SystemTable::Topics => Ok(self.topics().await),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
             SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas())),
             SystemTable::Nodes => Ok(self
@@ -39,30 +39,27 @@ impl SystemTables for System {
                 .collect()),
             SystemTable::Segments => Ok(to_rows(self.ports.log_tables.segments().await?)),
             SystemTable::Groups => self.groups().await,
-            SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function)),
-            SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector)),
-            SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream)),
+            SystemTable::Functions => Ok(self.deployments(DeploymentKind::Function).await),
+            SystemTable::Connectors => Ok(self.deployments(DeploymentKind::Connector).await),
+            SystemTable::Streams => Ok(self.deployments(DeploymentKind::Stream).await),
             SystemTable::MaterializedViews => {
-                let row = |one| {
-                    crate::materialized_views::system_row(&self.ports.host, &one).map(Row::from)
+                let host = &self.ports.host;
+                let row = |status: DeploymentStatus| {
+                    crate::materialized_views::system_row(&host.deployment(&status.key)?, status)
                 };
-                Ok(self
-                    .ports
-                    .host
-                    .deployments()
-                    .into_iter()
-                    .filter_map(row)
-                    .collect())
+                Ok(to_rows(
+                    host.counted_status().await.into_iter().filter_map(row),
+                ))
             }
             SystemTable::Views => Ok(to_rows(self.views.rows())),
             SystemTable::Queries => Ok(to_rows(self.queries.rows())),
-            SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule)),
+            SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule).await),
         }
     }
 }
 
 impl System {
-    fn topics(&self) -> Vec<Row> {
+    async fn topics(&self) -> Vec<Row> {
         let image = self.ports.quorum.image();
         let one = |topic: millstream_operations::TopicRow| {
             let configs = image
@@ -79,17 +76,25 @@ impl System {
                     .latest(&value_subject(&topic.name))
                     .map(|schema| schema.id),
                 records: topic.records,
+                records_estimated: topic.records_estimated,
                 bytes: topic.bytes,
                 configs,
             })
         };
-        self.ports.cluster.topics().into_iter().map(one).collect()
+        self.ports
+            .cluster
+            .topics()
+            .await
+            .into_iter()
+            .map(one)
+            .collect()
     }
 
     async fn groups(&self) -> Result<Vec<Row>, Error> {
         let mut rows = Vec::new();
-        for group in self.ports.groups.list().await? {
-            for offset in self.ports.groups.describe(&group.group).await?.offsets {
+        for detail in self.ports.groups.describe_all().await? {
+            let group = detail.row;
+            for offset in detail.offsets {
                 rows.push(Row::from(GroupRow {
                     name: group.group.clone(),
                     state: group.state.clone(),
@@ -100,17 +105,19 @@ impl System {
                     committed: offset.offset,
                     end_offset: offset.high_watermark,
                     lag: offset.lag,
+                    lag_estimated: offset.lag_estimated,
                 }));
             }
         }
         Ok(rows)
     }
 
-    fn deployments(&self, kind: DeploymentKind) -> Vec<Row> {
+    async fn deployments(&self, kind: DeploymentKind) -> Vec<Row> {
         let statuses = self
             .ports
             .host
-            .status()
+            .counted_status()
+            .await
             .into_iter()
             .filter(|status| status.key.kind == kind);
         statuses.map(|status| self.deployment(status)).collect()
@@ -135,6 +142,7 @@ impl System {
             state,
             inputs,
             outputs,
+            lag_estimated,
             ..
         } = status;
         let Counts {
@@ -159,6 +167,7 @@ impl System {
                 records_out,
                 failures,
                 lag,
+                lag_estimated,
                 last_error,
             }
             .into(),
@@ -175,6 +184,7 @@ impl System {
                     records_out,
                     failures,
                     lag,
+                    lag_estimated,
                     last_error,
                 }
                 .into()
@@ -195,6 +205,7 @@ impl System {
                     records_out,
                     failures,
                     lag,
+                    lag_estimated,
                     last_error,
                 }
                 .into()
@@ -216,6 +227,7 @@ impl System {
                     matched: records_out,
                     failures,
                     lag,
+                    lag_estimated,
                     last_error,
                 }
                 .into()

@@ -40,7 +40,6 @@ fn main() -> ExitCode {
 fn run(args: Args) -> Result<(), Error> {
     match args.command {
         Command::Completions(command) => return commands::completions::run(&command),
-        Command::Config(command) => return commands::config::run(&command),
         Command::Version => return commands::version::run(),
         _ => {}
     }
@@ -84,6 +83,7 @@ async fn dispatch(command: Command) -> Result<(), Error> {
         Command::Profile(command) => commands::profile::run(command).await,
         Command::Log(command) => commands::log::run(command).await,
         Command::Doctor(command) => commands::doctor::run(command).await,
-        Command::Completions(_) | Command::Config(_) | Command::Version => Ok(()),
+        Command::Config(command) => commands::config::run(command).await,
+        Command::Completions(_) | Command::Version => Ok(()),
     }
 }

@@ -29,7 +29,7 @@ impl Format {
 }
 
 /// Prints `rows`. Tables and CSV have only `columns`, each a field's name or a `/`-separated path
-/// to a field.
+/// to a field. A table marks a number with `~` if the row's field `COLUMN_estimated` is true.
 pub fn print(format: Format, columns: &[&str], rows: &[Value]) -> Result<(), Error> {
     let mut out = std::io::stdout().lock();
     match format {
@@ -57,6 +57,21 @@ pub fn print_result(format: Format, sentence: &str, answer: &Value) -> Result<()
     Ok(())
 }
 
+/// Returns a count with its noun, such as "1 partition" or "3 partitions".
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    match count.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
+    }
+}
+
+fn marked_cell(row: &Value, column: &str) -> String {
+    match row.pointer(&format!("/{column}_estimated")) {
+        Some(Value::Bool(true)) => format!("~{}", cell(row, column)),
+        _ => cell(row, column),
+    }
+}
+
 fn cell(row: &Value, column: &str) -> String {
     let path = format!("/{column}");
     match row.pointer(&path) {
@@ -66,10 +81,15 @@ fn cell(row: &Value, column: &str) -> String {
     }
 }
 
+/// Numbers stay numbers here, so their `_estimated` fields become the last columns.
 fn csv(columns: &[&str], rows: &[Value]) -> Result<Vec<u8>, Error> {
+    let flags = columns.iter().map(|column| format!("{column}_estimated"));
+    let flags = flags.filter(|flag| rows.iter().any(|row| row.get(flag).is_some()));
+    let named = columns.iter().map(ToString::to_string);
+    let columns: Vec<String> = named.chain(flags).collect();
     let mut writer = csv::Writer::from_writer(Vec::new());
     let failed = |error: csv::Error| Error::Local(error.to_string());
-    writer.write_record(columns).map_err(failed)?;
+    writer.write_record(&columns).map_err(failed)?;
     for row in rows {
         writer
             .write_record(columns.iter().map(|column| cell(row, column)))
@@ -86,7 +106,7 @@ fn table(columns: &[&str], rows: &[Value]) -> String {
     lines.extend(rows.iter().map(|row| {
         columns
             .iter()
-            .map(|column| cell(row, column))
+            .map(|column| marked_cell(row, column))
             .collect::<Vec<_>>()
     }));
     let widths: Vec<usize> = (0..columns.len())
@@ -137,6 +157,19 @@ mod tests {
         assert_eq!(
             table(&["name", "partitions"], &rows),
             "NAME     PARTITIONS\nflights          12\na                 3\n"
+        );
+    }
+
+    #[test]
+    fn estimates_are_marked() {
+        let rows = [
+            json!({"lag": 990, "lag_estimated": true}),
+            json!({"lag": 7, "lag_estimated": false}),
+        ];
+        assert_eq!(table(&["lag"], &rows), " LAG\n~990\n   7\n");
+        assert_eq!(
+            csv(&["lag"], &rows).unwrap(),
+            b"lag,lag_estimated\n990,true\n7,false\n"
         );
     }
 

@@ -237,7 +237,10 @@ impl Client {
             mut owners,
         } = self.retry(|| self.describe(name, listed)).await?;
         let committed = self.retry(|| self.committed(name)).await?;
-        let offsets = committed.into_iter().map(|(partition, offset)| {
+        let mut offsets: BTreeMap<Partition, Option<i64>> =
+            owners.keys().map(|one| (one.clone(), None)).collect();
+        offsets.extend(committed.into_iter().map(|(one, at)| (one, Some(at))));
+        let offsets = offsets.into_iter().map(|(partition, offset)| {
             let member = owners.remove(&partition);
             GroupOffset {
                 topic: partition.0,
@@ -245,43 +248,45 @@ impl Client {
                 offset,
                 high_watermark: None,
                 lag: None,
+                lag_estimated: false,
                 member,
             }
         });
-        let group = name.to_owned();
-        let topics = BTreeMap::new();
         let row = GroupRow {
-            group,
+            group: name.to_owned(),
             state,
             protocol_type,
             group_type,
-            members: members.len(),
-            lag: 0,
-            topics,
+            ..GroupRow::default()
         };
         Ok(GroupDetail {
-            row,
-            member_details: members,
             offsets: offsets.collect(),
+            ..GroupDetail::new(row, members)
         })
     }
 
+    /// Estimates the lags, because Kafka's protocol gives only offsets.
     async fn add_lag(&self, groups: &mut [GroupDetail]) {
         let read: BTreeSet<Partition> = groups
             .iter()
             .flat_map(|group| &group.offsets)
             .map(|one| (one.topic.clone(), one.partition))
             .collect();
-        let ends = self
-            .offsets(&Vec::from_iter(read), Position::HighWatermark)
-            .await;
+        let read = Vec::from_iter(read);
+        let (starts, ends) = tokio::join!(
+            self.offsets(&read, Position::LogStart),
+            self.offsets(&read, Position::HighWatermark),
+        );
         for group in groups {
             for one in &mut group.offsets {
-                one.high_watermark = offset_of(&ends, &(one.topic.clone(), one.partition)).ok();
-                one.lag = one.high_watermark.map(|end| (end - one.offset).max(0));
-                *group.row.topics.entry(one.topic.clone()).or_default() += one.lag.unwrap_or(0);
+                let partition = (one.topic.clone(), one.partition);
+                let start = offset_of(&starts, &partition).unwrap_or(0);
+                let from = start.max(one.offset.unwrap_or(0));
+                one.high_watermark = offset_of(&ends, &partition).ok();
+                one.lag = one.high_watermark.map(|end| (end - from).max(0));
+                one.lag_estimated = one.lag > Some(0);
             }
-            group.row.lag = group.row.topics.values().sum();
+            group.add_up_lags();
         }
     }
 

@@ -13,7 +13,7 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{
     BrokerId, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
 };
-use millstream_operations::{PartitionDetail, TopicDetail, TopicRow};
+use millstream_operations::{EffectiveOption, PartitionDetail, TopicDetail, TopicRow};
 use millstream_types::TopicId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub struct Options {
     pub effective: BTreeMap<String, String>,
     /// Options that are set on the topic itself.
     pub own: BTreeMap<String, String>,
+    /// Options with their sources, by name.
+    described: BTreeMap<String, EffectiveOption>,
 }
 
 /// Figures of some topics. A figure is missing if its broker does not answer or the user may not
@@ -145,7 +147,9 @@ impl Client {
                     keys.map(|keys| keys.iter().map(|key| wire_string(key)).collect()),
                 )
         });
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let request = DescribeConfigsRequest::default()
+            .with_resources(resources.collect())
+            .with_include_synonyms(keys.is_none());
         let mut found = BTreeMap::<String, Options>::new();
         for result in self
             .call_any(&request)
@@ -160,6 +164,14 @@ impl Client {
             for one in result.configs {
                 let name = one.name.as_str().to_owned();
                 let value = one.value.as_deref().unwrap_or_default().to_owned();
+                let set_by = one.synonyms.first().map(|first| first.name.as_str());
+                let described = EffectiveOption::from_kafka(
+                    &name,
+                    one.value.as_deref(),
+                    one.config_source,
+                    set_by,
+                );
+                options.described.insert(name.clone(), described);
                 if one.config_source == TOPIC_SOURCE {
                     options.own.insert(name.clone(), value.clone());
                 }
@@ -245,10 +257,8 @@ impl Statistics {
             id: TopicId(topic.topic_id).to_string(),
             internal: topic.is_internal || name.starts_with("__"),
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
-            records: partitions
-                .iter()
-                .filter_map(|one| Some((one.high_watermark? - one.log_start?).max(0)))
-                .sum(),
+            records: partitions.iter().filter_map(|one| one.records).sum(),
+            records_estimated: partitions.iter().any(|one| one.records_estimated),
             bytes: partitions.iter().filter_map(|one| one.bytes).sum(),
             cleanup_policy: option(CLEANUP_POLICY),
             cold: option(REMOTE_STORAGE) == "true",
@@ -260,6 +270,9 @@ impl Statistics {
         TopicDetail {
             row,
             configs,
+            options: options
+                .map(|options| options.described.values().cloned().collect())
+                .unwrap_or_default(),
             partition_details: partitions,
         }
     }
@@ -268,8 +281,13 @@ impl Statistics {
         let partition = (topic.to_owned(), one.partition_index);
         let start = offset_of(&self.starts, &partition);
         let end = offset_of(&self.ends, &partition);
+        // Kafka's protocol gives only offsets, and not every offset is a record.
+        let offsets = start.as_ref().ok().zip(end.as_ref().ok());
+        let records = offsets.map(|(start, end)| (end - start).max(0));
         PartitionDetail {
             partition: one.partition_index,
+            records,
+            records_estimated: records > Some(0),
             leader: one.leader_id.0,
             leader_epoch: one.leader_epoch,
             replicas: ids(&one.replica_nodes),

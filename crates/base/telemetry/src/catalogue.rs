@@ -17,7 +17,7 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    CounterDef MESSAGES_IN = "kafka_server_brokertopicmetrics_messagesin_total", Count, ["topic"], "Records appended by producers.";
+    CounterDef MESSAGES_IN = "kafka_server_brokertopicmetrics_messagesin_total", Count, ["topic"], "Records appended by producers, without transaction markers.";
     CounterDef BYTES_IN = "kafka_server_brokertopicmetrics_bytesin_total", Bytes, ["topic"], "Bytes of record batches appended by producers.";
     CounterDef BYTES_OUT = "kafka_server_brokertopicmetrics_bytesout_total", Bytes, ["topic"], "Bytes of record batches sent to consumers.";
     CounterDef REPLICATION_BYTES_OUT = "kafka_server_brokertopicmetrics_replicationbytesout_total", Bytes, [], "Bytes of record batches sent to followers.";
@@ -55,7 +55,7 @@ catalogue! {
     GaugeDef UNDER_MIN_ISR = "kafka_server_replicamanager_underminisrpartitioncount", Count, [], "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.";
     CounterDef ISR_SHRINKS = "kafka_server_replicamanager_isrshrinks_total", Count, [], "Times that this node, as a leader, removed a lagging follower from the in-sync replicas.";
     CounterDef ISR_EXPANDS = "kafka_server_replicamanager_isrexpands_total", Count, [], "Times that this node, as a leader, added a follower to the in-sync replicas.";
-    GaugeDef REPLICA_LAG_RECORDS = "millstream_replica_lag_records", Count, ["topic", "partition", "follower"], "Records that a follower does not have yet, as seen by the leader.";
+    GaugeDef REPLICA_LAG_RECORDS = "millstream_replica_lag_records", Count, ["topic", "partition", "follower"], "Records and transaction markers that a follower does not have yet, as seen by the leader.";
     GaugeDef REPLICA_LAG_BYTES = "millstream_replica_lag_bytes", Bytes, ["topic", "partition", "follower"], "Approximate size of the records that a follower does not have yet.";
     GaugeDef REPLICA_LAG_TIME = "millstream_replica_lag_ms", Milliseconds, ["topic", "partition", "follower"], "Time since a follower had all records of its leader.";
     GaugeDef OFFLINE_FOLDERS = "kafka_log_logmanager_offlinelogdirectorycount", Count, [], "Data folders that the node cannot use.";
@@ -92,9 +92,10 @@ catalogue! {
     GaugeDef GROUPS = "kafka_coordinator_group_groupmetadatamanager_numgroups", Count, ["state"], "Consumer groups coordinated by this node, by state.";
     CounterDef GROUP_REBALANCES = "kafka_coordinator_group_rebalances_total", Count, [], "Completed rebalances.";
     CounterDef OFFSET_COMMITS = "kafka_coordinator_group_offsetcommits_total", Count, [], "Committed offsets.";
-    GaugeDef GROUP_LAG = "millstream_group_lag", Count, ["group", "topic", "partition"], "Records between a group's committed offset and the high watermark.";
+    GaugeDef GROUP_LAG = "millstream_group_lag", Count, ["group", "topic", "partition"], "Committed records that a group has not consumed, in each partition that is assigned or has a commit.";
+    GaugeDef GROUP_LAG_ESTIMATED = "millstream_group_lag_estimated", Count, ["group"], "1 while a lag of the group is an estimate, otherwise 0.";
     // These are the names of kafka_exporter, so that its dashboards work unchanged.
-    GaugeDef EXPORTER_GROUP_LAG = "kafka_consumergroup_lag", Count, ["consumergroup", "topic", "partition"], "Records between a group's committed offset and the high watermark.";
+    GaugeDef EXPORTER_GROUP_LAG = "kafka_consumergroup_lag", Count, ["consumergroup", "topic", "partition"], "The same as millstream_group_lag.";
     GaugeDef EXPORTER_GROUP_OFFSET = "kafka_consumergroup_current_offset", Count, ["consumergroup", "topic", "partition"], "Committed offset of a group.";
     GaugeDef EXPORTER_GROUP_MEMBERS = "kafka_consumergroup_members", Count, ["consumergroup"], "Members of a group.";
     GaugeDef EXPORTER_PARTITION_END = "kafka_topic_partition_current_offset", Count, ["topic", "partition"], "High watermark of a partition.";
@@ -107,7 +108,8 @@ catalogue! {
     CounterDef FETCH_SESSION_EVICTIONS = "kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", Count, [], "Fetch sessions evicted from a full cache.";
 
     GaugeDef TASKS = "millstream_tasks", Count, ["kind", "name", "state"], "Tasks of a deployment on this node, by state.";
-    GaugeDef TASK_LAG = "millstream_task_lag", Count, ["kind", "name", "topic", "partition"], "Records between a task's committed offset and the last stable offset.";
+    GaugeDef TASK_LAG = "millstream_task_lag", Count, ["kind", "name", "topic", "partition"], "Committed records that a task has not processed, or the remaining work of a source.";
+    GaugeDef TASK_LAG_ESTIMATED = "millstream_task_lag_estimated", Count, ["kind", "name"], "1 while a lag of the deployment is an estimate, otherwise 0.";
     CounterDef TASK_RECORDS_IN = "millstream_task_records_in_total", Count, ["kind", "name"], "Records read by the tasks of a deployment.";
     CounterDef TASK_RECORDS_OUT = "millstream_task_records_out_total", Count, ["kind", "name"], "Records written by the tasks of a deployment.";
     CounterDef TASK_RECORDS_FAILED = "millstream_task_records_failed_total", Count, ["kind", "name", "action"], "Records that could not be processed, by the action of the error policy.";

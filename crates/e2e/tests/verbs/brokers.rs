@@ -245,6 +245,22 @@ fn every_codec_is_read(shell: &Shell<'_>) {
     }
 }
 
+/// Removes the marks of estimates, which Kafka's protocol needs because it gives only offsets.
+fn unmarked(output: &str) -> Vec<String> {
+    let output = output
+        .replace('~', "")
+        .replace("_estimated\":true", "_estimated\":false");
+    let lines = output.lines().map(|line| {
+        // In CSV, the marks are the last one or two columns.
+        let line = line.replace(",true,false", ",false,false");
+        let line = line
+            .strip_suffix(",true")
+            .map_or(line.clone(), |rest| format!("{rest},false"));
+        line.split_whitespace().collect::<Vec<_>>().join(" ")
+    });
+    lines.collect()
+}
+
 #[test]
 fn both_protocols_print_the_same_and_a_retry_stores_no_duplicate() {
     let line = CommandLine::walk();
@@ -287,7 +303,10 @@ fn both_protocols_print_the_same_and_a_retry_stores_no_duplicate() {
     ] {
         for format in ["table", "json", "csv"] {
             let args: Vec<&str> = command.split(' ').chain(["-o", format]).collect();
-            assert_eq!(kafka.ok(&args), http.ok(&args), "{args:?}");
+            let exact = http.ok(&args);
+            let estimated = kafka.ok(&args);
+            assert!(!exact.contains('~') && !exact.contains("_estimated\":true"));
+            assert_eq!(unmarked(&estimated), unmarked(&exact), "{args:?}");
         }
     }
     let follower = kafka.start(

@@ -417,7 +417,7 @@ pub fn cold(line: &CommandLine, folder: &Path) {
         assert!(shell.rows(&["topic", "list"]).is_empty());
         assert_eq!(
             shell.ok(&["tier", "recover", "kept"]),
-            "kept: recovered 1 partitions\n"
+            "kept: recovered 1 partition\n"
         );
         assert_eq!(shell.lines_of("kept", 2), ["one", "two"]);
     });

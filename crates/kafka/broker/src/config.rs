@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const REPLICATION_FACTOR: &str = "default.replication.factor";
+pub(crate) const REPLICATION_FACTOR: &str = "default.replication.factor";
 
 /// Settings of [`crate::Service`].
 #[derive(Debug, Clone)]

@@ -1,6 +1,10 @@
 //! Options as DescribeConfigs and CreateTopics return them: effective value, source and synonyms.
 
-use crate::config::NodeOption;
+mod effective;
+
+pub use effective::{OptionInEffect, node_options, topic_options};
+
+use crate::config::{NodeOption, REPLICATION_FACTOR};
 use millstream_metadata::client_metrics::OPTIONS;
 use millstream_metadata::configs::MIN_IN_SYNC;
 use millstream_metadata::{Image, automatic_factor, default_min_isr};
@@ -142,17 +146,19 @@ pub(crate) fn of_topic(
             ..unset
         }
     };
-    with_min_isr_default(TOPIC_CONFIGS.iter().map(describe).collect(), replicas)
+    with_automatic_defaults(TOPIC_CONFIGS.iter().map(describe).collect(), replicas)
 }
 
-/// Replaces the default of `min.insync.replicas` by the one for this replication factor.
-fn with_min_isr_default(mut views: Vec<View>, replicas: usize) -> Vec<View> {
-    if let Some(view) = views
-        .iter_mut()
-        .find(|view| view.definition_name == MIN_IN_SYNC)
-    {
+/// Replaces the defaults that depend on the number of replicas.
+fn with_automatic_defaults(mut views: Vec<View>, replicas: usize) -> Vec<View> {
+    for view in &mut views {
+        let default = match &*view.definition_name {
+            MIN_IN_SYNC => default_min_isr(replicas),
+            REPLICATION_FACTOR => replicas,
+            _ => continue,
+        };
         if let Some((_, value, Source::Default)) = view.synonyms.last_mut() {
-            *value = default_min_isr(replicas).to_string();
+            *value = default.to_string();
         }
         *view = view.clone().with_effective_value();
     }
@@ -291,7 +297,7 @@ pub(crate) fn of_broker(
     views.extend(of_node(node_options, &layers));
     views.sort_by(|a, b| a.definition_name.cmp(&b.definition_name));
     views.dedup_by(|a, b| a.definition_name == b.definition_name);
-    with_min_isr_default(views, automatic_factor(image))
+    with_automatic_defaults(views, automatic_factor(image))
 }
 
 /// Returns the node's options outside of the broker, which can be set only at startup, and the

@@ -27,6 +27,7 @@ mod transactions;
 
 pub use authentication::{Sasl, StaticUsers, read_users};
 pub use config::{Config, NodeOption};
+pub use config_views::{OptionInEffect, node_options, topic_options};
 pub use error::Error;
 pub use replication::LeaderClient;
 pub use service::{Deps, Service};

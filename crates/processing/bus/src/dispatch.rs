@@ -163,6 +163,11 @@ impl Dispatcher {
         self.shared.state.lock().queue.first()
     }
 
+    /// Returns the number of events in the retry topic whose offsets are below `offset`.
+    pub fn stored_below(&self, offset: i64) -> usize {
+        self.shared.state.lock().retries.count_below(offset)
+    }
+
     /// Returns the records that could not be delivered, with the reasons.
     pub fn abandoned(&self) -> (Columns, Vec<Failure>) {
         self.shared.state.lock().queue.abandoned()
@@ -314,6 +319,9 @@ impl Shared {
                 () = self.route.delivery.runtime.clock.sleep(wait) => {}
             }
         };
+        if abandoned.is_none() {
+            self.report_delivery();
+        }
         {
             let mut state = self.state.lock();
             if abandoned.is_none() {
@@ -355,6 +363,12 @@ impl Shared {
         self.state.lock().last_error = Some(reason.clone());
         if let Some(report) = self.report.get() {
             report.retrying(OperatorError::new(ErrorKind::Unavailable, reason));
+        }
+    }
+
+    fn report_delivery(&self) {
+        if let Some(report) = self.report.get() {
+            report.delivered(1);
         }
     }
 

@@ -127,6 +127,11 @@ impl Operator for RuleOperator {
         first.map_or(processed, |first| processed.min(Offset(first)))
     }
 
+    fn deferred(&self, committed: Offset) -> u64 {
+        let dispatch = self.dispatch.as_ref();
+        dispatch.map_or(0, |dispatch| dispatch.stored_below(committed.0) as u64)
+    }
+
     fn abandoned(&self) -> (Columns, Vec<Failure>) {
         self.dispatch
             .as_ref()

@@ -34,6 +34,11 @@ impl RetryQueue {
         self.events.is_empty()
     }
 
+    /// Returns the number of events below an offset of the input.
+    pub fn count_below(&self, offset: i64) -> usize {
+        self.events.len() - self.events.range(offset..).count()
+    }
+
     pub fn contains(&self, offset: i64) -> bool {
         self.events.contains_key(&offset)
     }

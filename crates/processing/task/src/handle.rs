@@ -49,6 +49,7 @@ impl TaskHandle {
         Report {
             progress,
             retries,
+            records_out: self.job.instruments.records_out.clone(),
             clock: self.job.context.runtime.clock.clone(),
         }
     }

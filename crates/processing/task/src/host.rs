@@ -3,6 +3,7 @@
 
 mod authors;
 mod entry;
+mod lag;
 mod lifecycle;
 mod settle;
 
@@ -22,6 +23,7 @@ use millstream_runtime::{Runtime, Tasks};
 use millstream_telemetry::Metrics;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -104,9 +106,14 @@ impl Host {
     /// Starts to run the stored deployments.
     pub fn start(&self) {
         let host = self.clone();
-        self.inner
-            .tasks
-            .spawn("task-host", async move { host.reconcile_loop().await });
+        self.inner.tasks.spawn("task-host", async move {
+            // Both run in one task, so that no gauge of a deleted deployment comes back.
+            tokio::select! {
+                biased;
+                () = host.reconcile_loop() => {}
+                never = host.update_gauges() => match never {},
+            }
+        });
     }
 
     /// Stops all tasks gracefully: each finishes its batch and commits. Returns whether all of them
@@ -188,7 +195,6 @@ impl Host {
     async fn reconcile_loop(&self) {
         let shutdown = self.inner.tasks.shutdown();
         let mut stored = self.inner.store.watch();
-        let clock = self.inner.context.runtime.clock.clone();
         let mut steps = FuturesUnordered::new();
         // Deployments with a step in progress, and those that need a step after it.
         let mut busy = BTreeSet::new();
@@ -222,7 +228,6 @@ impl Host {
                     Err(_) => break,
                 },
                 () = self.inner.reconcile_needed.notified() => has_changed = true,
-                () = clock.sleep(GAUGES_INTERVAL) => self.update_gauges(),
             }
         }
         while steps.next().await.is_some() {}
@@ -235,10 +240,16 @@ impl Host {
         .await;
     }
 
-    fn update_gauges(&self) {
-        self.status()
-            .iter()
-            .for_each(|status| instruments::update_gauges(&self.inner.context.metrics, status));
+    async fn update_gauges(&self) -> Infallible {
+        let context = &self.inner.context;
+        loop {
+            context.runtime.clock.sleep(GAUGES_INTERVAL).await;
+            for status in self.counted_status().await {
+                if self.deployment(&status.key).is_some() {
+                    instruments::update_gauges(&context.metrics, &status);
+                }
+            }
+        }
     }
 
     /// Starts, stops or removes a deployment to match the store, and returns its key.

@@ -47,6 +47,9 @@ pub(crate) fn update_gauges(metrics: &Metrics, status: &DeploymentStatus) {
             .gauge(&catalogue::TASKS, &[kind, name, state.as_str()])
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
+    metrics
+        .gauge(&catalogue::TASK_LAG_ESTIMATED, &[kind, name])
+        .set(i64::from(status.lag_estimated));
     if let Some(last) = &status.last_error {
         metrics
             .gauge(&catalogue::TASK_LAST_ERROR, &[kind, name])
@@ -79,6 +82,7 @@ pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
     metrics.forget(catalogue::TASK_RECORDS_IN.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_RECORDS_OUT.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_LAST_ERROR.definition(), &[kind, name]);
+    metrics.forget(catalogue::TASK_LAG_ESTIMATED.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_RESTARTS.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_BATCH_TIME.definition(), &[kind, name]);
     for task in &status.tasks {

@@ -69,5 +69,6 @@ pub use stateful::{
 };
 pub use status::{Counts, DeploymentStatus, LastError, Notice, State, TaskStatus};
 pub use topics::{
-    Bounds, CommittedOffset, Compaction, Fetched, TopicView, Topics, check_not_internal,
+    Bounds, CommittedOffset, Compaction, Fetched, RecordCount, TopicView, Topics,
+    check_not_internal,
 };

@@ -130,6 +130,13 @@ pub trait Operator: Send {
         processed
     }
 
+    /// Returns the number of records below `committed` that the operator has stored for another
+    /// attempt. They count as lag, and the status keeps its error while there are any.
+    fn deferred(&self, committed: Offset) -> u64 {
+        let _ = committed;
+        0
+    }
+
     /// Returns whether part of a batch was completed since the last call. After an error, this
     /// resets the backoff for the rest of the batch.
     fn has_advanced(&mut self) -> bool {

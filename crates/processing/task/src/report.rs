@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub struct Report {
     pub(crate) progress: Arc<Progress>,
     pub(crate) retries: Counter,
+    pub(crate) records_out: Counter,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -24,6 +25,13 @@ impl Report {
         self.retries.inc();
     }
 
+    /// Counts records that the operator has delivered to a target that is not a topic.
+    pub fn delivered(&self, records: u64) {
+        self.records_out.add(records);
+        self.progress
+            .update(|task| task.counts.records_out += records);
+    }
+
     /// Adds a notice to the status, unless it is there already.
     pub fn notice(&self, message: String) {
         self.progress.notice_once(message, self.clock.now());
@@ -31,6 +39,7 @@ impl Report {
 
     /// Reports that no retry is pending any more, because it succeeded or the operator gave up.
     pub fn recovered(&self) {
+        self.progress.update(|task| task.deferred = 0);
         self.progress.recovered();
     }
 }

@@ -27,6 +27,15 @@ pub struct Lag {
     pub unit: String,
 }
 
+impl Lag {
+    pub(crate) fn of_records(amount: u64) -> Self {
+        Self {
+            amount,
+            unit: "records".to_owned(),
+        }
+    }
+}
+
 /// Records for one output topic of a source.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SourceOutput {

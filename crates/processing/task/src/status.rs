@@ -1,7 +1,7 @@
 //! Status of deployments and their tasks.
 
 use crate::error_log::ErrorLog;
-use crate::{Deployment, DeploymentKey, Error, Lag, SourceProgress};
+use crate::{Deployment, DeploymentKey, Error, Lag, RecordCount, SourceProgress};
 use millstream_types::{ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -127,6 +127,11 @@ pub struct TaskStatus {
     pub position: Option<serde_json::Value>,
     /// Remaining work, including records that are processed but not committed.
     pub lag: Option<Lag>,
+    /// Set if `lag` is an estimate.
+    pub lag_estimated: bool,
+    /// Number of records below `committed` that the operator has stored for another attempt.
+    #[serde(skip)]
+    pub(crate) deferred: u64,
     /// Set once the task has processed everything that existed when it first read its input.
     pub caught_up: bool,
     /// End offset of the input when the task first read it.
@@ -153,12 +158,14 @@ impl TaskStatus {
             .backlog_end
             .is_some_and(|end| self.committed >= Some(end));
         if let (Some(committed), Some(end)) = (self.committed, self.end) {
-            let amount = u64::try_from(end.0.saturating_sub(committed.0)).unwrap_or_default();
-            self.lag = Some(Lag {
-                amount,
-                unit: "records".to_owned(),
-            });
+            self.set_lag(RecordCount::of_offsets(committed..end));
         }
+    }
+
+    /// Sets the lag from the number of records after the committed offset.
+    pub(crate) fn set_lag(&mut self, uncommitted: RecordCount) {
+        self.lag = Some(Lag::of_records(uncommitted.records + self.deferred));
+        self.lag_estimated = uncommitted.is_estimate;
     }
 }
 
@@ -187,6 +194,8 @@ pub struct DeploymentStatus {
     pub counts: Counts,
     /// Sum of the remaining work of all tasks.
     pub lag: Option<Lag>,
+    /// Set if `lag` is an estimate. [`crate::Host::counted_status`] avoids that where it can.
+    pub lag_estimated: bool,
     /// Set once all tasks have processed everything that existed when this generation started.
     pub caught_up: bool,
     /// Memory of the state at the last commit; `None` without state.
@@ -208,6 +217,11 @@ impl DeploymentStatus {
             .filter(|task| task.state == State::Failed)
             .map(|task| task.task.clone())
             .collect()
+    }
+
+    pub(crate) fn add_up_lags(&mut self) {
+        self.lag = total_lag(self.tasks.iter().filter_map(|task| task.lag.as_ref()));
+        self.lag_estimated = self.tasks.iter().any(|task| task.lag_estimated);
     }
 
     pub(crate) fn has_working_task(&self) -> bool {
@@ -238,6 +252,8 @@ impl Progress {
             end: None,
             position: None,
             lag: None,
+            lag_estimated: false,
+            deferred: 0,
             caught_up: false,
             backlog_end: None,
         };
@@ -287,10 +303,10 @@ impl Progress {
         }
     }
 
-    /// Clears the current error after a successful retry.
+    /// Clears the current error after a successful retry, unless deferred records still wait.
     pub fn recovered(&self) {
         self.update(|task| {
-            if task.state == State::Retrying {
+            if task.state == State::Retrying && task.deferred == 0 {
                 task.state = State::Running;
                 task.error = None;
             }
@@ -329,6 +345,7 @@ impl StatusBoard {
             dead_letter_topic: None,
             counts: Counts::default(),
             lag: None,
+            lag_estimated: false,
             caught_up: false,
             state_bytes: None,
             progress: None,
@@ -417,7 +434,7 @@ impl StatusBoard {
             status.state =
                 most_severe(status.tasks.iter().map(|task| task.state)).unwrap_or(State::Running);
         }
-        status.lag = total_lag(status.tasks.iter().filter_map(|task| task.lag.as_ref()));
+        status.add_up_lags();
         status
     }
 }

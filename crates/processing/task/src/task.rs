@@ -462,6 +462,7 @@ impl Task {
             .committable_offset(self.position)
             .min(self.position);
         if settled <= self.committed {
+            self.show_progress();
             return Ok(());
         }
         let offset = InputPosition {
@@ -478,7 +479,7 @@ impl Task {
             Ok(()) => {
                 self.committed = settled;
                 self.is_commit_failing = false;
-                self.handle.progress.update(|task| task.commit(settled));
+                self.show_progress();
                 self.handle.progress.recovered();
                 Ok(())
             }
@@ -504,6 +505,14 @@ impl Task {
                 Ok(())
             }
         }
+    }
+
+    fn show_progress(&self) {
+        let deferred = self.operator.deferred(self.committed);
+        self.handle.progress.update(|task| {
+            task.deferred = deferred;
+            task.commit(self.committed);
+        });
     }
 
     async fn commit_final(&mut self) {

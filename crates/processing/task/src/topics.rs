@@ -9,7 +9,7 @@ use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +65,43 @@ pub struct Bounds {
     pub high_watermark: Offset,
     /// Current leader epoch.
     pub leader_epoch: LeaderEpoch,
+}
+
+/// Number of records that a read_committed consumer gets: no markers and no aborted records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RecordCount {
+    /// Number of records.
+    pub records: u64,
+    /// Set if some of them could not be counted.
+    pub is_estimate: bool,
+}
+
+impl RecordCount {
+    /// Creates a count that is not an estimate.
+    #[must_use]
+    pub const fn exact(records: u64) -> Self {
+        Self {
+            records,
+            is_estimate: false,
+        }
+    }
+
+    /// Estimates that every offset is a record.
+    #[must_use]
+    pub fn of_offsets(offsets: Range<Offset>) -> Self {
+        let records = u64::try_from(offsets.end.0.saturating_sub(offsets.start.0)).unwrap_or(0);
+        Self {
+            records,
+            is_estimate: records > 0,
+        }
+    }
+}
+
+impl AddAssign for RecordCount {
+    fn add_assign(&mut self, other: Self) {
+        self.records = self.records.saturating_add(other.records);
+        self.is_estimate = self.is_estimate || other.is_estimate;
+    }
 }
 
 /// Batches read from one partition.
@@ -186,6 +223,20 @@ pub trait Topics: Send + Sync + 'static {
             self.readable(partition, Offset(end.0 - 1)).await?;
         }
         Ok(bounds.log_start..end)
+    }
+
+    /// Counts the readable records in `offsets`. A port that knows only offsets keeps the default,
+    /// which estimates.
+    async fn count(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<RecordCount, Error> {
+        let bounds = self.bounds(partition).await?;
+        let start = offsets.start.max(bounds.log_start);
+        Ok(RecordCount::of_offsets(
+            start..offsets.end.min(bounds.high_watermark),
+        ))
     }
 
     /// Reads committed batches from offset `from`: at most `max_bytes`, but at least one batch.

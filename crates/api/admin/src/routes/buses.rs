@@ -19,7 +19,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 pub fn routes() -> Api {
-    let row = json!({"name": "shop", "topic": "bus.shop", "events": 12, "rules": 1});
+    let row = json!({"name": "shop", "topic": "bus.shop", "events": 12, "events_estimated": false, "rules": 1});
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
     let put_doc = RouteDoc::new(
         "Send CloudEvents to a bus in structured, binary or batched mode. Events with a known id are dropped as duplicates.",
@@ -80,7 +80,7 @@ async fn list(
             .as_str()
             .is_some_and(|topic| caller.may(Right::Describe(topic)))
     };
-    Json(rows(&node).into_iter().filter(is_visible).collect())
+    Json(rows(&node).await.into_iter().filter(is_visible).collect())
 }
 
 async fn create(
@@ -96,7 +96,10 @@ async fn create(
     caller.require(Right::Create(&topic.name))?;
     node.cluster.create_topic(topic).await?;
     caller.audit_change("create", &format!("bus:{}", create.name));
-    Ok((StatusCode::CREATED, Json(find_row(&node, &create.name)?)))
+    Ok((
+        StatusCode::CREATED,
+        Json(find_row(&node, &create.name).await?),
+    ))
 }
 
 async fn describe(
@@ -105,7 +108,7 @@ async fn describe(
     Path(name): Path<String>,
 ) -> ApiResult<Json<Value>> {
     caller.require(Right::Describe(&node.buses.topic(&name)))?;
-    Ok(Json(find_row(&node, &name)?))
+    Ok(Json(find_row(&node, &name).await?))
 }
 
 async fn delete(
@@ -114,7 +117,7 @@ async fn delete(
     Path(name): Path<String>,
 ) -> ApiResult<StatusCode> {
     caller.require(Right::Delete(&node.buses.topic(&name)))?;
-    find_row(&node, &name)?;
+    find_row(&node, &name).await?;
     node.cluster.delete_topic(&node.buses.topic(&name)).await?;
     caller.audit_change("delete", &format!("bus:{name}"));
     Ok(StatusCode::NO_CONTENT)
@@ -151,8 +154,8 @@ fn header_text((name, value): (&HeaderName, &HeaderValue)) -> Option<ApiResult<(
     }
 }
 
-fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
-    let found = rows(node).into_iter().find(|row| row["name"] == name);
+async fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
+    let found = rows(node).await.into_iter().find(|row| row["name"] == name);
     found.ok_or_else(|| {
         not_found(format!(
             "bus {name:?} does not exist; `millstream bus create {name}` creates it"
@@ -160,7 +163,7 @@ fn find_row(node: &Node, name: &str) -> ApiResult<Value> {
     })
 }
 
-fn rows(node: &Node) -> Vec<Value> {
+async fn rows(node: &Node) -> Vec<Value> {
     let rules: Vec<Value> = node
         .host
         .deployments()
@@ -174,7 +177,15 @@ fn rows(node: &Node) -> Vec<Value> {
             .iter()
             .filter(|spec| spec.pointer("/input/bus").and_then(Value::as_str) == Some(&name))
             .count();
-        Some(json!({"name": name, "topic": topic.name, "events": topic.records, "rules": count}))
+        Some(
+            json!({"name": name, "topic": topic.name, "events": topic.records,
+            "events_estimated": topic.records_estimated, "rules": count}),
+        )
     };
-    node.cluster.topics().into_iter().filter_map(row).collect()
+    node.cluster
+        .topics()
+        .await
+        .into_iter()
+        .filter_map(row)
+        .collect()
 }

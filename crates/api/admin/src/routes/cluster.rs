@@ -8,7 +8,7 @@ use crate::route_doc::RouteDoc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use millstream_operations::{NodeStatus, UncleanElection};
+use millstream_operations::{EffectiveOption, NodeStatus, UncleanElection};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -26,7 +26,15 @@ pub fn routes() -> Api {
         "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",
     );
     let elected = json!([{"topic": "orders", "partition": 0, "leader": 2}]);
+    let options_doc =
+        RouteDoc::new("List the options of the home node, with their values in effect.");
+    let option = json!({"name": "log.retention.ms", "value": "86400000", "source": "node", "set_by": "log.retention.hours"});
     Api::default()
+        .get(
+            "/v1/options",
+            options,
+            options_doc.response::<Vec<EffectiveOption>>(json!([option])),
+        )
         .get(
             "/v1/cluster",
             status,
@@ -49,6 +57,10 @@ pub fn routes() -> Api {
 
 async fn status(State(node): State<Arc<Node>>) -> Json<Vec<NodeStatus>> {
     Json(node.cluster.node_statuses().await)
+}
+
+async fn options(State(node): State<Arc<Node>>) -> Json<Vec<EffectiveOption>> {
+    Json(node.cluster.node_options())
 }
 
 async fn join_token(State(node): State<Arc<Node>>) -> ApiResult<Json<Value>> {

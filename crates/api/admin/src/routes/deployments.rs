@@ -39,12 +39,13 @@ pub fn routes() -> Api {
 fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     let key = move |name: String| DeploymentKey { kind, name };
     let list = move |State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>| async move {
-        Json(rows(&node, &caller, kind))
+        Json(rows(&node, &caller, kind).await)
     };
-    let describe =
-        move |State(node): State<Arc<Node>>,
-              Extension(caller): Extension<Caller>,
-              Path(name): Path<String>| async move { describe(&node, &caller, &key(name)) };
+    let describe = move |State(node): State<Arc<Node>>,
+                         Extension(caller): Extension<Caller>,
+                         Path(name): Path<String>| async move {
+        describe(&node, &caller, &key(name)).await
+    };
     let delete = move |State(node): State<Arc<Node>>,
                        Extension(caller): Extension<Caller>,
                        Path(name): Path<String>,
@@ -76,6 +77,7 @@ fn routes_of_kind(path: &str, kind: DeploymentKind) -> Api {
     };
     let one = format!("{path}/{{name}}");
     Api::default()
+        .merge(super::traffic::deployment_route(&one, kind))
         .get(path, list, doc.list().needs(Permission::Login))
         .get(
             one.as_str(),
@@ -103,7 +105,7 @@ struct KindDocs {
 impl KindDocs {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
-            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "error": null})
+            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null})
     }
 
     fn list(&self) -> RouteDoc {
@@ -294,16 +296,18 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 }
 
 /// List entries of the deployments of one kind that the caller may see.
-fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
+async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
     let visible = node
         .host
         .deployments()
         .into_iter()
         .filter(|one| one.key.kind == kind && caller.may_see(one));
-    visible
-        .filter_map(|one| node.host.deployment_status(&one.key))
-        .map(|status| row(&status))
-        .collect()
+    let mut rows = Vec::new();
+    for one in visible {
+        let status = node.host.counted_status_of(&one.key).await;
+        rows.extend(status.as_ref().map(row));
+    }
+    rows
 }
 
 fn row(status: &DeploymentStatus) -> Value {
@@ -311,11 +315,12 @@ fn row(status: &DeploymentStatus) -> Value {
         "name": status.key.name, "state": status.state, "generation": status.generation, "tasks": status.tasks.len(),
         "inputs": status.inputs, "outputs": status.outputs, "dead_letter_topic": status.dead_letter_topic,
         "records_in": status.counts.records_in, "records_out": status.counts.records_out, "records_failed": status.counts.records_failed,
-        "lag": status.lag.as_ref().map(|lag| lag.amount), "error": status.error.as_ref().map(|error| &error.message),
+        "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
+        "error": status.error.as_ref().map(|error| &error.message),
     })
 }
 
-fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Value>> {
+async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json<Value>> {
     let missing = || {
         not_found(format!(
             "{} {:?} does not exist; `millstream {} list` shows all",
@@ -330,7 +335,8 @@ fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResult<Json
         .filter(|stored| caller.may_see(stored));
     let (status, stored) = node
         .host
-        .deployment_status(key)
+        .counted_status_of(key)
+        .await
         .zip(stored)
         .ok_or_else(missing)?;
     let mut described = row(&status);

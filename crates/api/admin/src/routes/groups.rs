@@ -17,13 +17,13 @@ use std::sync::Arc;
 
 pub fn routes() -> Api {
     let row = json!({"group": "billing", "state": "Stable", "protocol_type": "consumer", "group_type": "classic", "members": 2,
-        "lag": 17, "topics": {"orders": 17}});
+        "lag": 17, "lag_estimated": false, "topics": {"orders": 17}});
     let mut detail = row.clone();
     detail["member_details"] = json!([{"member_id": "billing-1-6f1c", "client_id": "billing-1", "client_host": "127.0.0.1"}]);
     detail["offsets"] = json!([{"topic": "orders", "partition": 0, "offset": 383, "high_watermark": 400, "lag": 17,
-        "member": "billing-1-6f1c"}]);
+        "lag_estimated": false, "member": "billing-1-6f1c"}]);
     let moved = json!({"group": "billing", "applied": false, "partitions": [{"topic": "orders", "partition": 0, "old_offset": 383,
-        "new_offset": 0, "read_again": 383, "skipped": 0}]});
+        "new_offset": 0, "read_again": 383, "read_again_estimated": false, "skipped": 0, "skipped_estimated": false}]});
     let reset_doc =
         RouteDoc::new("Reset the committed offsets of a group without members. With `dry_run`, only return the plan.")
             .needs(Permission::OnResource(|name| Right::ChangeGroup(name)))
@@ -63,10 +63,10 @@ async fn list(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
 ) -> ApiResult<Json<Vec<GroupRow>>> {
-    let mut rows = node.groups.list().await?;
-    rows.retain(|row| caller.may(Right::DescribeGroup(&row.group)));
-    rows.iter_mut().for_each(|row| hide_topics(&caller, row));
-    Ok(Json(rows))
+    let mut groups = node.groups.describe_all().await?;
+    groups.retain(|group| caller.may(Right::DescribeGroup(&group.row.group)));
+    let row = |group| hide_topics(&caller, group).row;
+    Ok(Json(groups.into_iter().map(row).collect()))
 }
 
 async fn describe(
@@ -74,12 +74,8 @@ async fn describe(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Json<GroupDetail>> {
-    let mut group = node.groups.describe(&name).await?;
-    hide_topics(&caller, &mut group.row);
-    group
-        .offsets
-        .retain(|offset| group.row.topics.contains_key(&offset.topic));
-    Ok(Json(group))
+    let group = node.groups.describe(&name).await?;
+    Ok(Json(hide_topics(&caller, group)))
 }
 
 async fn delete(State(node): State<Arc<Node>>, Path(name): Path<String>) -> ApiResult<StatusCode> {
@@ -140,8 +136,10 @@ fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
 }
 
 /// Removes the topics that the caller may not see, and their lag.
-fn hide_topics(caller: &Caller, row: &mut GroupRow) {
-    row.topics
-        .retain(|topic, _| caller.may(Right::Describe(topic)));
-    row.lag = row.topics.values().sum();
+fn hide_topics(caller: &Caller, mut group: GroupDetail) -> GroupDetail {
+    group
+        .offsets
+        .retain(|offset| caller.may(Right::Describe(&offset.topic)));
+    group.add_up_lags();
+    group
 }

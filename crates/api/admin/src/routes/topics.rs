@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
-use millstream_operations::{AlterTopic, NewTopic, TopicDetail, TopicRow};
+use millstream_operations::{AlterTopic, EffectiveOption, NewTopic, TopicDetail, TopicRow};
 use millstream_task::check_not_internal;
 use millstream_types::TOPIC_CONFIGS;
 use serde_json::{Value, json};
@@ -20,12 +20,14 @@ const REMOTE_STORAGE_OPTION: &str = "remote.storage.enable";
 
 pub fn routes() -> Api {
     let row = json!({"name": "orders", "id": "mfWb0DppRw6rwYHTn7Ez2g", "internal": false, "partitions": 3, "records": 1200,
-        "bytes": 48100, "cleanup_policy": "delete", "cold": false});
+        "records_estimated": false, "bytes": 48100, "cleanup_policy": "delete", "cold": false});
     let mut detail = row.clone();
     detail["configs"] = json!({"retention.ms": "3600000"});
+    detail["options"] =
+        json!([{"name": "retention.ms", "value": "3600000", "source": "topic", "set_by": null}]);
     detail["partition_details"] = json!([{"partition": 0, "leader": 1, "leader_epoch": 0,
         "replicas": [1, 2, 3], "isr": [1, 2, 3], "elr": [], "log_start": 0,
-        "high_watermark": 400, "bytes": 16033}]);
+        "high_watermark": 400, "records": 400, "records_estimated": false, "bytes": 16033}]);
     let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "3600000"}});
     let change =
         json!({"configs": {"retention.ms": null, "segment.bytes": "1048576"}, "partitions": 6});
@@ -38,9 +40,11 @@ pub fn routes() -> Api {
         RouteDoc::new("Set topic options (null restores the default) or add partitions.")
             .needs(Permission::Login)
             .request::<AlterTopic>(change);
-    let option = json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted."});
-    let options_doc =
-        RouteDoc::new("List the options of topics. The options of the node can replace a default.");
+    let option = json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted.",
+        "value": "86400000", "source": "node", "set_by": "log.retention.hours"});
+    let options_doc = RouteDoc::new(
+        "List the options of topics, each with the value of a topic that does not set it.",
+    );
     Api::default()
         .get(
             "/v1/topic-options",
@@ -85,15 +89,23 @@ async fn list(
     Json(
         node.cluster
             .topics()
+            .await
             .into_iter()
             .filter(|topic| caller.may(Right::Describe(&topic.name)))
             .collect(),
     )
 }
 
-async fn options() -> Json<Vec<Value>> {
-    let all = TOPIC_CONFIGS.iter();
-    Json(all.map(|option| json!({"name": option.name, "default": option.default, "description": option.doc})).collect())
+async fn options(State(node): State<Arc<Node>>) -> Json<Vec<Value>> {
+    let row = |option: EffectiveOption| {
+        let definition = TOPIC_CONFIGS.iter().find(|one| one.name == option.name)?;
+        let mut row = json!(option);
+        row["default"] = json!(definition.default);
+        row["description"] = json!(definition.doc);
+        Some(row)
+    };
+    let options = node.cluster.topic_options().into_iter();
+    Json(options.filter_map(row).collect())
 }
 
 async fn create(
@@ -176,6 +188,7 @@ fn check_cold_storage(caller: &Caller, is_changed: bool) -> ApiResult<()> {
 fn hide_configs(caller: &Caller, mut topic: TopicDetail) -> TopicDetail {
     if !caller.may(Right::DescribeConfigs(&topic.row.name)) {
         topic.configs.clear();
+        topic.options.clear();
     }
     topic
 }

@@ -1,19 +1,26 @@
-//! `/v1/traffic`: rates over the last hour, the current rate of each topic, and disk space.
+//! `/v1/traffic`: rates over the last hour, the current rate of each topic, and disk space. Each
+//! topic, group and deployment also has a route `traffic` with its last hour of rate and lag.
 //!
 //! Prometheus keeps longer histories. This short history exists so that the console has something
 //! to draw on any node.
 
+mod sampler;
+mod series;
+
+pub use sampler::TrafficSources;
+
+use self::sampler::Sampler;
+use self::series::{LastHour, Series, Subject};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
+use crate::response::{ApiResult, not_found};
 use crate::route_doc::RouteDoc;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use millstream_access::{Caller, Right};
 use millstream_runtime::Runtime;
-use millstream_task::Topics;
-use millstream_telemetry::Metrics;
-use millstream_telemetry::catalogue::{BYTES_IN, BYTES_OUT, MESSAGES_IN};
+use millstream_task::{DeploymentKey, DeploymentKind};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
@@ -49,6 +56,19 @@ pub struct DiskSpace {
     pub used_bytes: u64,
 }
 
+/// A group or deployment that falls behind.
+#[derive(Debug, Serialize, ToSchema)]
+struct GrowingLag {
+    /// `group`, `function`, `stream`, `connector` or `rule`.
+    kind: &'static str,
+    /// Name of the group or deployment.
+    name: String,
+    /// Lag at the last sample.
+    lag: u64,
+    /// True if `lag` is an estimate.
+    lag_estimated: bool,
+}
+
 /// Response of `/v1/traffic`.
 #[derive(Debug, Serialize, ToSchema)]
 struct Report {
@@ -62,6 +82,8 @@ struct Report {
     /// Time of the last write to each topic that was written since the node started, in seconds
     /// since the epoch.
     last_writes: BTreeMap<String, i64>,
+    /// Lags that have grown during the last minutes, largest first.
+    growing_lags: Vec<GrowingLag>,
     /// Disks of the data folders.
     disk: Vec<DiskSpace>,
 }
@@ -75,6 +97,7 @@ struct History {
     topics: BTreeMap<String, Rates>,
     last_writes: BTreeMap<String, i64>,
     points: VecDeque<(i64, Rates)>,
+    series: Series,
 }
 
 impl History {
@@ -129,6 +152,13 @@ impl History {
         }
         self.totals = totals;
     }
+
+    /// Returns the current rates of all topics, including the idle ones.
+    fn rates(&self) -> BTreeMap<String, Rates> {
+        let rates = |topic| self.topics.get(topic).copied().unwrap_or_default();
+        let topics = self.totals.keys();
+        topics.map(|topic| (topic.clone(), rates(topic))).collect()
+    }
 }
 
 /// Samples the traffic of this node.
@@ -136,31 +166,32 @@ pub struct Traffic(Mutex<History>);
 
 impl Traffic {
     /// Starts to sample. It ends when the node stops.
-    pub fn start(runtime: &Runtime, metrics: &Metrics, topics: Arc<dyn Topics>) -> Arc<Self> {
+    pub fn start(runtime: &Runtime, sources: TrafficSources) -> Arc<Self> {
         let traffic = Arc::new(Self(Mutex::default()));
         let sampled = traffic.clone();
-        let metrics = metrics.clone();
+        let mut sampler = Sampler::new(sources);
         let clock = runtime.clock.clone();
         runtime.tasks.spawn_until_stopped("traffic", async move {
             let mut last = clock.elapsed();
+            let totals = sampler.topic_totals();
+            sampled.0.lock().add(clock.now().0 / 1000, 0.0, totals);
             loop {
-                let totals = topics.topics().into_iter().map(|topic| {
-                    let total = |counter| metrics.counter(counter, &[topic.name.as_str()]).value();
-                    let totals = [total(&MESSAGES_IN), total(&BYTES_IN), total(&BYTES_OUT)];
-                    (topic.name, totals)
-                });
-                let now = clock.elapsed();
-                let totals = totals.collect();
-                sampled.0.lock().add(
-                    clock.now().0 / 1000,
-                    now.saturating_sub(last).as_secs_f64(),
-                    totals,
-                );
-                last = now;
                 clock.sleep(INTERVAL).await;
+                let now = clock.elapsed();
+                let passed = now.saturating_sub(std::mem::replace(&mut last, now));
+                let at = clock.now().0 / 1000;
+                let totals = sampler.topic_totals();
+                sampled.0.lock().add(at, passed.as_secs_f64(), totals);
+                let rates = sampled.0.lock().rates();
+                let samples = sampler.sample(rates, passed.as_secs_f32()).await;
+                sampled.0.lock().series.add(at, samples);
             }
         });
         traffic
+    }
+
+    fn last_hour(&self, subject: &Subject) -> LastHour {
+        self.0.lock().series.last_hour(subject)
     }
 }
 
@@ -168,12 +199,118 @@ pub fn routes() -> Api {
     let example = json!({"interval_seconds": 10, "history": [[1_769_860_800, 1200.5, 48100.0, 96200.0]],
         "topics": {"orders": {"records_in": 1200.5, "bytes_in": 48100.0, "bytes_out": 96200.0}},
         "last_writes": {"orders": 1_769_860_800},
+        "growing_lags": [{"kind": "group", "name": "billing", "lag": 3000, "lag_estimated": false}],
         "disk": [{"folder": "/var/lib/millstream", "free_bytes": 50_000_000_000_u64, "used_bytes": 12_000_000_000_u64}]});
     let doc = RouteDoc::new(
-        "Get the records and bytes per second of the last hour, the current rates of each topic, and the disk space.",
+        "Get the records and bytes per second of the last hour, the current rates of each topic, the lags that grow, and the disk space.",
     )
     .needs(Permission::Login);
-    Api::default().get("/v1/traffic", report, doc.response::<Report>(example))
+    let topic_doc =
+        last_hour_doc("topic").needs(Permission::OnResource(|name| Right::Describe(name)));
+    let group_doc =
+        last_hour_doc("group").needs(Permission::OnResource(|name| Right::DescribeGroup(name)));
+    Api::default()
+        .get("/v1/traffic", report, doc.response::<Report>(example))
+        .get("/v1/topics/{name}/traffic", of_topic, topic_doc)
+        .get("/v1/groups/{name}/traffic", of_group, group_doc)
+}
+
+/// Route of the last hour of the deployments at `path`.
+pub fn deployment_route(path: &str, kind: DeploymentKind) -> Api {
+    let of_deployment = move |State(node): State<Arc<Node>>,
+                              Extension(caller): Extension<Caller>,
+                              Path(name): Path<String>| async move {
+        let missing = not_found(format!("{} {name:?} does not exist", kind.as_str()));
+        let key = DeploymentKey { kind, name };
+        let stored = node.host.deployment(&key);
+        stored.filter(|one| caller.may_see(one)).ok_or(missing)?;
+        ApiResult::Ok(Json(node.traffic.last_hour(&Subject::Deployment(key))))
+    };
+    let doc = last_hour_doc(kind.as_str()).needs(Permission::Login);
+    Api::default().get(format!("{path}/traffic"), of_deployment, doc)
+}
+
+fn last_hour_doc(kind: &str) -> RouteDoc {
+    let point = json!({"time": 1_769_860_800, "records_in": 1200.5, "records_out": null, "bytes_in": null, "bytes_out": null,
+        "lag": 17, "lag_estimated": false});
+    RouteDoc::new(format!("Get the last hour of rate and lag of a {kind}.")).response::<LastHour>(
+        json!({"interval_seconds": 10, "lag_growing": false, "points": [point]}),
+    )
+}
+
+async fn of_topic(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<Json<LastHour>> {
+    if node.topics.topic(&name).is_none() {
+        return Err(not_found(format!("topic {name:?} does not exist")));
+    }
+    let last_hour = node.traffic.last_hour(&Subject::Topic(name));
+    // The lag covers all groups.
+    Ok(Json(hide_lag(
+        last_hour,
+        caller.may(Right::DescribeCluster),
+    )))
+}
+
+async fn of_group(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<Json<LastHour>> {
+    let is_visible = sees_topics_of(&node, &caller, &name).await?;
+    let mut last_hour = hide_lag(node.traffic.last_hour(&Subject::Group(name)), is_visible);
+    last_hour.points.retain(|_| is_visible);
+    Ok(Json(last_hour))
+}
+
+fn hide_lag(mut last_hour: LastHour, is_visible: bool) -> LastHour {
+    if !is_visible {
+        last_hour.lag_growing = false;
+        last_hour.points.iter_mut().for_each(|one| one.lag = None);
+    }
+    last_hour
+}
+
+/// Returns whether the caller may see all topics of a group, whose samples are sums over them.
+async fn sees_topics_of(node: &Node, caller: &Caller, group: &str) -> ApiResult<bool> {
+    let topics = node.groups.describe(group).await?.row.topics;
+    Ok(topics.keys().all(|one| caller.may(Right::Describe(one))))
+}
+
+async fn growing_lags(node: &Node, caller: &Caller) -> Vec<GrowingLag> {
+    let growing: Vec<_> = {
+        let history = node.traffic.0.lock();
+        let growing = history.series.growing();
+        growing.map(|(one, lag)| (one.clone(), lag)).collect()
+    };
+    let deployments = node.host.deployments();
+    let mut lags = Vec::new();
+    for (subject, lag) in growing {
+        let (kind, name, is_shown) = match subject {
+            Subject::Topic(_) => continue,
+            Subject::Group(name) => {
+                let is_shown = caller.may(Right::DescribeGroup(&name))
+                    && deployments.iter().all(|one| one.key.group() != name)
+                    && matches!(sees_topics_of(node, caller, &name).await, Ok(true));
+                ("group", name, is_shown)
+            }
+            Subject::Deployment(key) => {
+                let stored = deployments.iter().find(|one| one.key == key);
+                let is_shown = stored.is_some_and(|one| caller.may_see(one));
+                (key.kind.as_str(), key.name, is_shown)
+            }
+        };
+        lags.extend(is_shown.then_some(GrowingLag {
+            kind,
+            name,
+            lag: lag.records,
+            lag_estimated: lag.is_estimate,
+        }));
+    }
+    lags.sort_by_key(|one| std::cmp::Reverse(one.lag));
+    lags
 }
 
 async fn report(
@@ -199,6 +336,7 @@ async fn report(
             });
         }
     }
+    let growing_lags = growing_lags(&node, &caller).await;
     let history = node.traffic.0.lock();
     Json(Report {
         interval_seconds: INTERVAL.as_secs(),
@@ -210,6 +348,7 @@ async fn report(
             .collect(),
         topics: visible(&caller, &history.topics),
         last_writes: visible(&caller, &history.last_writes),
+        growing_lags,
         disk,
     })
 }

@@ -182,7 +182,14 @@ fn progress(described: &Value, generation: &Value) -> Progress {
         Some("running") if status["caught_up"] == true || !has_outputs => Progress::Done,
         _ => Progress::Working(
             match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
-                (Value::Number(amount), Some(unit)) => format!("{amount} {unit} left"),
+                (Value::Number(amount), Some(unit)) => {
+                    let mark = if status["lag_estimated"] == true {
+                        "~"
+                    } else {
+                        ""
+                    };
+                    format!("{mark}{amount} {unit} left")
+                }
                 _ => "it is starting".to_owned(),
             },
         ),

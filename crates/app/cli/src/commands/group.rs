@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::backend::Backend;
 use crate::error::Error;
-use crate::output::{Format, print, print_result};
+use crate::output::{Format, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -112,12 +112,13 @@ pub async fn run(command: Group) -> Result<(), Error> {
             }
             if node.output == Format::Table {
                 println!(
-                    "{name}  {}  {}  {} members",
+                    "{name}  {}  {}  {}",
                     text(&group["state"]),
                     text(&group["group_type"]),
-                    group["members"]
-                        .as_u64()
-                        .map_or_else(|| "unknown".to_owned(), |count| count.to_string())
+                    group["members"].as_u64().map_or_else(
+                        || "unknown members".to_owned(),
+                        |count| counted(count, "member")
+                    )
                 );
             }
             let offsets = group["offsets"].as_array().map_or(&[][..], Vec::as_slice);

@@ -5,7 +5,7 @@ mod metadata;
 
 use crate::args::OUTPUT_HEADING;
 use crate::error::Error;
-use crate::output::{Format, print, print_result};
+use crate::output::{Format, counted, print, print_result};
 use clap::{Args, Subcommand};
 use millstream_runtime::{DiskFile, EntryKind, Runtime, lock_folder};
 use millstream_storage::{ClosedPartition, Damage, parse_folder_name};
@@ -145,7 +145,7 @@ async fn check(runtime: &Runtime, folder: &Path, output: Format) -> Result<LogDa
         let answer = json!({"partitions": partitions.len(), "damaged": 0});
         print_result(
             output,
-            &format!("no damage in {} partitions", partitions.len()),
+            &format!("no damage in {}", counted(partitions.len(), "partition")),
             &answer,
         )?;
     } else {

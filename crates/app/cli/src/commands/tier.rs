@@ -3,7 +3,7 @@
 use crate::args::Node;
 use crate::error::Error;
 use crate::http::{Client, rows};
-use crate::output::{print, print_result};
+use crate::output::{counted, print, print_result};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
@@ -94,7 +94,10 @@ pub async fn run(command: Tier) -> Result<(), Error> {
                 .await?;
             print_result(
                 node.output,
-                &format!("{topic}: recovered {} partitions", answer["partitions"]),
+                &format!(
+                    "{topic}: recovered {}",
+                    counted(&answer["partitions"], "partition")
+                ),
                 &answer,
             )
         }

@@ -8,7 +8,7 @@ mod template;
 
 use crate::args::Node;
 use crate::error::Error;
-use crate::output::{Format, print, print_result};
+use crate::output::{Format, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -39,7 +39,7 @@ enum Verb {
         #[arg(long)]
         internal: bool,
     },
-    /// Show one topic: its partitions, sizes and options.
+    /// Show one topic: its partitions, its sizes, and the options that are set for it.
     Describe {
         /// The topic.
         name: String,
@@ -96,8 +96,9 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             print_result(
                 node.output,
                 &format!(
-                    "{}: created with {} partitions",
-                    create.name, answer["partitions"]
+                    "{}: created with {}",
+                    create.name,
+                    counted(&answer["partitions"], "partition")
                 ),
                 &answer,
             )
@@ -159,13 +160,19 @@ fn pairs(configs: &[String]) -> Result<Map<String, Value>, Error> {
 fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
     if node.output == Format::Table {
         println!(
-            "{}  id {}  {} partitions",
+            "{}  id {}  {}",
             topic["name"].as_str().unwrap_or(""),
             topic["id"].as_str().unwrap_or(""),
-            topic["partitions"]
+            counted(&topic["partitions"], "partition")
         );
-        for (name, value) in topic["configs"].as_object().into_iter().flatten() {
-            println!("  {name} = {}", value.as_str().unwrap_or(""));
+        let options = topic["options"].as_array().into_iter().flatten();
+        for option in options.filter(|option| option["source"] != "default") {
+            let text = |field: &str| option[field].as_str().unwrap_or("");
+            let origin = match text("set_by") {
+                "" => String::new(),
+                name => format!("  (from {name} of the {})", text("source")),
+            };
+            println!("  {} = {}{origin}", text("name"), text("value"));
         }
         let partitions = topic["partition_details"]
             .as_array()
@@ -179,6 +186,7 @@ fn describe(node: &Node, topic: &Value) -> Result<(), Error> {
             "elr",
             "log_start",
             "high_watermark",
+            "records",
             "bytes",
         ];
         print(node.output, &columns, partitions)?;

@@ -1,6 +1,7 @@
 //! `options.md`: the options of nodes, topics and groups.
 
 use super::page::{Page, code_list, grouped, prose, range};
+use crate::commands::config::shown_default;
 use millstream_server::all_definitions;
 use millstream_types::{BROKER_THROTTLES, ConfigDef, GROUP_CONFIGS, TOPIC_CONFIGS};
 
@@ -103,7 +104,7 @@ fn properties(option: &ConfigDef) -> Vec<String> {
         Some(format!("{:?}", option.kind).to_lowercase()),
         range(option.min, option.max).map(|range| range + &extra),
         (!option.one_of.is_empty()).then(|| format!("values {}", code_list(option.one_of))),
-        (!is_unset).then(|| format!("default `{}`", option.default)),
+        (!is_unset).then(|| format!("default `{}`", shown_default(option))),
         option.dynamic.then(|| "dynamic".to_owned()),
         option.secret.then(|| "secret".to_owned()),
     ];

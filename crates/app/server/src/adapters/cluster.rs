@@ -5,23 +5,26 @@ use super::readiness::Startup;
 use super::topics::{LogTopics, is_internal};
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
-use millstream_metadata::Topic;
+use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options};
 use millstream_metadata::brokers::Unregister;
 use millstream_metadata::configs::{Alter, IncrementalAlter, Operation, Resource};
 use millstream_metadata::partitions::Grow;
 use millstream_metadata::topics::{Delete, TopicRef};
+use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
 use millstream_operations::{
-    AlterTopic, BrokerRow, Cluster, NewTopic, NodeStatus, PartitionDetail, TopicDetail, TopicRow,
-    UncleanElection,
+    AlterTopic, BrokerRow, Cluster, EffectiveOption, NewTopic, NodeStatus, PartitionDetail,
+    TopicDetail, TopicRow, UncleanElection,
 };
+use millstream_partition::PartitionHandle;
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
-use millstream_task::{Error, Host, Topics};
+use millstream_task::{Error, Host};
 use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+const REPLICATION_FACTOR: &str = "default.replication.factor";
 /// Longest wait for changed topic options to take effect.
 const CONFIG_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest number of partitions whose problems are listed.
@@ -34,6 +37,10 @@ pub struct QuorumCluster {
     pub log: LogTopics,
     /// `num.partitions`.
     default_partitions: i32,
+    /// `default.replication.factor`, or [`AUTOMATIC`] if it is not set.
+    default_replicas: i16,
+    /// Options from the start of the node: those of the broker, and the others.
+    given_options: (BTreeMap<String, String>, Vec<NodeOption>),
     /// Credentials for the connections between nodes.
     peers: Identity,
     /// Set if other machines can reach the HTTP listener.
@@ -45,6 +52,16 @@ fn offline_problem(state: &millstream_metadata::Partition) -> Option<String> {
     state.offline.first().map(|node| {
         format!("the replica on node {node} takes no writes; see `millstream cluster status`")
     })
+}
+
+fn effective(options: Vec<OptionInEffect>) -> Vec<EffectiveOption> {
+    let convert = |one: OptionInEffect| {
+        let set_by = one.set_by.as_deref();
+        EffectiveOption::from_kafka(&one.name, one.value.as_deref(), one.source, set_by)
+    };
+    let mut options: Vec<_> = options.into_iter().map(convert).collect();
+    options.sort_by(|a, b| a.name.cmp(&b.name));
+    options
 }
 
 fn quorum_error(error: &QuorumError) -> Error {
@@ -65,26 +82,30 @@ impl QuorumCluster {
         Ok(Self {
             log,
             default_partitions,
+            default_replicas: match settings.broker.contains_key(REPLICATION_FACTOR) {
+                true => settings.broker_number(REPLICATION_FACTOR)?,
+                false => AUTOMATIC,
+            },
+            given_options: (settings.broker.clone(), settings.node_options.clone()),
             peers,
             is_http_public: !settings.http.ip().is_loopback(),
             startup,
         })
     }
 
-    fn row(&self, topic: &Topic) -> TopicRow {
-        let mut records = 0;
-        let mut bytes = 0;
-        for (index, _) in topic.partitions() {
-            if let Ok(handle) = self
-                .log
-                .partitions
-                .get(TopicPartition::new(topic.id, index))
-            {
-                let bounds = handle.bounds();
-                records += bounds.high_watermark - bounds.log_start;
-                bytes += handle.size();
-            }
+    async fn detail(&self, topic: &Topic, deadline: Duration) -> TopicDetail {
+        let partitions = self.partition_details(topic, deadline).await;
+        let image = self.log.quorum.image();
+        let options = topic_options(&image, &topic.overrides, topic.replication_factor());
+        TopicDetail {
+            row: self.row(topic, &partitions),
+            configs: topic.overrides.clone(),
+            options: effective(options),
+            partition_details: partitions,
         }
+    }
+
+    fn row(&self, topic: &Topic, partitions: &[PartitionDetail]) -> TopicRow {
         let policy = [
             (topic.config.delete, "delete"),
             (topic.config.compact, "compact"),
@@ -94,8 +115,9 @@ impl QuorumCluster {
             id: topic.id.to_string(),
             internal: is_internal(&topic.name),
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-            records,
-            bytes,
+            records: partitions.iter().filter_map(|one| one.records).sum(),
+            records_estimated: partitions.iter().any(|one| one.records_estimated),
+            bytes: partitions.iter().filter_map(|one| one.bytes).sum(),
             cleanup_policy: policy
                 .iter()
                 .filter(|(set, _)| *set)
@@ -110,14 +132,20 @@ impl QuorumCluster {
         }
     }
 
-    fn detail(&self, topic: &Topic) -> TopicDetail {
-        let partition = |(index, state): (PartitionIndex, &millstream_metadata::Partition)| {
+    async fn partition_details(&self, topic: &Topic, deadline: Duration) -> Vec<PartitionDetail> {
+        let mut details = Vec::new();
+        for (index, state) in (0..).map(PartitionIndex).zip(topic.partitions.iter()) {
             let id = TopicPartition::new(topic.id, index);
             let handle = self.log.partitions.get(id).ok();
-            let bounds = handle
-                .as_ref()
-                .map(millstream_partition::PartitionHandle::bounds);
-            PartitionDetail {
+            let bounds = handle.as_ref().map(PartitionHandle::bounds);
+            let count = match handle.as_ref().zip(bounds) {
+                Some((handle, bounds)) => {
+                    let all = bounds.log_start..bounds.last_stable;
+                    Some(handle.count_records(all, deadline).await)
+                }
+                None => None,
+            };
+            details.push(PartitionDetail {
                 partition: index.0,
                 leader: state.leader.0,
                 leader_epoch: state.leader_epoch.0,
@@ -126,6 +154,8 @@ impl QuorumCluster {
                 elr: state.elr.iter().map(|id| id.0).collect(),
                 log_start: bounds.map(|bounds| bounds.log_start.0),
                 high_watermark: bounds.map(|bounds| bounds.high_watermark.0),
+                records: count.and_then(|count| i64::try_from(count.records).ok()),
+                records_estimated: count.is_some_and(|count| count.is_estimate),
                 bytes: handle.map(|handle| handle.size()),
                 problem: self
                     .log
@@ -133,13 +163,9 @@ impl QuorumCluster {
                     .problem(id)
                     .or_else(|| self.log.describe_remote_partition(id))
                     .or_else(|| offline_problem(state)),
-            }
-        };
-        TopicDetail {
-            row: self.row(topic),
-            configs: topic.overrides.clone(),
-            partition_details: topic.partitions().map(partition).collect(),
+            });
         }
+        details
     }
 }
 
@@ -205,16 +231,34 @@ impl Cluster for QuorumCluster {
             .collect()
     }
 
-    fn topics(&self) -> Vec<TopicRow> {
-        let mut rows: Vec<TopicRow> = self
-            .log
-            .quorum
-            .image()
-            .topics()
-            .map(|topic| self.row(topic))
-            .collect();
+    async fn topics(&self) -> Vec<TopicRow> {
+        let deadline = self.log.count_deadline();
+        let image = self.log.quorum.image();
+        let topics: Vec<_> = image.topics().collect();
+        let mut rows = Vec::new();
+        for topic in topics {
+            rows.push(self.row(topic, &self.partition_details(topic, deadline).await));
+        }
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         rows
+    }
+
+    fn topic_options(&self) -> Vec<EffectiveOption> {
+        let image = self.log.quorum.image();
+        let replicas = usize::try_from(self.default_replicas);
+        let replicas = replicas.unwrap_or_else(|_| automatic_factor(&image));
+        effective(topic_options(&image, &BTreeMap::new(), replicas))
+    }
+
+    fn node_options(&self) -> Vec<EffectiveOption> {
+        let quorum = &self.log.quorum;
+        let (broker, others) = &self.given_options;
+        effective(node_options(
+            &quorum.image(),
+            quorum.node_id(),
+            broker,
+            others,
+        ))
     }
 
     async fn topic(&self, name: &str) -> Result<TopicDetail, Error> {
@@ -225,14 +269,17 @@ impl Cluster for QuorumCluster {
                 format!("topic {name:?} does not exist; `millstream topic list` shows all topics"),
             )
         })?;
-        Ok(self.detail(topic))
+        Ok(self.detail(topic, self.log.count_deadline()).await)
     }
 
     async fn create_topic(&self, topic: NewTopic) -> Result<TopicDetail, Error> {
         self.log
-            .create(
+            .create_replicated(
                 &topic.name,
-                topic.partitions.unwrap_or(self.default_partitions),
+                (
+                    topic.partitions.unwrap_or(self.default_partitions),
+                    self.default_replicas,
+                ),
                 &topic.configs,
             )
             .await?;

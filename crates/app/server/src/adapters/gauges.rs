@@ -4,8 +4,7 @@
 use super::groups::CoordinatorGroups;
 use super::topics::LogTopics;
 use async_trait::async_trait;
-use millstream_coordinator::group::ListFilter;
-use millstream_operations::{ComputedGauges, GroupDetail};
+use millstream_operations::{ComputedGauges, GroupDetail, Groups};
 use millstream_telemetry::{GaugeDef, Metrics, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -95,12 +94,11 @@ impl NodeGauges {
     /// Exports what each group and topic has now, and removes the series of groups and topics that
     /// are gone.
     async fn refresh_groups_and_topics(&self) {
-        let groups = CoordinatorGroups(self.log.clone());
+        let mut exported = self.exported.lock().await;
         // While a partition of the offsets topic is loading, the last exported values stay.
-        let Ok(listed) = self.log.coordinator.list(&ListFilter::default()) else {
+        let Ok(groups) = CoordinatorGroups(self.log.clone()).describe_all().await else {
             return;
         };
-        let mut exported = self.exported.lock().await;
         let mut now = BTreeMap::new();
         let mut export = |gauge: &'static GaugeDef, labels: &[&str], value: i64| {
             self.metrics.gauge(gauge, labels).set(value);
@@ -112,10 +110,8 @@ impl NodeGauges {
                 gauge,
             );
         };
-        for group in listed {
-            if let Ok(detail) = groups.detail(&group.group).await {
-                export_group(&detail, &mut export);
-            }
+        for group in &groups {
+            export_group(group, &mut export);
         }
         for topic in self.log.quorum.image().topics() {
             export(
@@ -147,9 +143,13 @@ fn export_group(detail: &GroupDetail, export: &mut impl FnMut(&'static GaugeDef,
         &[group],
         count(detail.row.members),
     );
+    let is_estimate = i64::from(detail.row.lag_estimated);
+    export(&catalogue::GROUP_LAG_ESTIMATED, &[group], is_estimate);
     for one in &detail.offsets {
         let labels = [group, &one.topic, &one.partition.to_string()];
-        export(&catalogue::EXPORTER_GROUP_OFFSET, &labels, one.offset);
+        if let Some(offset) = one.offset {
+            export(&catalogue::EXPORTER_GROUP_OFFSET, &labels, offset);
+        }
         if let Some(lag) = one.lag {
             export(&catalogue::GROUP_LAG, &labels, lag);
             export(&catalogue::EXPORTER_GROUP_LAG, &labels, lag);

@@ -24,7 +24,7 @@ pub struct NodeLogTables {
 impl LogTables for NodeLogTables {
     async fn partitions(&self) -> Result<Vec<PartitionRow>, Error> {
         let mut rows = Vec::new();
-        for topic in self.cluster.topics() {
+        for topic in self.cluster.topics().await {
             let image = self.log.quorum.image();
             let Some(known) = image.topic_named(&topic.name) else {
                 continue;
@@ -55,6 +55,8 @@ impl LogTables for NodeLogTables {
                     elr: ids(&state.elr),
                     log_start: detail.log_start,
                     high_watermark: detail.high_watermark,
+                    records: detail.records,
+                    records_estimated: detail.records_estimated,
                     local_bytes: detail.bytes,
                     remote_bytes,
                 });

@@ -16,13 +16,14 @@ use millstream_quorum::Handle as Quorum;
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_runtime::Runtime;
 use millstream_task::{
-    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, TopicView, Topics,
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, RecordCount, TopicView, Topics,
     check_not_internal,
 };
 use millstream_types::{
     BrokerId, ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
 };
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,10 @@ use std::time::Duration;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a new leader to learn its high watermark from its followers.
 const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time that one request may spend on scans to count records.
+const REQUEST_COUNT_TIME: Duration = Duration::from_secs(1);
+/// The same for a count of one partition through the port, whose callers count many.
+const PARTITION_COUNT_TIME: Duration = Duration::from_millis(50);
 
 /// Upper bound for the bytes of a batch with one record, apart from its key, value and headers.
 const BATCH_OVERHEAD_BYTES: usize = 128;
@@ -216,6 +221,44 @@ impl LogTopics {
         Ok(handle.bounds())
     }
 
+    /// Creates a topic with these numbers of partitions and replicas.
+    pub async fn create_replicated(
+        &self,
+        name: &str,
+        (partitions, replication_factor): (i32, i16),
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error> {
+        let create = Create {
+            name: name.to_owned(),
+            id: new_topic_id(&self.runtime),
+            layout: Layout::Counts {
+                partitions,
+                replication_factor,
+                draw: self.runtime.random.next_u64(),
+            },
+            configs: configs
+                .iter()
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect(),
+            validate_only: false,
+        };
+        let created = self.quorum.ask(create).await;
+        let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        let first = TopicPartition::new(created.id, PartitionIndex(0));
+        self.partition(first).await?;
+        self.topic(name).ok_or_else(|| {
+            Error::new(
+                ErrorKind::NotFound,
+                format!("topic {name:?} was deleted immediately after its creation"),
+            )
+        })
+    }
+
+    /// Returns the time after which one request estimates the records that it has not counted.
+    pub fn count_deadline(&self) -> Duration {
+        self.runtime.clock.elapsed() + REQUEST_COUNT_TIME
+    }
+
     /// Groups offsets by topic for the coordinator.
     pub fn by_topic(
         &self,
@@ -278,30 +321,8 @@ impl Topics for LogTopics {
         partitions: i32,
         configs: &BTreeMap<String, String>,
     ) -> Result<TopicView, Error> {
-        let create = Create {
-            name: name.to_owned(),
-            id: new_topic_id(&self.runtime),
-            layout: Layout::Counts {
-                partitions,
-                replication_factor: AUTOMATIC,
-                draw: self.runtime.random.next_u64(),
-            },
-            configs: configs
-                .iter()
-                .map(|(name, value)| (name.clone(), Some(value.clone())))
-                .collect(),
-            validate_only: false,
-        };
-        let created = self.quorum.ask(create).await;
-        let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
-        let first = TopicPartition::new(created.id, PartitionIndex(0));
-        self.partition(first).await?;
-        self.topic(name).ok_or_else(|| {
-            Error::new(
-                ErrorKind::NotFound,
-                format!("topic {name:?} was deleted immediately after its creation"),
-            )
-        })
+        self.create_replicated(name, (partitions, AUTOMATIC), configs)
+            .await
     }
 
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
@@ -359,6 +380,21 @@ impl Topics for LogTopics {
     async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
         self.bounds(partition).await?;
         Ok(self.partition(partition).await?.bounds().high_watermark)
+    }
+
+    async fn count(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<RecordCount, Error> {
+        let handle = self.partitions.get(partition);
+        let handle = handle.map_err(|error| partition_error(&error))?;
+        let deadline = self.runtime.clock.elapsed() + PARTITION_COUNT_TIME;
+        let count = handle.count_records(offsets, deadline).await;
+        Ok(RecordCount {
+            records: count.records,
+            is_estimate: count.is_estimate,
+        })
     }
 
     async fn read(

@@ -10,11 +10,12 @@ use crate::adapters::groups::CoordinatorGroups;
 use crate::adapters::log_tables::NodeLogTables;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::tiering::NodeTiering;
+use crate::adapters::topics::LogTopics;
 use crate::cluster::Workers;
 use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
-use millstream_admin::{Home, Node as Api, Oidc};
+use millstream_admin::{Home, Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
 use millstream_peer::Identity;
 use millstream_runtime::Runtime;
@@ -117,6 +118,16 @@ impl Parts {
         })
     }
 
+    fn traffic(&self, log: &LogTopics, host: &Host) -> Arc<Traffic> {
+        let sources = TrafficSources {
+            metrics: self.metrics.clone(),
+            topics: Arc::new(log.clone()),
+            groups: Arc::new(CoordinatorGroups(log.clone())),
+            host: host.clone(),
+        };
+        Traffic::start(&log.runtime, sources)
+    }
+
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
         let oidc = self
             .settings
@@ -180,7 +191,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         oidc: parts.oidc()?,
         metrics: metrics.clone(),
         gauges: Arc::new(NodeGauges::new(log.clone(), metrics.clone())),
-        traffic: millstream_admin::Traffic::start(runtime, metrics, topics.clone()),
+        traffic: parts.traffic(&log, &host),
         cluster,
         topics,
         groups: Arc::new(CoordinatorGroups(log.clone())),

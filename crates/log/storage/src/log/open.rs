@@ -138,7 +138,6 @@ impl Log {
         );
         log.0.state.lock().epochs_unstored = unstored;
         log.0.state.lock().missing = missing;
-        log.0.state.lock().load_tally();
         *log.0.txn_indexes.lock() = TxnIndexes::new(digests);
         log.reconcile_files(&listing, recovery).await?;
         Ok(log)
@@ -211,6 +210,7 @@ impl Log {
 
     /// Makes the other files of the folder consistent with the segments.
     async fn reconcile_files(&self, listing: &Listing, recovery: Recovery) -> Result<(), Error> {
+        self.0.state.lock().load_tally();
         self.continue_after_missing().await?;
         let start = self.log_start();
         let end = self.log_end();

@@ -157,6 +157,7 @@ impl Shared {
     }
 
     async fn delivered(&self, event: &StoredEvent) {
+        self.report_delivery();
         if let Err(error) = self
             .route
             .topic

@@ -280,6 +280,13 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
     until("the other subject", || taken(&endpoint, "other").len() == 1).await;
     until("the progress", || committed(&harness) == 5).await;
     assert_eq!(taken(&endpoint, "slow"), [] as [String; 0]);
+    let shows = |lag: u64, delivered: u64, has_error: bool| {
+        let status = harness.host.deployment_status(&key).unwrap();
+        status.lag.is_some_and(|shown| shown.amount == lag)
+            && status.counts.records_out == delivered
+            && status.error.is_some() == has_error
+    };
+    until("the status of the waiting events", || shows(4, 1, true)).await;
     endpoint.is_busy_for(None);
     harness.host.restart(&key).await.unwrap();
     until("the slow subject", || taken(&endpoint, "slow").len() == 4).await;
@@ -287,6 +294,7 @@ async fn retries_last_long_survive_a_restart_and_delay_no_other_subject() {
         taken(&endpoint, "slow"),
         ["slow-0", "slow-1", "slow-2", "slow-3"]
     );
+    until("the status without waiting events", || shows(0, 4, false)).await;
     // Delivered events are not sent again.
     until("the end of the retries", || live(&harness) == 0).await;
     harness.host.restart(&key).await.unwrap();

@@ -99,8 +99,10 @@ system_tables! {
         internal: bool,
         /// Id of the latest schema of the subject `<topic>-value`.
         schema_id: Option<i32>,
-        /// Offsets between log start and high watermark, summed over the partitions.
+        /// Records that a `read_committed` consumer gets.
         records: i64,
+        /// True if `records` is an estimate.
+        records_estimated: bool,
         /// Size on the local disk in bytes.
         bytes: u64,
         /// Options that are set on the topic, as a JSON object. NULL without the permission to read
@@ -128,6 +130,10 @@ system_tables! {
         log_start: Option<i64>,
         /// Offset after the last committed record.
         high_watermark: Option<i64>,
+        /// Records that a `read_committed` consumer gets.
+        records: Option<i64>,
+        /// True if `records` is an estimate.
+        records_estimated: bool,
         /// Size on the local disk in bytes.
         local_bytes: Option<u64>,
         /// Size in the object store in bytes.
@@ -148,7 +154,7 @@ system_tables! {
         in_sync: bool,
         /// True if the node is registered and not fenced.
         alive: bool,
-        /// Records that the follower does not have yet.
+        /// Records and transaction markers that the follower does not have yet.
         lag_records: Option<i64>,
         /// Approximate size of these records in bytes.
         lag_bytes: Option<u64>,
@@ -220,6 +226,8 @@ system_tables! {
         failures: u64,
         /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
@@ -244,10 +252,12 @@ system_tables! {
         /// Remaining work: records for a sink, and a unit of its type for a source, such as bytes
         /// of a file.
         lag: Option<u64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
-    /// Consumer groups. Each partition with a committed offset is one row.
+    /// Consumer groups. Each partition that is assigned or has a committed offset is one row.
     Groups "groups" GroupRow {
         /// Group id.
         name: String,
@@ -261,12 +271,14 @@ system_tables! {
         topic: String,
         /// Partition number.
         partition: i32,
-        /// Committed offset.
-        committed: i64,
+        /// Committed offset. NULL without a commit.
+        committed: Option<i64>,
         /// High watermark of the partition.
         end_offset: Option<i64>,
-        /// Records between `committed` and `end_offset`.
+        /// Records that a `read_committed` consumer gets from `committed` on.
         lag: Option<i64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
     }
     /// Streams, which are continuous queries.
     Streams "streams" StreamRow {
@@ -290,6 +302,8 @@ system_tables! {
         failures: u64,
         /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
@@ -311,6 +325,8 @@ system_tables! {
         state_bytes: Option<u64>,
         /// Input records that are not processed yet.
         lag: Option<u64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
@@ -356,6 +372,8 @@ system_tables! {
         failures: u64,
         /// Events that are not processed yet.
         lag: Option<u64>,
+        /// True if `lag` is an estimate.
+        lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
     }
