@@ -6,7 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millstream_e2e::{Family, JavaProgram, Node, eventually, kafka_tool, run_script};
+use millstream_e2e::{Family, JavaProgram, Node, Tap, eventually, kafka_tool, run_script};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -224,4 +224,20 @@ fn kafka_streams_counts_exactly_once_across_kills() {
             (found == expected).then_some(())
         },
     );
+}
+
+#[test]
+fn a_reused_sequence_does_not_lose_a_committed_record() {
+    let tap = Tap::new();
+    let node = Node::start(&[&format!("advertised.listeners=PLAINTEXT://{}", tap.address)]);
+    tap.forward_to(&node.kafka);
+    node.ok(&["topic", "create", "out", "--partitions", "1"]);
+    tap.lose_next_acknowledgment();
+    let answers = run_script(PROGRAM, &["reuse", &tap.address, "out", "reuser"], &[]);
+    eventually(
+        "the committed record is there",
+        Duration::from_secs(30),
+        || (values(&node, "out", "read_committed") == ["new"]).then_some(()),
+    );
+    assert_eq!(answers.len(), 1, "a commit has succeeded");
 }

@@ -5,6 +5,8 @@
                                                               {"committed": N, "aborted": M}.
     transactional.py leave BOOTSTRAP OUT ID                   writes ten records in a transaction and leaves it open
     transactional.py abort BOOTSTRAP OUT ID                   writes ten records in a transaction and aborts it
+    transactional.py reuse BOOTSTRAP OUT ID                   aborts a record whose response is lost, and then tries
+                                                              until it has committed the record "new"
     transactional.py read BOOTSTRAP TOPIC ISOLATION [N]       prints all values of N partitions (1 by default) that are
                                                               visible with ISOLATION, one per line:
                                                               {"partition": ..., "key": ..., "value": ...}
@@ -99,6 +101,29 @@ def leave(bootstrap, target, name):
     os._exit(0)
 
 
+def reuse(bootstrap, target, name):
+    """The abort purges the first record while it waits for its retry, so the next one gets its sequence number."""
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": name, "retry.backoff.ms": 1000,
+                         "retry.backoff.max.ms": 1000, "error_cb": lambda error: lost.append(error)})
+    lost = []
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce(target, "lost", partition=0)
+    while not lost:
+        producer.poll(0.01)
+    producer.abort_transaction(30)
+    for attempt in (1, 2):
+        producer.begin_transaction()
+        producer.produce(target, "new", partition=0)
+        try:
+            producer.commit_transaction(30)
+            return write(attempts=attempt)
+        except KafkaException as error:
+            if not error.args[0].txn_requires_abort():
+                raise
+            producer.abort_transaction(30)
+
+
 def read(bootstrap, topic, isolation, partitions="1"):
     consumer = reader(bootstrap, "unused", topic, isolation, int(partitions))
     ended = set()
@@ -116,4 +141,4 @@ def read(bootstrap, topic, isolation, partitions="1"):
 
 
 if __name__ == "__main__":
-    {"copy": copy, "abort": abort, "leave": leave, "read": read}[sys.argv[1]](*sys.argv[2:])
+    {"copy": copy, "abort": abort, "leave": leave, "reuse": reuse, "read": read}[sys.argv[1]](*sys.argv[2:])

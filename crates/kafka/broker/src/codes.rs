@@ -242,6 +242,7 @@ pub(crate) const fn producer_code(error: &millstream_txn::Error) -> ResponseErro
         E::NotTransactional { .. } | E::NotInTransaction { .. } | E::InvalidTxnState { .. } => {
             ResponseError::InvalidTxnState
         }
+        E::SequenceReused { .. } => ResponseError::UnknownProducerId,
         E::NotAdded { .. } => ResponseError::TransactionAbortable,
         E::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
         E::EmptyTransactionalId => ResponseError::InvalidRequest,

@@ -42,6 +42,17 @@ pub enum Error {
         producer: ProducerId,
         epoch: ProducerEpoch,
     },
+    /// UNKNOWN_PRODUCER_ID, after which clients abort and continue with a new epoch (KIP-360): the
+    /// batch has the sequence numbers of one whose transaction has ended.
+    #[error(
+        "producer {producer} sent sequence {sent} in epoch {epoch}, which it has used in a transaction that has ended: abort the transaction and send the records again"
+    )]
+    SequenceReused {
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+        /// First sequence of the batch.
+        sent: i32,
+    },
     /// TRANSACTION_ABORTABLE: the client adds partitions itself and did not add this one.
     #[error(
         "partition {partition} of {topic:?} is not part of the open transaction of {id:?}: abort it and begin a new one"
@@ -137,6 +148,7 @@ impl Error {
             Self::OutOfOrderSequence { .. }
             | Self::NotTransactional { .. }
             | Self::NotInTransaction { .. }
+            | Self::SequenceReused { .. }
             | Self::NotAdded { .. }
             | Self::InvalidProducerIdMapping { .. }
             | Self::ConcurrentTransactions { .. }

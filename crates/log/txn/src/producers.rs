@@ -5,6 +5,7 @@
 //! batch of (pid, epoch, first..=last)         state: epoch e, last sequence s
 //!   epoch < e                                 InvalidProducerEpoch
 //!   epoch = e, one of the last 5 batches      Duplicate: answered as before, not appended again
+//!     of a transaction that has ended         SequenceReused
 //!   epoch = e, first = s + 1 (0 after MAX)    Accept
 //!   epoch > e, first = 0                      Accept
 //!   otherwise                                 OutOfOrderSequence
@@ -119,13 +120,25 @@ impl Producers {
     /// no marker has revoked.
     ///
     /// # Errors
-    /// `InvalidProducerEpoch`, `OutOfOrderSequence`, `NotTransactional`, `NotInTransaction`.
+    /// `InvalidProducerEpoch`, `OutOfOrderSequence`, `NotTransactional`, `NotInTransaction`,
+    /// `SequenceReused`.
     pub fn check(&self, batch: &Sequenced, guard: Option<Guard>) -> Result<Verdict, Error> {
         if batch.producer == ProducerId::NONE {
             return Ok(Verdict::Accept);
         }
         let state = self.states.get(&batch.producer);
         if let Some(duplicate) = state.and_then(|state| state.duplicate(batch)) {
+            // librdkafka reuses the sequence of a batch whose response was lost before an abort. An
+            // acknowledgement would let it commit a transaction without the new records.
+            let open_from = state.and_then(ProducerState::current_txn_first_offset);
+            let is_open = open_from.is_some_and(|first| first <= duplicate.base_offset);
+            if batch.is_transactional && !is_open {
+                return Err(Error::SequenceReused {
+                    producer: batch.producer,
+                    epoch: batch.epoch,
+                    sent: batch.first_sequence,
+                });
+            }
             return Ok(Verdict::Duplicate(duplicate));
         }
         let producer = batch.producer;

@@ -222,6 +222,29 @@ fn marker(producer: i64, epoch: i16, outcome: Outcome) -> Marker {
 const NOW: TimestampMs = TimestampMs(0);
 
 #[test]
+fn only_a_batch_of_the_open_transaction_is_a_duplicate() {
+    let is_duplicate =
+        |producers: &Producers, sequence| match producers.check(&part(7, 0, sequence), None) {
+            Ok(Verdict::Duplicate(_)) => true,
+            Err(Error::SequenceReused { .. }) => false,
+            other => panic!("{other:?}"),
+        };
+    for outcome in [Outcome::Abort, Outcome::Commit] {
+        let mut producers = Producers::new();
+        producers.apply(&part(7, 0, 0), Offset(0), NOW);
+        assert!(is_duplicate(&producers, 0));
+        producers.end(&marker(7, 0, outcome), Offset(1), NOW);
+        assert!(!is_duplicate(&producers, 0));
+        assert!(!is_duplicate(&Producers::restore(&producers.snapshot()), 0));
+        producers.apply(&part(7, 0, 1), Offset(2), NOW);
+        for producers in [Producers::recall(&producers.memory()), producers] {
+            assert!(!is_duplicate(&producers, 0));
+            assert!(is_duplicate(&producers, 1));
+        }
+    }
+}
+
+#[test]
 fn a_transaction_needs_a_valid_guard() {
     let mut producers = Producers::new();
     let first = part(7, 0, 0);

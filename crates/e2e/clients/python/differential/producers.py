@@ -16,6 +16,7 @@ TOPIC, PARTITION = "gamma", 0
 TRANSACTIONAL = 16
 LAST_SEQUENCE = 2**31 - 1
 COMMITTED = 1
+ENDED = "(a batch whose transaction has ended) "
 
 
 def own(field, more=0):
@@ -32,6 +33,8 @@ class Producer:
         self.sequence, self.sent = 0, []
         # Sequence numbers of batches that the Kafka broker has forgotten.
         self.forgotten = set()
+        # Accepted batches whose transaction has ended.
+        self.ended = set()
         self.is_open = False
 
     def steps(self, count):
@@ -59,6 +62,7 @@ class Producer:
         who = {"ProducerId": own("ProducerId"), "ProducerEpoch": own("ProducerEpoch")} if knows else {"ProducerId": -1, "ProducerEpoch": -1}
         yield INIT, self.random.choice([3, 4]), {"TransactionalId": self.id, "TransactionTimeoutMs": OPEN_MS, **who}
         self.sequence, self.sent, self.forgotten, self.is_open = 0, [], set(), False
+        self.ended = set()
 
     def produce(self):
         """Sends a batch, usually with the correct sequence number."""
@@ -85,6 +89,8 @@ class Producer:
 
         topic = {"Name": TOPIC, "PartitionData": [{"Index": PARTITION, "Records": Own(records)}]}
         situation = "(a batch that came before) " if (sequence, count) in self.sent else ""
+        if (sequence, count) in self.ended:
+            situation = ENDED
         body = {"TransactionalId": self.id, "Acks": -1, "TimeoutMs": 30_000, "TopicData": [topic]}
         answer = yield PRODUCE, self.random.choice(range(3, 12)), body, situation
         if isinstance(answer, dict) and not answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] and not situation:
@@ -94,7 +100,7 @@ class Producer:
     def end(self):
         who = {"TransactionalId": self.id, "ProducerId": own("ProducerId"), "ProducerEpoch": own("ProducerEpoch")}
         yield END, self.random.choice(range(5)), {**who, "Committed": self.random.random() < 0.5}
-        self.is_open = False
+        self.is_open, self.ended = False, set(self.sent)
 
 
 def reader(seed, count):

@@ -9,7 +9,7 @@ import time
 
 from batch import NOW
 from compacted import BEGUN, MINUTE, PRODUCE, Writer, left, look
-from producers import DESCRIBE
+from producers import DESCRIBE, ENDED
 from resources import TOPIC, alter, create, delete
 
 OPTIONS = {"segment.ms": str(10 * MINUTE)}
@@ -77,7 +77,7 @@ class Session:
         if self.last[place]:
             before, at = self.last[place]
             again = [step for step in before.write(at) if step[0] == PRODUCE][-1]
-            self.say(comparison, place, [(*again, situation)])
+            self.say(comparison, place, [(*again, ENDED if before.id else situation)])
 
     def write(self, comparison, place, at):
         writer = self.writers[place]

@@ -147,6 +147,13 @@ pub const DIFFERENCES: &[Difference] = &[
         reason: "Kafka loses the producer state if it starts with an empty log, and appends the batch again",
     },
     Difference {
+        api: "Produce",
+        versions: "all",
+        field: "(a batch whose transaction has ended) *",
+        behavior: "is refused with UNKNOWN_PRODUCER_ID if it has the epoch and the sequence numbers of an earlier batch",
+        reason: "Kafka acknowledges it as a duplicate, so that librdkafka, which reuses the numbers after a lost response and an abort, commits a transaction without the new records",
+    },
+    Difference {
         api: "UnregisterBroker",
         versions: "all",
         field: "(a broker that runs)",
