@@ -148,10 +148,9 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
             continue;
         }
         let retained = async {
-            let start = partition
-                .log
-                .retained_from(now, partition.bounds().high_watermark)
-                .await?;
+            let committed = partition.bounds().high_watermark;
+            partition.log.roll_expired(now, committed).await?;
+            let start = partition.log.retained_from(now, committed).await?;
             delete_before(partition, start).await
         };
         if let Err(error) = retained.await {

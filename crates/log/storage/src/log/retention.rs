@@ -7,6 +7,9 @@ use crate::segment::Segment;
 use millstream_types::{Offset, TimestampMs};
 use std::sync::Arc;
 
+/// Value of `local.retention.*` that means "same as `retention.*`".
+const AS_TOTAL: i64 = -2;
+
 impl Log {
     /// Returns the log start offset after retention by time and size. Only segments that are
     /// entirely below `below` (the high watermark) can be deleted. [`Log::delete_before`] applies
@@ -27,6 +30,30 @@ impl Log {
         }
         let limits = (config.retention_ms, config.retention_bytes);
         Ok(start.max(first_retained_base(&self.0.segments(), now, below, limits).await?))
+    }
+
+    /// Closes the active segment of a topic with remote storage if all its records are below `below`
+    /// and past the local retention. The tier offloads and deletes only closed segments, and a topic
+    /// without new records would never close one.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn roll_expired(&self, now: TimestampMs, below: Offset) -> Result<(), Error> {
+        let config = self.config();
+        if !config.remote_storage_enable || config.remote_log_copy_disable {
+            return Ok(());
+        }
+        let or_total = |local: i64, total: i64| if local == AS_TOTAL { total } else { local };
+        let limits = (
+            or_total(config.local_retention_ms, config.retention_ms),
+            or_total(config.local_retention_bytes, config.retention_bytes),
+        );
+        let active = self.0.active()?;
+        let base = active.base;
+        if first_retained_base(&[active], now, below, limits).await? > base {
+            self.roll().await?;
+        }
+        Ok(())
     }
 
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if
