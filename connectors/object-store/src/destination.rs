@@ -4,15 +4,14 @@ use crate::name::{Range, prefix};
 use crate::settings::Settings;
 use bytes::Bytes;
 use futures::TryStreamExt;
+use millstream_aws::{Environment, without_credentials};
 use millstream_connect::OperatorError;
 use millstream_runtime::{Disk, OpenMode};
 use millstream_types::{ErrorKind, with_causes};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{
-    ClientOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
-};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +19,8 @@ use std::time::Duration;
 /// Number of retries within one request. Afterwards the task retries and reports the error in its
 /// status.
 const RETRIES_MAX: usize = 2;
-/// Timeout of one put or list request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which a request is not retried any more.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parsed destination URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,10 +97,7 @@ impl Destination {
                         .map_err(|error| failed(error.to_string()))?,
                 )
             }
-            Location::S3 { bucket, .. } => Arc::new(
-                s3(settings, bucket)
-                    .map_err(|error| explain("could not open the object store", &error))?,
-            ),
+            Location::S3 { bucket, .. } => Arc::new(s3(settings, bucket)?),
         };
         Ok(Self {
             store,
@@ -237,41 +233,33 @@ impl Destination {
     }
 }
 
-fn s3(
-    settings: &Settings,
-    bucket: &str,
-) -> Result<object_store::aws::AmazonS3, object_store::Error> {
-    let plain = settings
-        .endpoint
-        .as_deref()
-        .is_some_and(|endpoint| endpoint.starts_with("http://"));
+/// Opens a bucket. Without keys in the settings the client has the node's credentials, which is one
+/// reason why this connector needs an administrator.
+fn s3(settings: &Settings, bucket: &str) -> Result<AmazonS3, OperatorError> {
+    let endpoint = settings.endpoint.as_deref();
+    let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
+    let options = [
+        ("endpoint", endpoint),
+        ("allow_http", is_plain.then_some("true")),
+        ("region", settings.region.as_deref()),
+        ("access_key_id", settings.access_key_id.as_deref()),
+        ("secret_access_key", settings.secret_access_key.as_deref()),
+        ("session_token", settings.session_token.as_deref()),
+    ];
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
-        retry_timeout: REQUEST_TIMEOUT,
+        retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
-    let mut builder = AmazonS3Builder::new()
-        .with_bucket_name(bucket)
-        .with_region(&settings.region)
-        .with_allow_http(plain)
+    Environment::of_process()
+        .s3(
+            bucket,
+            options.map(|(name, value)| (name, value.unwrap_or_default())),
+        )
+        .map_err(|error| OperatorError::new(ErrorKind::Invalid, error.to_string()))?
         .with_retry(retry)
-        .with_client_options(
-            ClientOptions::new()
-                .with_timeout(REQUEST_TIMEOUT)
-                .with_allow_http(plain),
-        );
-    if let Some(endpoint) = &settings.endpoint {
-        builder = builder.with_endpoint(endpoint);
-    }
-    if let (Some(id), Some(secret)) = (&settings.access_key_id, &settings.secret_access_key) {
-        builder = builder
-            .with_access_key_id(id)
-            .with_secret_access_key(secret);
-    }
-    if let Some(token) = &settings.session_token {
-        builder = builder.with_token(token);
-    }
-    builder.build()
+        .build()
+        .map_err(|error| explain("could not open the object store", &error))
 }
 
 fn explain(what: &str, error: &object_store::Error) -> OperatorError {
@@ -294,7 +282,8 @@ fn explain(what: &str, error: &object_store::Error) -> OperatorError {
             "; the connector retries: check that the object store is reachable and permits this",
         ),
     };
-    OperatorError::new(kind, format!("{what}: {}{next}", with_causes(error)))
+    let cause = without_credentials(&with_causes(error));
+    OperatorError::new(kind, format!("{what}: {cause}{next}"))
 }
 
 #[cfg(test)]

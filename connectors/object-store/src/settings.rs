@@ -40,10 +40,11 @@ pub struct Settings {
     /// Endpoint of an S3-compatible service other than Amazon S3.
     #[serde(default)]
     pub endpoint: Option<String>,
-    /// S3 region.
-    #[serde(default = "us_east_1")]
-    pub region: String,
-    /// S3 access key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
+    /// S3 region. The default is that of the node's AWS variables or profile, or `us-east-1`.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// S3 access key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`. Without keys, the
+    /// connector uses the node's AWS variables, profile or role.
     #[serde(default)]
     pub access_key_id: Option<String>,
     /// S3 secret key. Refer to a secret: `${env:MILLSTREAM_SECRET_...}`.
@@ -94,10 +95,6 @@ const fn one_minute() -> u64 {
 
 const fn yes() -> bool {
     true
-}
-
-fn us_east_1() -> String {
-    "us-east-1".to_owned()
 }
 
 impl Settings {

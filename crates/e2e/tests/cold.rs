@@ -5,7 +5,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millstream_e2e::{
-    Family, Meter, Moto, Node, Record, batches, clients_folder, eventually, run_script,
+    Family, Meter, Moto, Node, Record, batches, binary, clients_folder, eventually, run_program,
+    run_script,
 };
 use serde_json::{Value, json};
 use std::path::Path;
@@ -423,4 +424,119 @@ fn an_emptied_store_is_an_error_until_the_loss_is_accepted() {
             .contains("10 offsets given up")
     );
     assert_eq!(rows(&node.ok(&count))[0]["n"], 4);
+}
+
+#[test]
+fn retention_applies_to_a_quiet_topic() {
+    let node = Node::start(&[
+        "log.retention.check.interval.ms=100",
+        "tier.interval.ms=100",
+    ]);
+    for (topic, limit) in [
+        ("expires", "retention.ms=500"),
+        ("moves", "local.retention.ms=500"),
+    ] {
+        node.ok(&[
+            "topic",
+            "create",
+            topic,
+            "-p",
+            "1",
+            "-c",
+            "remote.storage.enable=true",
+            "-c",
+            limit,
+        ]);
+    }
+    let count = |topic| node.ok(&["topic", "consume", topic]).lines().count();
+    for round in 1..=2 {
+        for topic in ["expires", "moves"] {
+            run_program(
+                Command::new(binary()).args(["topic", "produce", topic, "--http", &node.http]),
+                "a\n",
+            );
+        }
+        eventually(
+            "both records leave the disk",
+            Duration::from_secs(60),
+            || {
+                let status = rows(&node.ok(&["tier", "status", "moves", "-o", "json"]));
+                (status[0]["local_start"] == round && count("expires") == 0).then_some(())
+            },
+        );
+        assert_eq!(count("moves"), round);
+    }
+}
+
+#[test]
+fn aws_variables_and_profiles_reach_the_bucket() {
+    let moto = Moto::start();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("credentials");
+    std::fs::write(
+        &file,
+        "[work]\naws_access_key_id = test\naws_secret_access_key = hush\n",
+    )
+    .unwrap();
+    let variables = [
+        format!("AWS_ENDPOINT_URL=http://{}", moto.address),
+        format!("AWS_SHARED_CREDENTIALS_FILE={}", file.display()),
+        "AWS_ALLOW_HTTP=true".to_owned(),
+        "AWS_PROFILE=work".to_owned(),
+    ];
+    let start =
+        |url| Node::start_with_runner(|_| [&["env".to_owned()], &variables[..]].concat(), &[url]);
+    let wait_for_log = |node: &Node, text| {
+        eventually(text, Duration::from_secs(60), || {
+            node.log().contains(text).then_some(())
+        });
+    };
+    let node = start("tier.url=s3://cold/a");
+    wait_for_log(&node, "the bucket of cold storage can be used");
+    node.ok(&[
+        "topic",
+        "create",
+        "history",
+        "-p",
+        "2",
+        "-c",
+        "remote.storage.enable=true",
+        "-c",
+        "retention.ms=-1",
+    ]);
+    Family::Librdkafka.produce(&node.kafka, "history", "none", &records(0)[..4]);
+    node.ok(&["tier", "offload", "history", "--drop-local"]);
+    let sink = "connector create lake --type object-store --topic history --set url=s3://cold/lake --set roll_ms=100";
+    node.ok(&Vec::from_iter(sink.split(' ')));
+    let listing = format!("http://{}/cold", moto.address);
+    eventually(
+        "the connector writes an object",
+        Duration::from_secs(60),
+        || {
+            let objects = run_program(
+                Command::new("curl").args(["-s", "--noproxy", "*", &listing]),
+                "",
+            );
+            objects.contains("<Key>lake/").then_some(())
+        },
+    );
+
+    wait_for_log(&start("tier.url=s3://absent/a"), "NoSuchBucket");
+    for (url, verdict) in [
+        ("tier.url=s3://cold/a", "ok"),
+        ("tier.url=s3://absent/a", "failure"),
+    ] {
+        let mut doctor = Command::new("env");
+        doctor
+            .args(&variables)
+            .arg(binary())
+            .args(["doctor", "-o", "json", "--set", url]);
+        let output = doctor.current_dir(folder.path()).output().unwrap();
+        let findings = rows(&String::from_utf8_lossy(&output.stdout));
+        let bucket = findings
+            .iter()
+            .find(|one| one["check"] == "bucket")
+            .unwrap();
+        assert_eq!(bucket["verdict"], verdict, "{bucket}");
+    }
 }

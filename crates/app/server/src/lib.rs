@@ -16,7 +16,7 @@ pub use kinds::connectors::types as connector_types;
 pub use millstream_connect::Environment;
 #[cfg(feature = "sql")]
 pub use millstream_sql::SystemTable;
-pub use node::{Bound, Node};
+pub use node::{Bound, Node, check_bucket};
 pub use settings::{
     KafkaListener, Secrets, Settings, SettingsError, Sources, all_definitions, toml_problem,
 };

@@ -12,6 +12,8 @@ mod http_listeners;
 mod postgres;
 mod workers;
 
+pub use self::core::check_bucket;
+
 use self::core::Core;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;

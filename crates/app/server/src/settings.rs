@@ -216,6 +216,9 @@ impl Settings {
         let other_dirs = folders::additional(&data_dir, values.text("log.dirs"))?;
         let mut broker = values.broker();
         broker.insert("log.dirs".to_owned(), folders::list(&data_dir, &other_dirs));
+        let mut tier_store = values.with_prefix("tier.store.");
+        // The default must not hide AWS_ALLOW_HTTP.
+        tier_store.retain(|name, value| name != "allow.http" || value != "false");
         let tier_url = match values.text("tier.url") {
             "" => data_dir.join("cold").display().to_string(),
             url => url.to_owned(),
@@ -236,7 +239,7 @@ impl Settings {
             broker,
             node_options: values.node_options(),
             tier_url,
-            tier_store: values.with_prefix("tier.store."),
+            tier_store,
             tier_cache_bytes: values.number("tier.cache.bytes")?,
             tier_interval: Duration::from_millis(values.number("tier.interval.ms")?),
             sql_memory_bytes: values.number("sql.memory.bytes")?,

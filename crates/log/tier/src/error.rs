@@ -10,7 +10,7 @@ pub enum Error {
     /// A request to the object store failed.
     #[error(
         "{action} {object} in {store}: {}; the node retries: check that the object store is reachable and permits this",
-        with_causes(source)
+        millstream_aws::without_credentials(&with_causes(source))
     )]
     Store {
         action: &'static str,

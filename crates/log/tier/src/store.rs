@@ -6,8 +6,9 @@ use crate::error::Error;
 use crate::stats::Counters;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use millstream_aws::{Environment, without_credentials};
 use millstream_runtime::{Disk, OpenMode};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use millstream_types::with_causes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
@@ -23,6 +24,8 @@ use std::time::Duration;
 /// Retries within the S3 client. The number is low because callers retry later.
 const REQUEST_RETRIES: usize = 2;
 const REQUEST_RETRY_LIMIT: Duration = Duration::from_secs(10);
+/// Object that [`TierStore::check`] writes and deletes. No topic can have this name.
+const CHECK_OBJECT: &str = "millstream=check";
 const OBJECTS_LISTED_MAX: usize = 1_000_000;
 
 /// An object store and the prefix of all names in it.
@@ -60,7 +63,8 @@ impl TierStore {
     ///
     /// Options are those of S3: `endpoint`, `region`, `access_key_id`, `secret_access_key`,
     /// `allow_http`, `virtual_hosted_style_request` and others that `object_store` knows. Dots can
-    /// replace underscores, and an empty value counts as unset.
+    /// replace underscores, and an empty value counts as unset. The `AWS_*` variables and the AWS
+    /// profile supply what the options leave out.
     ///
     /// # Errors
     /// [`Error::Settings`] for an unknown scheme or option, an invalid value, or a folder that
@@ -103,25 +107,15 @@ impl TierStore {
             max_retries: REQUEST_RETRIES,
             retry_timeout: REQUEST_RETRY_LIMIT,
         };
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(bucket)
-            .with_retry(retry);
-        let defaults = [("connect_timeout", "5 seconds"), ("timeout", "60 seconds")]
-            .map(|(name, value)| (name.to_owned(), value));
-        let given = options
-            .iter()
-            .map(|(name, value)| (name.replace('.', "_"), value.as_str()));
-        for (name, value) in defaults
-            .into_iter()
-            .chain(given)
-            .filter(|(_, value)| !value.is_empty())
-        {
-            let key: AmazonS3ConfigKey = name
-                .parse()
-                .map_err(|_| settings(&name, "the object store has no such option"))?;
-            builder = builder.with_config(key, value);
-        }
-        let store = builder
+        let names: Vec<String> = options.keys().map(|name| name.replace('.', "_")).collect();
+        let given = names.iter().zip(options.values());
+        let store = Environment::of_process()
+            .s3(
+                bucket,
+                given.map(|(name, value)| (name.as_str(), value.as_str())),
+            )
+            .map_err(|error| settings(url, &error.to_string()))?
+            .with_retry(retry)
             .build()
             .map_err(|error| settings(url, &error.to_string()))?;
         let prefix = Path::parse(prefix.trim_matches('/'))
@@ -131,6 +125,30 @@ impl TierStore {
             &format!("s3://{bucket}"),
             prefix,
         ))
+    }
+
+    /// Checks that objects can be listed, written and deleted.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] with the request that failed.
+    pub async fn check(&self) -> Result<(), Error> {
+        let failed = |action: &str, error: object_store::Error| {
+            let cause = without_credentials(&with_causes(&error));
+            settings(&self.name, &format!("can't {action} objects: {cause}"))
+        };
+        let object = Path::from_iter(self.prefix.parts().chain([CHECK_OBJECT.into()]));
+        let listed = self.store.list(Some(&self.prefix)).try_next().await;
+        listed.map_err(|error| failed("list", error))?;
+        let written = self
+            .store
+            .put(&object, PutPayload::from_static(b"check"))
+            .await;
+        written.map_err(|error| failed("write", error))?;
+        match self.store.delete(&object).await {
+            // Another node may check at the same time.
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(failed("delete", error)),
+        }
     }
 
     /// Prefix of all object names.
@@ -453,7 +471,7 @@ mod tests {
         );
         assert_eq!(
             refused("s3://b", &[("colour", "red")]),
-            "colour: the object store has no such option"
+            "s3://b: colour: the object store has no such option"
         );
     }
 

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::output::{Format, print};
 use clap::Args;
 use millstream_runtime::{Disk, OpenMode, RealDisk, Runtime};
+use millstream_server::Settings;
 use serde_json::{Value, json};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -21,12 +22,14 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 const FULL_BYTES: u64 = 1 << 20;
 /// A slower fsync gives a warning, because every metadata change waits for one.
 const SYNC_MAX: Duration = Duration::from_millis(50);
+/// Time limit of the check of the bucket.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
 /// 2025-01-01 in milliseconds since the epoch. A clock that shows an earlier time is wrong.
 const CLOCK_MIN_MS: i64 = 1_735_689_600_000;
 
-/// Check this machine and its data folders, and suggest remedies.
+/// Check this machine, its data folders and the bucket of cold storage, and suggest remedies.
 ///
-/// Exits with 1 if a problem would stop a node from running.
+/// Exits with 1 if a problem would stop a node from running or from using its bucket.
 #[derive(Args)]
 pub struct Doctor {
     #[command(flatten)]
@@ -88,6 +91,7 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     for path in std::iter::once(&settings.data_dir).chain(&settings.other_dirs) {
         findings.extend(check_folder(&runtime, path).await);
     }
+    findings.extend(check_bucket(&settings).await);
     let rows: Vec<Value> = findings
         .iter()
         .map(|one| json!({"check": one.check, "verdict": one.verdict, "found": one.found, "remedy": one.remedy}))
@@ -104,7 +108,7 @@ pub async fn run(command: Doctor) -> Result<(), Error> {
     {
         0 => Ok(()),
         failures => Err(Error::Local(format!(
-            "{failures} of {} checks found a problem that stops a node from running",
+            "{failures} of {} checks found a problem that stops a node from running or from using its bucket",
             findings.len()
         ))),
     }
@@ -124,6 +128,21 @@ fn check_port(check: &'static str, address: SocketAddr) -> Finding {
             "choose an address of this machine, and a port above 1023",
         ),
     }
+}
+
+async fn check_bucket(settings: &Settings) -> Option<Finding> {
+    let url = &settings.tier_url;
+    let check = millstream_server::check_bucket(settings)?;
+    let problem = match tokio::time::timeout(BUCKET_TIMEOUT, check).await {
+        Ok(Ok(())) => return Some(Finding::ok("bucket", format!("{url} can be written"))),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("{url} did not answer within {BUCKET_TIMEOUT:?}"),
+    };
+    Some(Finding::fail(
+        "bucket",
+        problem,
+        "create the bucket, or correct tier.url, tier.store.* or the AWS variables: the node runs, but offloads nothing",
+    ))
 }
 
 fn check_clock(runtime: &Runtime) -> Finding {

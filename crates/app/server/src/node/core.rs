@@ -284,13 +284,36 @@ impl Core {
     }
 }
 
-/// Opens the configured object store without accessing it.
+/// Opens the configured object store. A bucket is checked in the background, because the node must
+/// start while the bucket is down.
 fn open_tier(runtime: &Runtime, metrics: &Metrics, settings: &Settings) -> Result<Tier, Error> {
     let store = TierStore::from_url(&settings.tier_url, &settings.tier_store)
         .map_err(cold_storage_error)?;
+    if let Some(check) = check_bucket(settings) {
+        runtime.tasks.spawn_until_stopped("bucket check", async move {
+            match check.await {
+                Ok(()) => tracing::info!("the bucket of cold storage can be used"),
+                Err(error) => tracing::error!(%error, "the bucket of cold storage can't be used, so nothing is offloaded until it can: check tier.url, tier.store.* and the AWS variables with `millstream doctor`"),
+            }
+        });
+    }
     let mut config = TierConfig::new(settings.data_dir.join("cold-cache"));
     config.cache_bytes_max = settings.tier_cache_bytes;
     Ok(Tier::new(runtime.clone(), metrics, store, config))
+}
+
+/// Checks that the node can list, write and delete objects in the bucket of cold storage. Returns
+/// `None` if `tier.url` is a folder.
+pub fn check_bucket(
+    settings: &Settings,
+) -> Option<impl Future<Output = Result<(), Error>> + use<>> {
+    let url = &settings.tier_url;
+    let is_bucket = url.contains("://") && !url.starts_with("file://");
+    let store = is_bucket.then(|| TierStore::from_url(url, &settings.tier_store))?;
+    Some(async move {
+        let store = store.map_err(cold_storage_error)?;
+        store.check().await.map_err(cold_storage_error)
+    })
 }
 
 fn cold_storage_error(error: impl ToString) -> Error {

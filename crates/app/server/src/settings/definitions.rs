@@ -165,21 +165,21 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Interval in milliseconds at which closed segments are copied to the object store and expired local copies are deleted.",
     )
     .min(10),
-    ConfigDef::new("tier.store.access.key.id", Text, "", "Access key id for the object store. Empty uses the EC2 instance role.")
+    ConfigDef::new("tier.store.access.key.id", Text, "", "Access key id for the object store. Empty uses AWS_ACCESS_KEY_ID, a web identity, the AWS profile, or the role of the container or instance, in this order.")
         .secret(),
-    ConfigDef::new("tier.store.allow.http", Boolean, "false", "Allows unencrypted connections to the object store."),
+    ConfigDef::new("tier.store.allow.http", Boolean, "false", "Allows unencrypted connections to the object store. AWS_ALLOW_HTTP=true allows them too."),
     ConfigDef::new(
         "tier.store.endpoint",
         Text,
         "",
-        "URL of an S3-compatible object store, for example http://127.0.0.1:9000. Empty uses Amazon S3.",
+        "URL of an S3-compatible object store, for example http://127.0.0.1:9000. Empty uses AWS_ENDPOINT_URL, or Amazon S3.",
     ),
-    ConfigDef::new("tier.store.region", Text, "us-east-1", "Region of the object store."),
+    ConfigDef::new("tier.store.region", Text, "", "Region of the object store. Empty uses AWS_REGION, the region of the AWS profile, or us-east-1."),
     ConfigDef::new(
         "tier.store.secret.access.key",
         Text,
         "",
-        "Secret access key for the object store. Never logged.",
+        "Secret access key for the object store. Empty uses the secret of the access key id that is in effect. Never logged.",
     )
     .secret(),
     ConfigDef::new(
