@@ -9,8 +9,10 @@ use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use axum::response::{IntoResponse, Response};
 use millstream_access::{Caller, Right};
+use millstream_metadata::Image;
 use millstream_operations::SchemasError;
 use millstream_task::Error;
+use std::collections::BTreeMap;
 
 const DESCRIBE: Permission = Permission::OnResource(|subject| Right::Describe(topic_of(subject)));
 const WRITE: Permission = Permission::OnResource(|subject| Right::Write(topic_of(subject)));
@@ -46,4 +48,51 @@ fn topic_of(subject: &str) -> &str {
 
 fn may_describe(caller: &Caller, subject: &str) -> bool {
     caller.may(Right::Describe(topic_of(subject)))
+}
+
+/// Returns the schema ids of the versions that the caller's schemas reference, directly or through
+/// others. A reader needs them to decode records, whatever their subjects are. Deleted versions
+/// count, because records still use them.
+fn referenced<'a>(image: &'a Image, caller: &Caller) -> BTreeMap<(&'a str, i32), i32> {
+    let mut waiting: Vec<i32> = image
+        .subjects()
+        .iter()
+        .filter(|(name, _)| may_describe(caller, name))
+        .flat_map(|(_, subject)| subject.versions.values().map(|version| version.id))
+        .collect();
+    let mut ids = BTreeMap::new();
+    while let Some(id) = waiting.pop() {
+        for reference in image
+            .schema(id)
+            .iter()
+            .flat_map(|schema| &schema.references)
+        {
+            let subject = image.subject(&reference.subject);
+            if let Some(version) =
+                subject.and_then(|subject| subject.versions.get(&reference.version))
+                && ids
+                    .insert((reference.subject.as_str(), reference.version), version.id)
+                    .is_none()
+            {
+                waiting.push(version.id);
+            }
+        }
+    }
+    ids
+}
+
+/// Checks the right to read one version of a subject. `version` is `None` if it does not exist.
+fn require_version(
+    image: &Image,
+    caller: &Caller,
+    subject: &str,
+    version: Option<i32>,
+) -> Result<(), SchemasError> {
+    let is_referenced = |version| referenced(image, caller).contains_key(&(subject, version));
+    if may_describe(caller, subject) || version.is_some_and(is_referenced) {
+        return Ok(());
+    }
+    caller
+        .require(Right::Describe(topic_of(subject)))
+        .map_err(SchemasError::Other)
 }

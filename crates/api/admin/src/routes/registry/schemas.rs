@@ -1,7 +1,7 @@
 //! `/schemas`: schemas by id.
 
-use super::may_describe;
 use super::response::{RegistryError, RegistryJson, RegistryResult};
+use super::{may_describe, referenced};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -66,8 +66,8 @@ pub fn add_type(json: &mut Value, content: &Schema) {
     }
 }
 
-/// Finds a schema that the caller may see through one of its subjects. Deleted versions count:
-/// records still use them.
+/// Finds a schema that the caller may see through one of its subjects or through a reference.
+/// Deleted versions count: records still use them.
 fn visible_schema<'a>(
     image: &'a Image,
     caller: &Caller,
@@ -77,8 +77,9 @@ fn visible_schema<'a>(
         .subjects()
         .iter()
         .filter(|(_, stored)| stored.versions.values().any(|one| one.id == id));
-    let is_visible =
-        caller.may(Right::Admin) || subjects.any(|(name, _)| may_describe(caller, name));
+    let is_visible = caller.may(Right::Admin)
+        || subjects.any(|(name, _)| may_describe(caller, name))
+        || referenced(image, caller).values().any(|one| *one == id);
     image
         .schema(id)
         .filter(|_| is_visible)

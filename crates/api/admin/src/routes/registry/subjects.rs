@@ -1,7 +1,7 @@
 //! `/subjects` and `/compatibility`: versioned schemas by subject.
 
 use super::response::{RegistryError, RegistryJson, RegistryResult};
-use super::{DELETE, DESCRIBE, WRITE, may_describe, topic_of};
+use super::{DELETE, DESCRIBE, WRITE, may_describe, require_version};
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
 use crate::ports::Node;
@@ -10,7 +10,7 @@ use crate::route_doc::RouteDoc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use millstream_access::{Caller, Right};
+use millstream_access::Caller;
 use millstream_metadata::schemas::{COMPATIBILITY_DEFAULT, Register};
 use millstream_metadata::{
     Error as MetadataError, Image, Schema as StoredSchema, SchemaReference, SchemaVersion, Subject,
@@ -123,7 +123,7 @@ fn version_routes() -> Api {
         .get(
             "/subjects/{subject}/versions/{version}",
             show,
-            with_deleted(RouteDoc::new("Get a version of a subject.").needs(DESCRIBE))
+            with_deleted(RouteDoc::new("Get a version of a subject.").needs(Permission::Login))
                 .registry_response(version_example()),
         )
         .delete(
@@ -138,7 +138,7 @@ fn version_routes() -> Api {
             "/subjects/{subject}/versions/{version}/schema",
             text,
             RouteDoc::new("Get the schema text of a version.")
-                .needs(DESCRIBE)
+                .needs(Permission::Login)
                 .text_response("text/plain; charset=utf-8", SCHEMA),
         )
         .get(
@@ -236,9 +236,12 @@ fn parse_schema(node: &Node, caller: &Caller, body: &Bytes) -> Result<Schema, Re
         })
         .collect();
     for reference in &references {
-        caller
-            .require(Right::Describe(topic_of(&reference.subject)))
-            .map_err(SchemasError::Other)?;
+        require_version(
+            &node.schemas.image(),
+            caller,
+            &reference.subject,
+            Some(reference.version),
+        )?;
     }
     let parsed = Schema::parse(kind, &request.schema, &references, &*node.lookup);
     parsed.map_err(|error| RegistryError::invalid_schema(&error))
@@ -352,20 +355,36 @@ async fn versions(
 
 async fn show(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
     Path((name, version_text)): Path<(String, String)>,
     Query(flags): Query<Flags>,
 ) -> RegistryResult<Value> {
     let image = node.schemas.image();
-    let (number, state) = find_version(&image, &name, &version_text, flags.deleted)?;
+    let found = find_version(&image, &name, &version_text, flags.deleted);
+    require_version(
+        &image,
+        &caller,
+        &name,
+        found.as_ref().ok().map(|found| found.0),
+    )?;
+    let (number, state) = found?;
     Ok(RegistryJson(version_json(&image, &name, number, state.id)?))
 }
 
 async fn text(
     State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
     Path((name, version_text)): Path<(String, String)>,
 ) -> Result<String, RegistryError> {
     let image = node.schemas.image();
-    let (_, state) = find_version(&image, &name, &version_text, false)?;
+    let found = find_version(&image, &name, &version_text, false);
+    require_version(
+        &image,
+        &caller,
+        &name,
+        found.as_ref().ok().map(|found| found.0),
+    )?;
+    let (_, state) = found?;
     let content = image
         .schema(state.id)
         .ok_or(MetadataError::UnknownSchema { id: state.id })?;
