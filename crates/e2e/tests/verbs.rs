@@ -9,6 +9,7 @@ mod deployments;
 mod machine;
 mod produce_consume;
 mod records;
+mod repairs;
 mod shell;
 
 use command_line::CommandLine;
@@ -62,6 +63,7 @@ fn every_command_and_option_is_run() {
             });
             machine::logs(&line, &second);
         });
+        scope.spawn(|| repairs::all(&line));
         access::users(&line, &of("access"));
         brokers::logins(&line, &of("brokers"));
         records::cold(&line, &third);

@@ -7,7 +7,7 @@ use millstream_access::{Access, Caller};
 use millstream_connect::{ConnectorHost, ConnectorTypes};
 use millstream_operations::{
     Buses, Cluster, Components, ComputedGauges, Condition, Format, Groups, QueryResult, Records,
-    Schemas, Tiering,
+    ResendHistory, Schemas, Tiering,
 };
 use millstream_runtime::Runtime;
 use millstream_schema::SchemaLookup;
@@ -32,6 +32,8 @@ pub struct Node {
     pub traffic: Arc<crate::Traffic>,
     /// Access to records.
     pub topics: Arc<dyn Topics>,
+    /// Dead letters that were sent again.
+    pub resends: ResendHistory,
     pub groups: Arc<dyn Groups>,
     /// Schema registry.
     pub schemas: Arc<dyn Schemas>,

@@ -12,6 +12,7 @@ pub mod oidc;
 mod permissions;
 mod records;
 pub mod registry;
+mod resend;
 mod rules;
 pub mod session;
 mod sql;
@@ -30,6 +31,7 @@ pub fn all() -> Api {
         .merge(permissions::routes())
         .merge(topics::routes())
         .merge(records::routes())
+        .merge(resend::routes())
         .merge(groups::routes())
         .merge(deployments::routes())
         .merge(functions::routes())

@@ -27,7 +27,8 @@ pub use position::TopicPosition;
 pub use query::{Condition, Format, Matches, QueryResult, SkippedRecords};
 pub use records::{
     Appended, Consume, Decode, Decoder, Headers, Produce, ReadPosition, Reader, Records,
-    RequestContent, bytes_to_json, parse_time,
+    RequestContent, Resend, ResendHistory, ResendOutcome, Sender, SentRanges, bytes_to_json,
+    parse_time,
 };
 pub use reset::{Reset, ResetOutcome, check_group_empty};
 pub use schemas::{Schemas, SchemasError};

@@ -1,10 +1,13 @@
-//! Appends records given as JSON, and reads records as JSON lines.
+//! Appends records given as JSON, reads records as JSON lines, writes them again and deletes them.
 
 mod append;
 mod codec;
 mod content;
+mod dead_letter;
 mod reader;
+mod resend;
 mod resume;
+mod search;
 mod select;
 mod tail;
 mod time;
@@ -13,10 +16,12 @@ pub use self::append::{Appended, Produce};
 pub use self::codec::{Decode, Decoder};
 pub use self::content::{Headers, RequestContent, bytes_to_json};
 pub use self::reader::Reader;
+pub use self::resend::{Resend, ResendHistory, ResendOutcome, Sender, SentRanges};
 pub use self::resume::ReadPosition;
 pub use self::time::parse as parse_time;
 
 use self::reader::Cursor;
+use self::search::TextSearch;
 use self::select::{Selection, Source};
 use crate::position::TopicPosition;
 use crate::query::Condition;
@@ -47,6 +52,26 @@ fn partition(topic: &TopicView, index: i32) -> Result<TopicPartition, Error> {
     ))
 }
 
+/// Parses a list of partitions, such as `0,2`. Without a list it returns all.
+fn partitions(topic: &TopicView, list: Option<&str>) -> Result<Vec<TopicPartition>, Error> {
+    let Some(list) = list else {
+        return Ok(topic.topic_partitions().collect());
+    };
+    let one = |text: &str| {
+        let index = text.trim().parse().map_err(|_| {
+                Error::new(
+                    ErrorKind::Invalid,
+                    format!("{text:?} is not a list of partitions: expected numbers separated by commas, such as 0,2"),
+                )
+            })?;
+        partition(topic, index)
+    };
+    let mut partitions = list.split(',').map(one).collect::<Result<Vec<_>, _>>()?;
+    partitions.sort();
+    partitions.dedup();
+    Ok(partitions)
+}
+
 /// Reads and appends records in the formats of the API. The routes use the node's log; `--brokers`
 /// uses a Kafka cluster.
 pub struct Records {
@@ -66,6 +91,7 @@ pub struct Consume {
     pub key: Option<String>,
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    pub text: Option<String>,
     pub limit: Option<u64>,
     pub last: Option<u64>,
     #[serde(default)]
@@ -75,6 +101,8 @@ pub struct Consume {
     pub show_start: bool,
     #[serde(default)]
     pub decode: Decode,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dead_letters: bool,
 }
 
 impl Records {
@@ -99,7 +127,7 @@ impl Records {
         condition: Option<Arc<dyn Condition>>,
     ) -> Result<Reader, Error> {
         let topic = self.topic(name)?;
-        let partitions = query.partitions(&topic)?;
+        let partitions = partitions(&topic, query.partition.as_deref())?;
         let now = self.runtime.clock.now();
         let (since, until) = query.times(now)?;
         if query.from.is_some() && since.is_some() {
@@ -109,6 +137,10 @@ impl Records {
             ));
         }
         let key = query.key.as_ref().map(|key| key.clone().into_bytes());
+        let condition = match &query.text {
+            Some(text) => Some(self.search(name, text, condition)),
+            None => condition,
+        };
         let selection = Selection {
             key,
             since: since.map(|time| time.0),
@@ -146,6 +178,7 @@ impl Records {
                 .map(|(partition, start, end)| Cursor::new(partition, start, end))
                 .collect(),
             decoder: Decoder::new(name, query.decode, self.lookup.clone()),
+            sent: None,
             remaining: query.limit.unwrap_or(u64::MAX),
             follow: query.follow,
             discovery: query
@@ -203,6 +236,36 @@ impl Records {
     pub async fn append(&self, name: &str, produce: &Produce) -> Result<Appended, Error> {
         append::append_all(self, name, produce).await
     }
+
+    /// Deletes all records of a topic, or of a list of its partitions. Returns the new log start of
+    /// each partition.
+    ///
+    /// # Errors
+    /// The topic does not exist, is internal, belongs to a view, or is only compacted.
+    pub async fn empty(&self, name: &str, list: Option<&str>) -> Result<Vec<(i32, Offset)>, Error> {
+        self.topics.check_writable(name)?;
+        let mut starts = Vec::new();
+        for partition in partitions(&self.topic(name)?, list)? {
+            starts.push((partition.partition.0, self.topics.empty(partition).await?));
+        }
+        Ok(starts)
+    }
+
+    /// Returns the condition that a record contains `text` and meets `other`.
+    fn search(
+        &self,
+        name: &str,
+        text: &str,
+        other: Option<Arc<dyn Condition>>,
+    ) -> Arc<dyn Condition> {
+        let decoder = Decoder::new(name, Decode::Text, self.lookup.clone());
+        Arc::new(TextSearch::new(
+            text,
+            decoder,
+            self.runtime.compute.clone(),
+            other,
+        ))
+    }
 }
 
 impl Consume {
@@ -214,25 +277,6 @@ impl Consume {
                 .transpose()
         };
         Ok((time(&self.since)?, time(&self.until)?))
-    }
-
-    fn partitions(&self, topic: &TopicView) -> Result<Vec<TopicPartition>, Error> {
-        let Some(list) = &self.partition else {
-            return Ok(topic.topic_partitions().collect());
-        };
-        let one = |text: &str| {
-            let index = text.trim().parse().map_err(|_| {
-                Error::new(
-                    ErrorKind::Invalid,
-                    format!("{text:?} is not a list of partitions: expected numbers separated by commas, such as 0,2"),
-                )
-            })?;
-            partition(topic, index)
-        };
-        let mut partitions = list.split(',').map(one).collect::<Result<Vec<_>, _>>()?;
-        partitions.sort();
-        partitions.dedup();
-        Ok(partitions)
     }
 
     /// Returns the range of offsets to read in each partition.

@@ -3,7 +3,7 @@
 
 use crate::groups::GroupDetail;
 use crate::position::TopicPosition;
-use millstream_task::{CommittedOffset, Error, TopicView, Topics};
+use millstream_task::{CommittedOffset, Error, TopicView, Topics, after_next_record};
 use millstream_types::{
     ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition,
 };
@@ -25,7 +25,8 @@ pub struct Reset {
     #[serde(default)]
     all_topics: bool,
     /// New position: `earliest`, `latest`, `current`, an offset, a shift such as `-100` or `+100`,
-    /// an age such as `1h`, or a time such as 2026-01-31T12:00:00Z.
+    /// an age such as `1h`, a time such as 2026-01-31T12:00:00Z, or `skip` for the position after
+    /// the next record of one partition.
     pub to: String,
     /// Returns the plan without changing anything.
     #[serde(default)]
@@ -88,12 +89,17 @@ enum Target {
     Current,
     /// Distance from the committed offset.
     Shift(i64),
+    /// After the next record. A shift by one might pass only a transaction marker.
+    Skip,
 }
 
 impl Target {
     fn parse(text: &str, now: TimestampMs) -> Result<Self, Error> {
         if text == "current" {
             return Ok(Self::Current);
+        }
+        if text == "skip" {
+            return Ok(Self::Skip);
         }
         if text.starts_with(['+', '-'])
             && let Ok(shift) = text.parse()
@@ -108,7 +114,7 @@ impl Target {
         }
         TopicPosition::parse(text).map(Self::Position).map_err(|_| {
             let message = format!(
-                "{text:?} is not a position in a topic: expected earliest, latest, current, an offset, a shift such as -100 or +100, an age such as 1h, or a time such as 2026-01-31T12:00:00Z"
+                "{text:?} is not a position in a topic: expected earliest, latest, current, skip, an offset, a shift such as -100 or +100, an age such as 1h, or a time such as 2026-01-31T12:00:00Z"
             );
             Error::new(ErrorKind::Invalid, message)
         })
@@ -185,7 +191,7 @@ async fn plan(
     let committed = topics.committed(group, partitions).await?;
     let resolved = match target {
         Target::Position(position) => position.offsets(topics, topic, partitions).await?,
-        Target::Current | Target::Shift(_) => Vec::new(),
+        Target::Current | Target::Shift(_) | Target::Skip => Vec::new(),
     };
     let mut moves = Vec::with_capacity(partitions.len());
     for (at, (partition, old)) in partitions.iter().zip(committed).enumerate() {
@@ -194,6 +200,7 @@ async fn plan(
         let new = match (target, old) {
             (Target::Position(_), _) => resolved.get(at).copied().unwrap_or(bounds.high_watermark),
             (Target::Current, _) => old.unwrap_or(bounds.high_watermark),
+            (Target::Skip, _) => after_next_record(topics, (topic, *partition), old).await?,
             (Target::Shift(by), Some(old)) => {
                 Offset(old.0.saturating_add(by)).clamp(bounds.log_start, bounds.high_watermark)
             }
@@ -286,6 +293,13 @@ impl Reset {
         let mut offsets = Vec::new();
         for name in names {
             let (topic, partitions) = resolve_partitions(topics, name)?;
+            if target == Target::Skip && (names.len() > 1 || partitions.len() > 1) {
+                let message = format!(
+                    "skip passes one record of one partition: name it, as in {}:0",
+                    topic.name
+                );
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
             let planned = plan(topics, group, (&topic.name, &partitions), target).await?;
             offsets.extend(
                 partitions

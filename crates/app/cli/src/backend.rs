@@ -37,6 +37,16 @@ pub enum Appender<'a> {
 }
 
 impl Backend {
+    /// Returns the client of the node, for a `command` that Kafka's protocol does not serve.
+    pub fn node(&self, command: &str) -> Result<&http::Client, Error> {
+        match self {
+            Self::Node(client) => Ok(client),
+            Self::Kafka(_) => Err(Error::Usage(format!(
+                "{command} needs the HTTP API of a node: name it with --http instead of --brokers"
+            ))),
+        }
+    }
+
     pub async fn topics(&self) -> Result<Vec<Value>, Error> {
         match self {
             Self::Node(client) => client.get("/v1/topics").await.map(rows),

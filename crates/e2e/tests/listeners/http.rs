@@ -569,3 +569,79 @@ fn connectors_stay_below_their_folders() {
         &create("file", json!({"path": format!("{allowed}/new/a.csv")})),
     );
 }
+
+#[test]
+fn a_reader_gets_the_versions_that_its_schemas_reference() {
+    let node = Node::start(&[USERS]);
+    let root = Curl::user(&node, "root");
+    node.ok(&[
+        "acl",
+        "create",
+        "one",
+        "--operation",
+        "read",
+        "--topic",
+        "open",
+    ]);
+    root.create_user("one", "none");
+    let register = |subject: &str, schema: Value, references: Value| {
+        let body =
+            json!({"schemaType": "JSON", "schema": schema.to_string(), "references": references});
+        root.json(200, &format!("POST /subjects/{subject}/versions {body}"))["id"].clone()
+    };
+    let to = |subject: &str| json!([{"name": subject, "subject": subject, "version": 1}]);
+    let city = register("city", json!({"type": "string"}), json!([]));
+    let later = register(
+        "city",
+        json!({"type": "string", "title": "later"}),
+        json!([]),
+    );
+    register("address", json!({"$ref": "city"}), to("city"));
+    register("open-value", json!({"$ref": "address"}), to("address"));
+    let one = Curl::user(&node, "one");
+    for (status, path) in [
+        (200, "/subjects/address/versions/1?deleted=true"),
+        (200, "/subjects/city/versions/1/schema"),
+        (200, &format!("/schemas/ids/{city}")),
+        (404, &format!("/schemas/ids/{later}")),
+        (403, "/subjects/city/versions/2"),
+        (403, "/subjects/city/versions/latest"),
+        (403, "/subjects/absent/versions/1"),
+    ] {
+        one.expect(status, &format!("GET {path}"));
+    }
+}
+
+#[test]
+fn resending_and_emptying_need_rights_on_the_target() {
+    let node = Node::start(&[USERS]);
+    let root = Curl::user(&node, "root");
+    root.create_user("reader", "read-only");
+    node.ok(&["topic", "create", "orders", "-p", "1"]);
+    root.expect(
+        200,
+        r#"POST /v1/topics/orders/records {"records": [{"value": "x"}]}"#,
+    );
+    let stream =
+        "CREATE STREAM s WITH (on_error = 'dead-letter') AS SELECT _value::int AS n FROM orders";
+    node.ok(&["stream", "create", stream]);
+    node.ok(&["stream", "pause", "s"]);
+    let reader = Curl::user(&node, "reader");
+    let resend = r#"POST /v1/topics/s-dead-letters/resend {"all": true}"#;
+    let listed = || {
+        reader.json(
+            200,
+            "GET /v1/topics/s-dead-letters/records?dead_letters=true",
+        )["dead_letter"]
+            .clone()
+    };
+    reader.expect(403, resend);
+    reader.expect(403, "DELETE /v1/topics/orders/records");
+    let letter = listed();
+    assert_eq!(
+        (&letter["origin"]["topic"], &letter["sent"]),
+        (&json!("orders"), &Value::Null)
+    );
+    assert_eq!(root.json(200, resend)["sent"], 1);
+    assert_eq!(listed()["sent"]["user"], "root");
+}

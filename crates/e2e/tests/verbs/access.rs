@@ -95,6 +95,22 @@ const STEPS: &[(&str, &str, &str)] = &[
         "second password",
         "as ann",
     ),
+    (
+        "!user password",
+        "guessed\nthird password",
+        "old password is wrong",
+    ),
+    (
+        "user password",
+        "second password\nthird password",
+        "changed",
+    ),
+    ("!topic list", "", "log in again"),
+    (
+        "profile login URL --name ann --user ann --ca-file @/node.pem",
+        "third password",
+        "as ann",
+    ),
     ("topic create a-1", "", "created"),
     ("!topic create b-1", "", "lacks the permission create"),
     ("token list -o csv", "", "ci,ann,"),

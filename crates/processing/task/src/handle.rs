@@ -192,7 +192,8 @@ impl TaskHandle {
             return String::new();
         }
         format!(
-            ", or reset it to offset {to} if this is its only partition (a reset moves all partitions)"
+            ", or reset it to offset {to} with --partition {}:{}",
+            self.input.topic, self.input.partition.partition
         )
     }
 

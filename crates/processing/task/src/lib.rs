@@ -62,7 +62,7 @@ pub use source::{
 };
 pub use source_handle::{OutputReader, SourceHandle};
 pub use source_progress::{Phase, SourceProgress, TableProgress};
-pub use start::ResetTo;
+pub use start::{ResetTo, after_next_record};
 pub use stateful::{
     InputPartition, Rejection, StateSink, StatefulInput, StatefulMode, StatefulOperator,
     StatefulOutput, StatefulPlan,

@@ -2,6 +2,7 @@
 //! offset for each partition.
 
 use crate::{CommittedOffset, Error, StartAt, TopicView, Topics};
+use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
 
@@ -150,32 +151,80 @@ pub(crate) async fn reset(
     let mut offsets = Vec::new();
     for topic in inputs {
         for partition in topic.topic_partitions() {
-            let bounds = topics.bounds(partition).await?;
-            let offset = match to {
-                ResetTo::Earliest => bounds.log_start,
-                ResetTo::Latest => bounds.high_watermark,
-                ResetTo::Offset(offset)
-                    if offset < bounds.log_start || offset > bounds.high_watermark =>
-                {
-                    let message = format!(
-                        "offset {offset} is not in {}-{}: it has {} to {}",
-                        topic.name, partition.partition, bounds.log_start, bounds.high_watermark
-                    );
-                    return Err(Error::new(ErrorKind::Invalid, message));
-                }
-                ResetTo::Offset(offset) => offset,
-                ResetTo::Time(time) => topics
-                    .offset_for_time(partition, time)
-                    .await?
-                    .unwrap_or(bounds.high_watermark),
-            };
+            let offset = resolve(topics, (&topic.name, partition), to).await?;
             offsets.push(progress(partition, offset));
         }
     }
     Ok(offsets)
 }
 
-fn progress(partition: TopicPartition, offset: Offset) -> CommittedOffset {
+/// Returns the offset of a position in a partition of the topic `name`.
+pub(crate) async fn resolve(
+    topics: &dyn Topics,
+    (name, partition): (&str, TopicPartition),
+    to: ResetTo,
+) -> Result<Offset, Error> {
+    let bounds = topics.bounds(partition).await?;
+    Ok(match to {
+        ResetTo::Earliest => bounds.log_start,
+        ResetTo::Latest => bounds.high_watermark,
+        ResetTo::Offset(offset) if offset < bounds.log_start || offset > bounds.high_watermark => {
+            let message = format!(
+                "offset {offset} is not in {}-{}: it has {} to {}",
+                name, partition.partition, bounds.log_start, bounds.high_watermark
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        ResetTo::Offset(offset) => offset,
+        ResetTo::Time(time) => topics
+            .offset_for_time(partition, time)
+            .await?
+            .unwrap_or(bounds.high_watermark),
+    })
+}
+
+/// Returns the offset after the first record that a reader of committed records gets from
+/// `committed` on, or from the start of the log. `name` is the topic of the partition.
+///
+/// # Errors
+/// `Invalid` if there is no such record, and errors of the log.
+pub async fn after_next_record(
+    topics: &dyn Topics,
+    (name, partition): (&str, TopicPartition),
+    committed: Option<Offset>,
+) -> Result<Offset, Error> {
+    let unreadable =
+        |error: millstream_record::Error| Error::new(ErrorKind::Corrupt, error.to_string());
+    let start = topics.bounds(partition).await?.log_start;
+    let from = committed.map_or(start, |committed| committed.max(start));
+    let mut next = from;
+    loop {
+        let before = next;
+        for bytes in topics.read(partition, next, 1).await?.batches {
+            for batch in &split(bytes).map_err(unreadable)? {
+                let mut records = Columns::default();
+                if !batch.is_control() {
+                    records
+                        .append_batch(batch, from, &Limits::default())
+                        .map_err(unreadable)?;
+                }
+                if let Some(first) = records.offsets.first() {
+                    return Ok(Offset(first + 1));
+                }
+                next = next.max(batch.next_offset());
+            }
+        }
+        if next == before {
+            let message = format!(
+                "{name}-{} has no record at or after offset {from}, so there is nothing to skip",
+                partition.partition
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+    }
+}
+
+pub(crate) fn progress(partition: TopicPartition, offset: Offset) -> CommittedOffset {
     CommittedOffset {
         partition,
         offset,

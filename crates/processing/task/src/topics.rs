@@ -192,6 +192,13 @@ pub trait Topics: Send + Sync + 'static {
         ))
     }
 
+    /// Deletes all committed records of a partition, and returns its new log start. A port for
+    /// readers keeps the default, which refuses.
+    async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let message = format!("partition {partition} can't be emptied by a reader");
+        Err(Error::new(ErrorKind::Unauthorized, message))
+    }
+
     /// Checks that clients and deployments may write to the topic of this name, or delete it.
     ///
     /// # Errors

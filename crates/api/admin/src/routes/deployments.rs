@@ -158,7 +158,7 @@ impl KindDocs {
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
+            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
             self.kind
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -201,6 +201,8 @@ struct Snapshot {
 #[serde(deny_unknown_fields)]
 struct Reset {
     to: String,
+    #[serde(default)]
+    partition: Option<String>,
 }
 
 async fn run_action(
@@ -244,12 +246,7 @@ async fn run_action(
             }
             drop(node.host.rollback(&key, rollback.generation, None).await?);
         }
-        "reset" => {
-            let reset: Reset = parse(body)?;
-            node.host
-                .reset(&key, TopicPosition::parse(&reset.to)?.to_reset_target())
-                .await?;
-        }
+        "reset" => reset(node, &key, &parse(body)?).await?,
         "snapshot" if key.kind == DeploymentKind::Connector => snapshot(node, &key, body).await?,
         other => {
             return Err(not_found(format!(
@@ -287,6 +284,24 @@ async fn snapshot(node: &Node, key: &DeploymentKey, body: &[u8]) -> ApiResult<()
             .snapshot(&spec, position, &request.tables)?)
     };
     node.host.edit_positions(key, edit).await?;
+    Ok(())
+}
+
+async fn reset(node: &Node, key: &DeploymentKey, reset: &Reset) -> ApiResult<()> {
+    let position = (reset.to != "skip").then(|| TopicPosition::parse(&reset.to));
+    let to = position.transpose()?.map(TopicPosition::to_reset_target);
+    if let (None, Some(to)) = (&reset.partition, to) {
+        node.host.reset(key, to).await?;
+        return Ok(());
+    }
+    let partition = reset.partition.as_deref().and_then(|text| {
+        let (topic, index) = text.split_once(':')?;
+        Some((topic, index.parse().ok()?))
+    });
+    let partition = partition.ok_or_else(|| {
+        crate::response::invalid("name one partition with its topic, as in --partition orders:2 (\"partition\": \"orders:2\")")
+    })?;
+    node.host.reset_partition(key, partition, to).await?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! `/v1/topics/{name}/records`: appends records, and returns records as a stream of JSON lines.
+//! `/v1/topics/{name}/records`: appends and deletes records, and returns them as JSON lines.
 
 use crate::api::Api;
 use crate::middleware::authorization::Permission;
@@ -17,7 +17,9 @@ use futures::StreamExt;
 use millstream_access::{Caller, Right};
 use millstream_operations::{Appended, Consume, Produce, Reader};
 use millstream_task::Error;
-use serde_json::json;
+use millstream_types::Offset;
+use serde::Deserialize;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +34,15 @@ pub fn routes() -> Api {
     let produce_doc = RouteDoc::new(
         "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
     ).needs(Permission::OnResource(|name| Right::Write(name))).unaudited();
+    let empty_doc = RouteDoc::new(
+        "Delete all records of a topic. Its options and the offsets of its groups stay.",
+    )
+    .needs(Permission::OnResource(|name| Right::Delete(name)))
+    .query(
+        "partition",
+        "Empty only these partitions, separated by commas.",
+    )
+    .response_like(json!({"partitions": [{"partition": 0, "log_start": 400}]}));
     Api::default()
         .get(
             "/v1/topics/{name}/records",
@@ -45,6 +56,7 @@ pub fn routes() -> Api {
                 .request::<Produce>(records)
                 .response_like(appended),
         )
+        .delete("/v1/topics/{name}/records", empty, empty_doc)
 }
 
 fn consume_doc() -> RouteDoc {
@@ -63,6 +75,8 @@ fn consume_doc() -> RouteDoc {
     .query("partition", "Read only these partitions, separated by commas.")
     .query("key", "Return only records with this key.")
     .query("where", "Return only records that meet this SQL condition over the columns of the topic's table, such as amount > 100.")
+    .query("text", "Return only records with this text, in any case, in their decoded key, decoded value or headers.")
+    .query("dead_letters", "`true` adds the field dead_letter to each dead letter: its cause, its origin, and when it was sent again.")
     .query("limit", "Maximum number of records.")
     .query("last", "Return only the last N records of all partitions by time.")
     .query("follow", "`true` waits for new records at the end.")
@@ -82,6 +96,28 @@ async fn produce(
     Ok(Json(node.records().append(&name, &produce).await?))
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Empty {
+    partition: Option<String>,
+}
+
+async fn empty(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    Query(query): Query<Empty>,
+) -> ApiResult<Json<Value>> {
+    let starts = node
+        .records()
+        .empty(&name, query.partition.as_deref())
+        .await?;
+    let row =
+        |(partition, start): (i32, Offset)| json!({"partition": partition, "log_start": start.0});
+    Ok(Json(
+        json!({"partitions": Vec::from_iter(starts.into_iter().map(row))}),
+    ))
+}
+
 async fn consume(
     State(node): State<Arc<Node>>,
     Extension(caller): Extension<Caller>,
@@ -89,7 +125,7 @@ async fn consume(
     Query(query): Query<Consume>,
 ) -> ApiResult<Response> {
     let records = node.records();
-    records.topic(&name)?;
+    let topic = records.topic(&name)?;
     let condition = match &query.condition {
         Some(text) => Some(engine(&node)?.condition(&caller, &name, text).await?),
         None => None,
@@ -99,7 +135,10 @@ async fn consume(
         // its rules here.
         node.host.settle(&name, SETTLE_MAX).await;
     }
-    let reader = records.read(&name, &query, condition).await?;
+    let mut reader = records.read(&name, &query, condition).await?;
+    if query.dead_letters {
+        reader.describe_dead_letters(node.resends.sent(&records, &topic).await?);
+    }
     // A reader that follows a topic gets no more records after its session or its right has ended.
     let check = move || {
         if query.follow {

@@ -8,6 +8,7 @@ use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -36,6 +37,14 @@ pub struct Decoder {
     topic_schema: Option<Arc<JsonForm>>,
     /// Schemas by id; `None` if the id is unknown.
     cache: HashMap<i32, Option<Arc<JsonForm>>>,
+}
+
+/// A stored key or value with the schema that decodes it.
+pub(super) struct StoredForm<'a> {
+    pub schema: Arc<JsonForm>,
+    /// The registry's prefix, or nothing.
+    pub prefix: &'a [u8],
+    pub json: Cow<'a, [u8]>,
 }
 
 impl Decoder {
@@ -82,15 +91,7 @@ impl Decoder {
         let (Some(bytes), true) = (stored, self.decode != Decode::None) else {
             return ResponseContent::Exact(stored);
         };
-        let framed = wire::split(bytes);
-        let writer_schema = framed.id.and_then(|id| self.by_id(id));
-        let decoded = writer_schema
-            .and_then(|form| form.decode(framed.payload).ok())
-            .or_else(|| {
-                topic_schema
-                    .as_ref()
-                    .and_then(|form| form.decode(bytes).ok())
-            });
+        let decoded = self.form_of(bytes, topic_schema).map(|form| form.json);
         let text = match decoded
             .as_deref()
             .map_or(std::str::from_utf8(bytes), std::str::from_utf8)
@@ -110,6 +111,34 @@ impl Decoder {
             }
         }
         ResponseContent::Text(text)
+    }
+
+    pub(super) fn form_of_key<'a>(&mut self, key: &'a [u8]) -> Option<StoredForm<'a>> {
+        self.form_of(key, None)
+    }
+
+    pub(super) fn form_of_value<'a>(&mut self, value: &'a [u8]) -> Option<StoredForm<'a>> {
+        self.form_of(value, self.topic_schema.clone())
+    }
+
+    /// Decodes bytes with the schema that their prefix names, or else with that of the topic.
+    fn form_of<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        topic_schema: Option<Arc<JsonForm>>,
+    ) -> Option<StoredForm<'a>> {
+        let decode = |schema: Arc<JsonForm>, payload: &'a [u8]| {
+            Some(StoredForm {
+                json: schema.decode(payload).ok()?,
+                prefix: &bytes[..bytes.len() - payload.len()],
+                schema,
+            })
+        };
+        let framed = wire::split(bytes);
+        let writer_schema = framed.id.and_then(|id| self.by_id(id));
+        writer_schema
+            .and_then(|schema| decode(schema, framed.payload))
+            .or_else(|| decode(topic_schema?, bytes))
     }
 
     fn by_id(&mut self, id: i32) -> Option<Arc<JsonForm>> {

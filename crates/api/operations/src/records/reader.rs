@@ -2,6 +2,8 @@
 
 use super::codec::Decoder;
 use super::content::ResponseContent;
+use super::dead_letter::DeadLetter;
+use super::resend::{Sent, SentRanges};
 use super::resume::ReadPosition;
 use super::select::{Chunk, Source};
 use bytes::Bytes;
@@ -60,6 +62,8 @@ pub struct Reader {
     pub(super) source: Source,
     pub(super) cursors: Vec<Cursor>,
     pub(super) decoder: Decoder,
+    /// Set if dead letters are described.
+    pub(super) sent: Option<SentRanges>,
     /// Maximum number of records still to return.
     pub(super) remaining: u64,
     /// Set if the reader waits for new records at the end.
@@ -81,9 +85,23 @@ struct Line<'a> {
     key: ResponseContent<'a>,
     value: ResponseContent<'a>,
     headers: Vec<(&'a str, ResponseContent<'a>)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letter: Option<DeadLetterField<'a>>,
+}
+
+#[derive(Serialize)]
+struct DeadLetterField<'a> {
+    #[serde(flatten)]
+    letter: DeadLetter,
+    sent: Option<&'a Sent>,
 }
 
 impl Reader {
+    /// Adds the field `dead_letter` to the lines of dead letters.
+    pub fn describe_dead_letters(&mut self, sent: SentRanges) {
+        self.sent = Some(sent);
+    }
+
     /// Returns the next lines, or `None` at the end.
     ///
     /// # Errors
@@ -145,7 +163,11 @@ impl Reader {
             let Some((_, cursor)) = heads.min_by_key(|(time, _)| *time) else {
                 break;
             };
-            write_line(cursor, &mut self.decoder, &mut lines);
+            let letters = self
+                .sent
+                .as_ref()
+                .map(|sent| (self.source.name.as_str(), sent));
+            write_line(cursor, &mut self.decoder, letters, &mut lines);
             cursor.returned += 1;
             self.remaining -= 1;
             if cursor.time().is_none() && cursor.next < cursor.end {
@@ -209,7 +231,13 @@ impl Reader {
     }
 }
 
-fn write_line(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
+/// `letters` has the name of the topic and its history, if dead letters are described.
+fn write_line(
+    cursor: &Cursor,
+    decoder: &mut Decoder,
+    letters: Option<(&str, &SentRanges)>,
+    lines: &mut Vec<u8>,
+) {
     let Some(index) = cursor
         .chunk
         .selected
@@ -230,6 +258,12 @@ fn write_line(cursor: &Cursor, decoder: &mut Decoder, lines: &mut Vec<u8>) {
             .get(index)
             .map(|(name, value)| (name, ResponseContent::Exact(value)))
             .collect(),
+        dead_letter: letters.and_then(|(topic, sent)| {
+            Some(DeadLetterField {
+                letter: DeadLetter::of(topic, records, index)?,
+                sent: sent.get(cursor.partition, records.offsets[index]),
+            })
+        }),
     };
     // Serializing these types to memory does not fail.
     let _ = serde_json::to_writer(&mut *lines, &line);

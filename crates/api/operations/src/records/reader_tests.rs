@@ -37,6 +37,7 @@ async fn reader(topics: &Arc<MemoryTopics>, selection: Selection) -> Reader {
         source,
         cursors,
         decoder,
+        sent: None,
         remaining: u64::MAX,
         follow: false,
         discovery: None,

@@ -90,9 +90,13 @@ pub struct Rollback {
 pub struct Reset {
     /// The name, as `list` shows it.
     name: String,
-    /// `earliest`, `latest`, an offset, or a time such as 2026-01-31T12:00:00Z.
+    /// `earliest`, `latest`, an offset, or a time such as 2026-01-31T12:00:00Z. With --partition,
+    /// `skip` passes the next record.
     #[arg(long)]
     to: String,
+    /// Move only this partition of an input, such as orders:2.
+    #[arg(long, short, value_name = "TOPIC:PARTITION")]
+    partition: Option<String>,
 }
 
 /// Runs a shared subcommand. `path` is the kind of deployment in the API's paths: `functions`,
@@ -145,7 +149,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
                 .call(
                     Method::POST,
                     &format!("{}/reset", at(&reset.name)),
-                    &json!({"to": reset.to}),
+                    &json!({"to": reset.to, "partition": reset.partition}),
                 )
                 .await?;
             print_result(

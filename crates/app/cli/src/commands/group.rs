@@ -74,8 +74,8 @@ struct Topics {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct Position {
-    /// `earliest`, `latest`, `current`, an offset, an age such as 1h, or a time such as
-    /// 2026-01-31T12:00:00Z.
+    /// `earliest`, `latest`, `current`, an offset, an age such as 1h, a time such as
+    /// 2026-01-31T12:00:00Z, or `skip`, which passes the next record of one partition.
     #[arg(long, value_name = "POSITION")]
     to: Option<String>,
     /// Move by this many offsets; a negative number moves back.

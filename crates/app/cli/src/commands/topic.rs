@@ -3,11 +3,13 @@
 mod consume;
 mod produce;
 mod record;
+mod resend;
 mod sender;
 mod template;
 
 use crate::args::Node;
 use crate::error::Error;
+use crate::http::{Client, segment};
 use crate::output::{Format, counted, print, print_result};
 use crate::target::Target;
 use clap::{Args, Subcommand};
@@ -19,7 +21,7 @@ const CREATE_EXAMPLES: &str = r"Example:
 const ALTER_EXAMPLES: &str = r"Example:
   millstream topic alter orders -c remote.storage.enable=true --unset retention.ms";
 
-/// Topics: create, list, describe, alter, delete, produce, consume.
+/// Topics: create, list, describe, alter, empty, delete, produce, consume, resend.
 #[derive(Args)]
 pub struct Topic {
     #[command(flatten)]
@@ -47,6 +49,14 @@ enum Verb {
     /// Change options, or add partitions.
     #[command(after_help = ALTER_EXAMPLES)]
     Alter(Alter),
+    /// Delete all records of a topic. Its options and the offsets of its groups stay.
+    Empty {
+        /// The topic.
+        name: String,
+        /// Only these partitions, such as 2 or 0,2.
+        #[arg(long, short, value_delimiter = ',', value_name = "NUMBERS")]
+        partition: Vec<i32>,
+    },
     /// Delete a topic and all its records.
     Delete {
         /// The topic.
@@ -54,6 +64,7 @@ enum Verb {
     },
     Produce(produce::Produce),
     Consume(consume::Consume),
+    Resend(resend::Resend),
 }
 
 #[derive(Args)]
@@ -139,9 +150,24 @@ pub async fn run(command: Topic) -> Result<(), Error> {
             backend.delete_topic(&name).await?;
             print_result(node.output, &format!("{name}: deleted"), &Value::Null)
         }
+        Verb::Empty { name, partition } => {
+            empty(node, backend.node("empty")?, &name, &partition).await
+        }
+        Verb::Resend(resend) => resend::run(node, backend.node("resend")?, &resend).await,
         Verb::Produce(produce) => produce::run(node, &backend, &produce).await,
         Verb::Consume(consume) => consume::run(node, &backend, &consume).await,
     }
+}
+
+async fn empty(node: &Node, client: &Client, name: &str, partitions: &[i32]) -> Result<(), Error> {
+    let list = Vec::from_iter(partitions.iter().map(i32::to_string)).join(",");
+    let mut path = format!("/v1/topics/{}/records", segment(name));
+    let mut sentence = format!("{name}: emptied");
+    if !list.is_empty() {
+        path += &format!("?partition={list}");
+        sentence += &format!(" partition {list}");
+    }
+    print_result(node.output, &sentence, &client.delete(&path).await?)
 }
 
 /// Parses `NAME=VALUE` options into a JSON object.

@@ -12,7 +12,7 @@ use serde_json::json;
 const CREATE_EXAMPLES: &str = r"Example:
   millstream user create ann --role read-only";
 
-/// Users: create, list, alter, delete.
+/// Users: create, list, alter, delete, password.
 #[derive(Args)]
 pub struct User {
     #[command(flatten)]
@@ -48,6 +48,9 @@ enum Verb {
         /// The name of the user.
         name: String,
     },
+    /// Change your own password. The old and the new one are read from the terminal, or as two lines
+    /// from standard input. It ends your sessions.
+    Password,
 }
 
 #[derive(Args)]
@@ -74,6 +77,16 @@ pub async fn run(command: User) -> Result<(), Error> {
                 &["name", "role", "has_password", "in_options"],
                 &rows(client.get("/v1/users").await?),
             );
+        }
+        Verb::Password => {
+            let old = prompt::secret("old password")?;
+            let body =
+                json!({"old_password": old, "new_password": prompt::secret("new password")?});
+            client
+                .call(Method::PUT, "/v1/session/password", &body)
+                .await?;
+            let done = "password changed; a profile needs `millstream profile login` again";
+            return print_result(output, done, &json!({}));
         }
         Verb::Delete { name } => {
             client.delete(&path(&name)).await?;

@@ -35,6 +35,8 @@ const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_COUNT_TIME: Duration = Duration::from_secs(1);
 /// The same for a count of one partition through the port, whose callers count many.
 const PARTITION_COUNT_TIME: Duration = Duration::from_millis(50);
+/// Longest wait for the followers to delete the records that their leader has deleted.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Upper bound for the bytes of a batch with one record, apart from its key, value and headers.
 const BATCH_OVERHEAD_BYTES: usize = 128;
@@ -335,6 +337,26 @@ impl Topics for LogTopics {
         deleted
             .map(drop)
             .map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+
+    /// Records of open transactions stay, because they would be missing after their commit.
+    async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let end = self.bounds(partition).await?.high_watermark;
+        let handle = self.partition(partition).await?;
+        let start = handle.delete_records(end).await.map_err(|error| match error {
+            PartitionError::OnlyCompacted { .. } => {
+                let name = handle.topic();
+                let message = format!(
+                    "topic {name:?} is only compacted, so its records can't be deleted: first run `millstream topic alter {name} --config cleanup.policy=compact,delete --config retention.ms=-1`"
+                );
+                Error::new(ErrorKind::Invalid, message)
+            }
+            error => partition_error(&error),
+        })?;
+        // A follower that takes over must not bring the records back.
+        let replicated = handle.wait_for_low_watermark(start, DELETION_TIMEOUT).await;
+        replicated.map_err(|error| partition_error(&error))?;
+        Ok(start)
     }
 
     fn check_writable(&self, name: &str) -> Result<(), Error> {

@@ -154,10 +154,8 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
     };
     let log = core.topics(runtime);
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
-    let store: Arc<dyn DeploymentStore> = Arc::new(QuorumDeployments::follow(
-        core.quorum.clone(),
-        &runtime.tasks,
-    ));
+    let deployments = QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks);
+    let store: Arc<dyn DeploymentStore> = Arc::new(deployments);
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
     let (host, connectors) = parts.host(runtime, topics.clone(), store.clone());
     let buses = kinds::buses::start(
@@ -195,6 +193,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         cluster,
         topics,
         groups: Arc::new(CoordinatorGroups(log.clone())),
+        resends: Default::default(),
         lookup: schemas.clone(),
         schemas,
         host: host.clone(),

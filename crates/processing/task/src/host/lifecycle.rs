@@ -6,7 +6,7 @@ use super::entry::Entry;
 use crate::pattern::Subscription;
 use crate::{
     Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo,
-    State, StatefulMode, Work, lifecycle, secret, start,
+    State, StatefulMode, TopicView, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -159,6 +159,60 @@ impl Host {
         }
         self.restart(key).await?;
         Ok(status.tasks.into_iter().map(|task| task.task).collect())
+    }
+
+    /// Moves the progress in one partition of the input `topic`: to a position, or without one past
+    /// the next record. Restarts the tasks unless the deployment is paused.
+    ///
+    /// # Errors
+    /// `NotFound`; `Invalid` for an offset out of range, for a partition that is not an input, and
+    /// for a deployment with state or without input topics.
+    pub async fn reset_partition(
+        &self,
+        key: &DeploymentKey,
+        (topic, index): (&str, i32),
+        to: Option<ResetTo>,
+    ) -> Result<Deployment, Error> {
+        let current = self.existing(key)?;
+        let topics = self.inner.context.topics.as_ref();
+        let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
+        let Work::Operator(plan) = self.kind(key.kind)?.work(&current).await? else {
+            let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
+            return Err(invalid(why.to_owned()));
+        };
+        let partition = Subscription::of(&plan, self.kind(key.kind)?.as_ref())
+            .topics(topics)?
+            .iter()
+            .filter(|input| input.name == topic)
+            .flat_map(TopicView::topic_partitions)
+            .find(|one| one.partition.0 == index)
+            .ok_or_else(|| {
+                invalid(format!(
+                    "does not read partition {index} of {topic:?}: its inputs are {:?}",
+                    plan.inputs
+                ))
+            })?;
+        let group = key.group();
+        self.restart_after(&current, async {
+            topics.abort(&group).await?;
+            let offset = match to {
+                Some(to) => start::resolve(topics, (topic, partition), to).await?,
+                None => {
+                    let committed = topics
+                        .committed(&group, &[partition])
+                        .await?
+                        .pop()
+                        .flatten();
+                    start::after_next_record(topics, (topic, partition), committed).await?
+                }
+            };
+            topics
+                .commit(&group, &[start::progress(partition, offset)])
+                .await?;
+            // Offsets in a sink's target have priority over those of the group.
+            self.kind(key.kind)?.release(&current).await
+        })
+        .await
     }
 
     /// Resets the deployment's progress, and restarts its tasks unless it is paused.

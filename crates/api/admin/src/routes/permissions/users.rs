@@ -2,6 +2,7 @@
 
 use super::prevent_lockout;
 use crate::api::Api;
+use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiError, ApiResult, JsonBody, invalid, not_found};
 use crate::route_doc::RouteDoc;
@@ -35,6 +36,13 @@ pub fn routes() -> Api {
     let delete_doc =
         RouteDoc::new("Delete a user's password, role, sessions and tokens. The ACLs remain.")
             .status(204);
+    let password_doc =
+        RouteDoc::new("Change the caller's own password. It ends the caller's sessions.")
+            .needs(Permission::Login)
+            .request::<OwnPassword>(
+                json!({"old_password": "a long secret", "new_password": "a longer secret"}),
+            )
+            .status(204);
     Api::default()
         .get(
             "/v1/users",
@@ -53,6 +61,14 @@ pub fn routes() -> Api {
             doc("Change the password or role of a user. A new password ends the user's sessions."),
         )
         .delete("/v1/users/{name}", delete, delete_doc)
+        .put("/v1/session/password", change_own_password, password_doc)
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct OwnPassword {
+    old_password: String,
+    new_password: String,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -140,6 +156,32 @@ async fn alter(
     }
     apply(&node.access, &caller, &name, change).await?;
     Ok(Json(row(&node.access, &name)))
+}
+
+/// The old password is required, so that a stolen session or token cannot take the user over.
+async fn change_own_password(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(passwords): JsonBody<OwnPassword>,
+) -> ApiResult<StatusCode> {
+    let access = &node.access;
+    let name = caller.name();
+    if !access.has_password(name) {
+        return Err(invalid(format!(
+            "user {name:?} has no password on this cluster; an administrator sets one with `millstream user alter`"
+        )));
+    }
+    let checked = access.check_password(name, &passwords.old_password, caller.identity().host);
+    checked.await.map_err(|error| match error.kind {
+        ErrorKind::Unauthorized => Error::new(error.kind, "the old password is wrong"),
+        _ => error,
+    })?;
+    let change = Change {
+        password: Some(passwords.new_password),
+        role: None,
+    };
+    apply(access, &caller, name, change).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn delete(

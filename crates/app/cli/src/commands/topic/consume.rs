@@ -38,9 +38,7 @@ Examples:
   millstream topic consume orders --where 'amount > 100'  # a condition in SQL
   millstream topic consume orders -f '%d %k %v %h'        # with time, key and headers
   millstream topic consume orders -p 2 --from 4711 -n 1   # one record by its offset
-
-  # Send dead letters again:
-  millstream topic consume dead -o json | millstream topic produce orders --json";
+  millstream topic consume orders --text SKU-42           # a text in key, value or headers";
 
 /// Print committed records, one per line. Partitions are merged by time.
 ///
@@ -92,6 +90,9 @@ pub struct Consume {
     /// "orders" in `millstream sql` lists them).
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
+    /// Only records with this text, in any case, in their key, value or headers.
+    #[arg(long, allow_hyphen_values = true)]
+    text: Option<String>,
     /// Print each record with a format string, such as `%k %v %h`. --help lists the tokens.
     #[arg(long, short, value_name = "FORMAT", allow_hyphen_values = true)]
     format: Option<String>,
@@ -200,12 +201,14 @@ impl Consume {
             partition: self.partition.clone(),
             key: self.key.clone(),
             condition: self.condition.clone(),
+            text: self.text.clone(),
             limit: self.limit.filter(|_| !is_last),
             last: self.limit.filter(|_| is_last),
             follow: self.follow,
             offsets: None,
             show_start: self.follow,
             decode,
+            dead_letters: false,
         }
     }
 }

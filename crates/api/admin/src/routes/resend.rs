@@ -1,0 +1,75 @@
+//! `/v1/topics/{name}/resend`: writes dead letters and other records again.
+
+use crate::api::Api;
+use crate::middleware::authorization::Permission;
+use crate::ports::Node;
+use crate::response::{ApiResult, JsonBody};
+use crate::route_doc::RouteDoc;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use millstream_access::{Caller, Right};
+use millstream_operations::{Resend, ResendOutcome, Sender};
+use millstream_task::Error;
+use millstream_types::ErrorKind;
+use serde_json::json;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+pub fn routes() -> Api {
+    let request =
+        json!({"records": [{"partition": 0, "offset": 3}], "edit": {"value": {"amount": 80}}});
+    let outcome = json!({"applied": true, "sent": 1, "already_sent": 0, "failed": 0,
+        "targets": [{"topic": "orders", "partition": 2, "records": 1, "last_offset": 57}], "failures": []});
+    let doc = RouteDoc::new(
+        "Write records again with their stored bytes: dead letters to their origin, other records to their own topic. It needs Write on each target.",
+    )
+    .needs(Permission::OnResource(|name| Right::Read(name)))
+    .unaudited()
+    .request::<Resend>(request)
+    .response::<ResendOutcome>(outcome);
+    Api::default().post("/v1/topics/{name}/resend", resend, doc)
+}
+
+async fn resend(
+    State(node): State<Arc<Node>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(request): JsonBody<Resend>,
+) -> ApiResult<Json<ResendOutcome>> {
+    // A client that disconnects must not leave a transaction open, which would block the readers of
+    // the targets.
+    let (done, outcome) = oneshot::channel();
+    let tasks = node.runtime.tasks.clone();
+    tasks.spawn_until_stopped("resend", async move {
+        let records = node.records();
+        let user = User(caller);
+        let _ = done.send(records.resend(&name, &request, &node.resends, &user).await);
+    });
+    let stopped = |_| Error::new(ErrorKind::Unavailable, "the node stops; try again");
+    Ok(Json(outcome.await.map_err(stopped)??))
+}
+
+struct User(Caller);
+
+impl Sender for User {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn may_read(&self, topic: &str) -> bool {
+        self.0.may(Right::Read(topic))
+    }
+
+    fn may_write(&self, topic: &str) -> bool {
+        self.0.may(Right::Write(topic))
+    }
+
+    fn require_write(&self, topic: &str) -> Result<(), Error> {
+        self.0.require(Right::Write(topic))
+    }
+
+    fn audit(&self, from: &str, to: &str, records: usize) {
+        let action = format!("resend {records} from topic:{from}");
+        self.0.audit_change(&action, &format!("topic:{to}"));
+    }
+}
