@@ -34,8 +34,8 @@ const EXAMPLES: &str = r#"Examples:
   echo '{"key":"ada","value":{"amount":9},"headers":{"source":"web"}}' |
     millstream topic produce orders --json
 
-  # Send dead letters again:
-  millstream topic consume dead -o json | millstream topic produce orders --json
+  # Copy records with their keys and headers:
+  millstream topic consume orders -o json | millstream topic produce copy --json
 
 Standard error names each line that could not be appended by its number. The other lines are appended, and
 the exit code is 1."#;
