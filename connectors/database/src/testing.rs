@@ -11,6 +11,10 @@
     reason = "a failure here is a failure of the test, and the servers run on the real clock"
 )]
 
+mod debezium;
+
+pub use debezium::Debezium;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::{TcpListener, UdpSocket};

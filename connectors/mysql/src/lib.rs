@@ -3,5 +3,7 @@
 pub mod address;
 pub mod connection;
 mod sink;
+mod source;
 
 pub use sink::MysqlSink;
+pub use source::MysqlSource;

@@ -252,6 +252,18 @@ fn install_kafka_tests(clients: &Path, sources: &Path) -> Result<(), String> {
     )
 }
 
+/// Installs Debezium's embedded engine, and returns its folder.
+pub fn install_debezium(root: &Path) -> Result<PathBuf, String> {
+    let cache = folder()?;
+    install_java_program(
+        &cache,
+        &root.join("crates/e2e/clients"),
+        "debezium",
+        "Embedded",
+    )?;
+    Ok(cache.join("java/debezium"))
+}
+
 /// Fetches the libraries of the folder `java/<name>`, and compiles its program with them.
 fn install_java_program(
     clients: &Path,

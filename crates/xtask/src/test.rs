@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// A check: its name, and its command line as a shell would get it, with environment variables in
 /// front. Words are separated by spaces; there are no quotes. The names in [`SERVERS`] stand for
-/// the folders of these servers.
+/// the folders of these servers, and `{debezium}` for that of Debezium's engine.
 struct Check(&'static str, &'static str);
 
 /// Database servers from conda-forge, which are installed for the checks that name them, as in
@@ -105,6 +105,20 @@ const LONG: &[Check] = &[
         "MILLSTREAM_VIEW_KILLS=50 cargo test --workspace --test e2e views::",
     ),
     Check(
+        "all-mariadb-source",
+        "MILLSTREAM_CDC_SCALE=50 cargo test --workspace --test mysql source::",
+    ),
+    Check(
+        "all-mysql-source",
+        "MILLSTREAM_CDC_SCALE=50 MILLSTREAM_TEST_MYSQL={mysql} MILLSTREAM_TEST_DEBEZIUM={debezium} \
+         cargo test --workspace --test mysql source:: -- --include-ignored",
+    ),
+    Check(
+        "all-mysql-source-without-gtids",
+        "MILLSTREAM_TEST_GTID_MODE=OFF MILLSTREAM_TEST_MYSQL={mysql} \
+         cargo test --workspace --test mysql source::",
+    ),
+    Check(
         "all-crash",
         "MILLSTREAM_CRASH_ROUNDS=50 cargo test --workspace --test e2e crash::",
     ),
@@ -162,6 +176,10 @@ impl Check {
                 let folder = clients::install_conda(server, packages)?;
                 *word = word.replace(&placeholder, &folder.to_string_lossy());
             }
+        }
+        for word in words.iter_mut().filter(|word| word.contains("{debezium}")) {
+            let folder = clients::install_debezium(root)?;
+            *word = word.replace("{debezium}", &folder.to_string_lossy());
         }
         let status = plain("env")
             .args(words)

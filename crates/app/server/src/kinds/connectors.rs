@@ -11,6 +11,7 @@ pub fn types(schemas: Arc<dyn SchemaLookup>) -> ConnectorTypes {
         .with_source(millstream_connector_generator::GeneratorSource)
         .with_source(millstream_connector_http::HttpSource)
         .with_source(millstream_connector_postgres::PostgresSource)
+        .with_source(millstream_connector_mysql::MysqlSource)
         .with_sink(millstream_connector_http::HttpSink)
         .with_sink(millstream_connector_mysql::MysqlSink::new(schemas.clone()))
         .with_sink(millstream_connector_postgres::PostgresSink::new(

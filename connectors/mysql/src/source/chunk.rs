@@ -1,0 +1,158 @@
+//! Reads the next rows of a table in key order. The query uses the binary protocol, because the
+//! text of a `FLOAT` has too few digits.
+
+use super::catalog::Described;
+use super::cells::{Cells, ZeroDates};
+use super::charset::utf8;
+use super::client::{literal, qualified};
+use super::shape::Shape;
+use super::temporal::{Date, DateTime, Time};
+use crate::connection::quote;
+use millstream_connector_database::source::{Chunk, ChunkRequest, Row};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, Value};
+use std::net::Ipv6Addr;
+
+pub(super) async fn read(
+    conn: &mut Conn,
+    described: &Described,
+    request: ChunkRequest<'_>,
+    zero_dates: &mut ZeroDates,
+) -> Result<Chunk, Error> {
+    let statement = conn.prep(query(described, request)).await?;
+    let mut result = conn.exec_iter(&statement, ()).await?;
+    let mut chunk = Chunk::default();
+    let mut bytes = 0;
+    while let Some(values) = result.next().await? {
+        let values = values.unwrap();
+        let (columns, key) = values.split_at(described.shapes.len().min(values.len()));
+        let row = convert(columns, described, zero_dates);
+        bytes += row.bytes();
+        chunk.rows.push(row);
+        if bytes >= request.bytes_max || chunk.rows.len() >= request.rows_max {
+            let parts = described.table.key.iter().zip(key);
+            let literals = parts.map(|(column, value)| key_literal(described, *column, value));
+            chunk.last_key = Some(literals.collect());
+            break;
+        }
+    }
+    result.drop_result().await?;
+    conn.close(statement).await?;
+    Ok(chunk)
+}
+
+/// Selects the columns, and then the key in a form that compares as the index is ordered.
+fn query(described: &Described, request: ChunkRequest<'_>) -> String {
+    let table = &described.table;
+    let key: Vec<String> = table.key_columns().map(|it| quote(&it.name)).collect();
+    let ordered =
+        table
+            .key
+            .iter()
+            .zip(&key)
+            .map(|(column, name)| match described.shapes[*column] {
+                Shape::Enum | Shape::Set | Shape::Bit { .. } => format!("CAST({name} AS UNSIGNED)"),
+                Shape::Text => format!("CAST({name} AS BINARY)"),
+                _ => name.clone(),
+            });
+    let columns = table.columns.iter().map(|it| quote(&it.name));
+    let columns: Vec<String> = columns.chain(ordered).collect();
+    let after = request.after.and_then(serde_json::Value::as_array);
+    let after = after
+        .into_iter()
+        .flatten()
+        .filter_map(serde_json::Value::as_str);
+    // The servers use no range of the index for a comparison of tuples.
+    let parts: Vec<(&String, &str)> = key.iter().zip(after).collect();
+    let condition = parts
+        .iter()
+        .rfold("FALSE".to_owned(), |rest, (name, value)| {
+            format!("({name} > {value} OR {name} = {value} AND {rest})")
+        });
+    format!(
+        "SELECT {} FROM {} FORCE INDEX (PRIMARY) WHERE {} ORDER BY {} LIMIT {}",
+        columns.join(", "),
+        qualified(&table.name),
+        if parts.is_empty() { "TRUE" } else { &condition },
+        key.join(", "),
+        request.rows_max
+    )
+}
+
+fn key_literal(described: &Described, column: usize, value: &Value) -> String {
+    match (value, described.shapes[column]) {
+        (Value::Float(number), _) => format!("{:e}", f64::from(*number)),
+        (Value::Double(number), _) => format!("{number:e}"),
+        (Value::Bytes(digits), Shape::Decimal { .. }) => utf8(digits).into_owned(),
+        (Value::Bytes(text), Shape::Uuid | Shape::Inet4 | Shape::Inet6) => literal(&utf8(text)),
+        (Value::Bytes(bytes), Shape::Text) => {
+            format!("_{} X'{}'", described.charsets[column], hex::encode(bytes))
+        }
+        (Value::Bytes(bytes), _) => format!("X'{}'", hex::encode(bytes)),
+        (Value::Date(..), _) => format!("'{}'", temporal(value)),
+        (Value::Time(..), _) => format!("'{}'", temporal(value).time),
+        (Value::NULL | Value::Int(_) | Value::UInt(_), _) => value.as_sql(false),
+    }
+}
+
+fn convert(values: &[Value], described: &Described, zero_dates: &mut ZeroDates) -> Row {
+    let mut cells = Cells {
+        row: Row::with_capacity(values.len(), 24 * values.len()),
+        table: &described.table,
+        zero_dates: Some(zero_dates),
+    };
+    for (value, shape) in values.iter().zip(described.shapes.iter().copied()) {
+        match (value, shape) {
+            (Value::NULL, _) => cells.row.push_null(),
+            (Value::Int(number), _) => cells.signed(*number),
+            (Value::UInt(number), _) => cells.unsigned(*number, shape),
+            (Value::Float(number), _) => cells.float(number),
+            (Value::Double(number), _) => cells.float(number),
+            (Value::Date(..), _) => cells.date(temporal(value), shape),
+            (Value::Time(..), _) => cells.time(temporal(value).time),
+            (Value::Bytes(bytes), Shape::Bit { .. }) => {
+                let number = bytes
+                    .iter()
+                    .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+                cells.unsigned(number, shape);
+            }
+            (Value::Bytes(digits), Shape::Decimal { .. }) => {
+                cells.row.push(without_zero_fill(digits))
+            }
+            (Value::Bytes(bytes), Shape::Binary | Shape::Geometry | Shape::Point) => {
+                cells.row.push_binary(bytes);
+            }
+            // MariaDB shortens addresses in its own way.
+            (Value::Bytes(text), Shape::Inet6) => match utf8(text).parse::<Ipv6Addr>() {
+                Ok(address) => cells.row.push_display(address),
+                Err(_) => cells.row.push(text),
+            },
+            (Value::Bytes(text), _) => cells.row.push(utf8(text).as_bytes()),
+        }
+    }
+    cells.row
+}
+
+fn temporal(value: &Value) -> DateTime {
+    match *value {
+        Value::Date(year, month, day, hours, minutes, seconds, micros) => DateTime {
+            date: Date { year, month, day },
+            time: Time::new(hours.into(), minutes.into(), seconds.into(), micros.into()),
+        },
+        Value::Time(is_negative, days, hours, minutes, seconds, micros) => {
+            let hours = 24 * i64::from(days) + i64::from(hours);
+            let mut time = Time::new(hours, minutes.into(), seconds.into(), micros.into());
+            time.micros *= if is_negative { -1 } else { 1 };
+            let date = Date::default();
+            DateTime { date, time }
+        }
+        _ => DateTime::default(),
+    }
+}
+
+fn without_zero_fill(mut digits: &[u8]) -> &[u8] {
+    while let [b'0', b'0'..=b'9', ..] = digits {
+        digits = &digits[1..];
+    }
+    digits
+}

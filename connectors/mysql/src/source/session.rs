@@ -1,0 +1,341 @@
+//! The MySQL side of the shared source: catalog, binlog and chunks.
+
+use super::binlog::Binlog;
+use super::catalog::Described;
+use super::cells::ZeroDates;
+use super::changes::Changes;
+use super::client::Client;
+use super::layout::Layout;
+use super::position::{Place, Position, lost_changes};
+use super::reader::Malformed;
+use super::table_map::TableMap;
+use super::transactions::{Item, Rows};
+use super::{chunk, prerequisites, visibility};
+use crate::address::Address;
+use crate::connection::error_code;
+use async_trait::async_trait;
+use millstream_connect::OperatorError;
+use millstream_connector_database::source::{
+    Chunk, ChunkRequest, Context, Database, Event, Settings, Status, Table, TableName, json,
+};
+use millstream_runtime::Clock;
+use millstream_types::ErrorKind;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The binlog announces DDL, so this interval matters only for estimates and for unlogged DDL.
+const CATALOG_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// DDL is in the binlog before the catalog shows it, so the catalog is not cached for this time.
+const DDL_SETTLE_TIME: Duration = Duration::from_secs(3);
+
+/// Limit for a call that reads only events without an outcome, as in a huge foreign transaction.
+const EVENTS_PER_CALL_MAX: usize = 4096;
+
+/// The table is locked or has just been altered.
+const BUSY_ERRORS: [u16; 3] = [1205, 1412, 1615];
+
+pub(super) struct Session {
+    client: Client,
+    binlog: Binlog,
+    clock: Arc<dyn Clock>,
+    /// The state of each selected table.
+    tables: Vec<Known>,
+    changes: Option<Changes>,
+    /// The end of the binlog at the start. An earlier session cannot have read further.
+    end_at_start: Place,
+    marker: Option<Place>,
+    zero_dates: ZeroDates,
+}
+
+#[derive(Default)]
+struct Known {
+    /// `None` if the table is missing.
+    described: Option<Described>,
+    /// The description before the last change, for the rows that the binlog still has of it.
+    previous: Option<Described>,
+    described_at: Duration,
+    uncached_until: Duration,
+    /// The last table map, and its layout.
+    layout: Option<(Arc<[u8]>, Arc<Layout>)>,
+}
+
+#[async_trait]
+impl Database for Session {
+    type Position = Position;
+
+    const NAME: &'static str = "mysql";
+    const DEBEZIUM_NAME: &'static str = "mysql";
+    const LOGS_DDL: bool = true;
+
+    fn default_schema(settings: &Settings) -> String {
+        Address::parse(&settings.url).map_or_else(|_| String::new(), |it| it.database().to_owned())
+    }
+
+    async fn open(
+        context: &Context,
+        position: Option<Position>,
+    ) -> Result<(Self, Position), OperatorError> {
+        let mut client = super::connect(&context.settings, &context.runtime).await?;
+        prerequisites::require(&mut client, &context.tables).await?;
+        let position = match position {
+            Some(position) => (position.resume(&mut client).await?)
+                .map_err(|reason| lost_changes(&reason, &context.connector))?,
+            None => Position::current(&mut client).await?,
+        };
+        let end_at_start = Place::end(&mut client).await?;
+        let binlog = Binlog::open(context, &mut client, position).await?;
+        let position = binlog.transactions.position.clone();
+        let session = Self {
+            client,
+            binlog,
+            clock: context.runtime.clock.clone(),
+            tables: context.tables.iter().map(|_| Known::default()).collect(),
+            changes: None,
+            end_at_start,
+            marker: None,
+            zero_dates: ZeroDates::default(),
+        };
+        Ok((session, position))
+    }
+
+    fn origin(&self) -> String {
+        let address = self.client.server.address();
+        format!("mysql://{address}/{}", address.database())
+    }
+
+    async fn tables(&mut self) -> Result<Vec<Table>, OperatorError> {
+        let now = self.clock.elapsed();
+        for table in 0..self.tables.len() {
+            let known = &self.tables[table];
+            let is_fresh = (known.uncached_until..=now).contains(&known.described_at)
+                && now < known.described_at + CATALOG_AGE_MAX;
+            if known.described.is_none() || !is_fresh {
+                self.describe(table).await?;
+            }
+        }
+        let described = self.tables.iter().filter_map(|it| it.described.as_ref());
+        Ok(described.map(|it| it.table.clone()).collect())
+    }
+
+    async fn next(&mut self, wait: Duration) -> Result<Option<Event<Position>>, OperatorError> {
+        for _ in 0..EVENTS_PER_CALL_MAX {
+            if let Some(changes) = &mut self.changes {
+                match changes.next(&mut self.zero_dates) {
+                    Ok(Some(change)) => return Ok(Some(Event::Change(change))),
+                    Ok(None) => self.changes = None,
+                    Err(reason) => {
+                        let table = changes.rows.table;
+                        return Err(self.undecodable(table, reason));
+                    }
+                }
+            }
+            let read = &mut self.binlog.transactions;
+            if let Some(item) = read.ready.pop_front() {
+                match self.event(item).await? {
+                    Some(event) => return Ok(Some(event)),
+                    None => continue,
+                }
+            }
+            let is_reached =
+                |marker: &mut Place| read.unfinished().is_none() && read.cursor.has_reached(marker);
+            if self.marker.take_if(is_reached).is_some() {
+                return Ok(Some(Event::Marker));
+            }
+            if !self.binlog.advance(wait, &mut self.client).await? {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_chunk(
+        &mut self,
+        request: ChunkRequest<'_>,
+    ) -> Result<Option<Chunk>, OperatorError> {
+        self.marker = None;
+        let read = &self.binlog.transactions;
+        let table = read
+            .selection
+            .tables
+            .iter()
+            .position(|it| *it == request.table.name);
+        let Some(table) = table.filter(|_| read.cursor.has_reached(&self.end_at_start)) else {
+            return Ok(None);
+        };
+        let mut chunk = None;
+        if visibility::begin(&mut self.client, read).await? {
+            chunk = self.read_rows(table, request).await?;
+        }
+        self.client.rows("end a transaction", "COMMIT").await?;
+        if chunk.is_some() {
+            self.marker = Some(Place::end(&mut self.client).await?);
+        }
+        Ok(chunk)
+    }
+
+    async fn status(&mut self) -> Result<Status, OperatorError> {
+        Ok(Status {
+            retained_bytes: None,
+            warnings: self.zero_dates.warnings(),
+        })
+    }
+
+    fn write_source(&self, table: &TableName, is_snapshot: bool, out: &mut Vec<u8>) {
+        out.extend_from_slice(br#","db":"#);
+        json::string(table.schema.as_bytes(), out);
+        out.extend_from_slice(br#","sequence":null"#);
+        if let Some(changes) = self.changes.as_ref().filter(|_| !is_snapshot) {
+            changes.write_source(out);
+        } else {
+            let Place { file, offset } = &self.binlog.transactions.cursor;
+            out.extend_from_slice(br#","server_id":0,"gtid":null,"file":"#);
+            json::string(file.as_bytes(), out);
+            _ = write!(out, r#","pos":{offset},"row":0,"thread":null"#);
+        }
+        out.extend_from_slice(br#","query":null"#);
+    }
+}
+
+impl Session {
+    fn name(&self, table: usize) -> &TableName {
+        &self.binlog.transactions.selection.tables[table]
+    }
+
+    async fn event(&mut self, item: Item) -> Result<Option<Event<Position>>, OperatorError> {
+        if let Item::Altered(table) | Item::Reload(table) = item {
+            self.tables[table].uncached_until = self.clock.elapsed() + DDL_SETTLE_TIME;
+        }
+        Ok(Some(match item {
+            Item::Rows(rows) => return self.start(rows).await.map(|()| None),
+            Item::Altered(_) => return Ok(None),
+            Item::Reload(table) => Event::Reload(self.name(table).clone()),
+            Item::Truncate { table, ordinal } => Event::Truncate {
+                table: self.name(table).clone(),
+                ordinal,
+            },
+            Item::Commit(position) => Event::Commit(position),
+            Item::Idle(position) => Event::Idle(position),
+            Item::Notice(message) => Event::Notice(message),
+        }))
+    }
+
+    async fn start(&mut self, rows: Box<Rows>) -> Result<(), OperatorError> {
+        let table = rows.table;
+        let layout = match &self.tables[table].layout {
+            Some((map, layout)) if *map == rows.map => layout.clone(),
+            _ => self.new_layout(table, &rows.map).await?,
+        };
+        self.changes = Changes::new(rows, layout).map_err(|it| self.undecodable(table, it))?;
+        if self.changes.is_some() {
+            return Ok(());
+        }
+        Err(self.binlog.lost(&format!(
+            "the binlog has only parts of the changed rows of table {}; use binlog_row_image=FULL \
+             and an empty binlog_row_value_options in all sessions",
+            self.name(table)
+        )))
+    }
+
+    async fn new_layout(
+        &mut self,
+        table: usize,
+        bytes: &Arc<[u8]>,
+    ) -> Result<Arc<Layout>, OperatorError> {
+        let name = self.name(table).clone();
+        let map =
+            TableMap::parse(bytes, self.client.flavor).map_err(|it| self.undecodable(table, it))?;
+        if map.columns.iter().any(|column| column.name.is_empty()) {
+            return Err(self.binlog.lost(&format!(
+                "the binlog has changes of table {name} without column names; keep \
+                 binlog_row_metadata=FULL, also across restarts of the server"
+            )));
+        }
+        let mut charsets = Vec::new();
+        for column in &map.columns {
+            charsets.push(match column.collation {
+                Some(collation) => {
+                    self.binlog
+                        .charsets
+                        .get(collation, &mut self.client)
+                        .await?
+                }
+                None => None,
+            });
+        }
+        self.describe(table).await?;
+        let known = &mut self.tables[table];
+        let descriptions: Vec<_> = known.described.iter().chain(&known.previous).collect();
+        let layout = Arc::new(Layout::new(name.clone(), map, charsets, &descriptions));
+        known.layout = Some((bytes.clone(), layout.clone()));
+        if layout.table.key.is_empty() {
+            let reason = format!("table {name} was changed while it had no primary key");
+            return Err(self.binlog.lost(&reason));
+        }
+        Ok(layout)
+    }
+
+    async fn describe(&mut self, table: usize) -> Result<(), OperatorError> {
+        let name = self.name(table).clone();
+        let described = Described::load(&mut self.client, &name).await?;
+        let described = described.map(Described::checked).transpose()?;
+        let known = &mut self.tables[table];
+        known.described_at = self.clock.elapsed();
+        if let Some(old) = std::mem::replace(&mut known.described, described)
+            && !known
+                .described
+                .as_ref()
+                .is_some_and(|new| new.is_like(&old.table))
+        {
+            known.previous = Some(old);
+        }
+        Ok(())
+    }
+
+    /// Reads a chunk in the open transaction, which then keeps DDL away from the table.
+    async fn read_rows(
+        &mut self,
+        table: usize,
+        request: ChunkRequest<'_>,
+    ) -> Result<Option<Chunk>, OperatorError> {
+        let Some(described) = self.tables[table].described.clone() else {
+            return Ok(None);
+        };
+        let Client { server, conn, .. } = &mut self.client;
+        let read = chunk::read(conn, &described, request, &mut self.zero_dates);
+        let result = match server.limited(CHUNK_TIMEOUT, read).await {
+            Ok(chunk) => Ok(chunk),
+            Err(error) if error_code(&error).is_some_and(|code| BUSY_ERRORS.contains(&code)) => {
+                return Ok(None);
+            }
+            Err(error) => Err(server.error(&format!("read table {}", request.table.name), &error)),
+        };
+        if let Err(error) = &result
+            && error.kind.is_retriable()
+        {
+            return result.map(Some);
+        }
+        self.describe(table).await?;
+        let current = self.tables[table].described.as_ref();
+        if !(described.is_like(request.table)
+            && current.is_some_and(|it| it.is_like(request.table)))
+        {
+            return Ok(None);
+        }
+        match result {
+            // The table was missing for a moment.
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    fn undecodable(&self, table: usize, reason: Malformed) -> OperatorError {
+        let name = self.name(table);
+        self.binlog.lost(&format!(
+            "cannot decode the changes of table {name}: {reason}"
+        ))
+    }
+}
