@@ -3,7 +3,7 @@
 use super::layout::Layout;
 use super::position::{Stage, TablePosition};
 use super::schemas::Schemas;
-use super::{Column, Format, Table, TableName};
+use super::{Column, Database, Format, Table, TableName};
 use millstream_connect::{OperatorError, Phase, SourceContext, TableProgress};
 use millstream_record::Columns;
 use millstream_schema::{SchemaType, key_subject, value_subject};
@@ -62,10 +62,9 @@ impl Capture {
 
     /// Takes over the catalog's description, and registers its schemas. Returns whether rows may
     /// have changed without events, so that the table must be copied again.
-    pub async fn describe(
+    pub async fn describe<D: Database>(
         &mut self,
         context: &SourceContext,
-        database: &'static str,
         mut table: Table,
     ) -> Result<bool, OperatorError> {
         self.estimated_rows = table.estimated_rows.take();
@@ -75,12 +74,12 @@ impl Capture {
         }
         let registered = context.schemas.latest(&value_subject(&self.topic));
         let registered = registered.as_ref().map(|schema| schema.text.as_str());
-        let schemas = Schemas::new(&table, self.format, database, registered);
+        let schemas = Schemas::new(&table, self.format, D::NAME, registered);
         self.register(context, &key_subject(&self.topic), &schemas.key())
             .await?;
         self.register(context, &value_subject(&self.topic), &schemas.value())
             .await?;
-        let shape = self.shape(&table);
+        let shape = self.shape(&table, D::LOGS_DDL);
         let is_stale = match old {
             Some(old) => {
                 schemas.reuses_name() || rows_may_differ(old, &table, &self.position.unregistered)
@@ -156,15 +155,15 @@ impl Capture {
 
     /// Hashes all that determines the records of a table, with FNV-1a, which every release computes
     /// alike. JavaScript can read the 52 bits.
-    fn shape(&self, table: &Table) -> u64 {
+    fn shape(&self, table: &Table, logs_ddl: bool) -> u64 {
         let mut text = format!(
             "{} {} {} {:?}",
             self.topic,
             self.format.name(),
             table.id,
-            table.key
+            if logs_ddl { &[][..] } else { &table.key }
         );
-        for column in &table.columns {
+        for column in table.columns.iter().filter(|_| !logs_ddl) {
             text += &format!("\n{} {} {}", column.id, column.name, column.native);
         }
         let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -21,6 +21,9 @@ pub trait Database: Sized + Send + Sync + 'static {
     const NAME: &'static str;
     /// Value of `source.connector` in Debezium's records.
     const DEBEZIUM_NAME: &'static str;
+    /// Set if the log gives [`Event::Reload`] for DDL that changes values. Otherwise a table whose
+    /// columns changed while no session was open must be copied again.
+    const LOGS_DDL: bool = false;
 
     /// Returns the schema of the tables that the settings name without one.
     fn default_schema(settings: &Settings) -> String;

@@ -177,7 +177,7 @@ impl<D: Database> Session<D> {
         for index in 0..self.captures.len() {
             let capture = &mut self.captures[index];
             let is_stale = match tables.remove(&capture.name) {
-                Some(table) => capture.describe(&self.context, D::NAME, table).await?,
+                Some(table) => capture.describe::<D>(&self.context, table).await?,
                 None => {
                     capture.catalog = None;
                     true

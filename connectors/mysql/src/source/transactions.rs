@@ -312,7 +312,10 @@ impl Transactions {
         let qualified = |column: &String| format!("{}.{column}", self.selection.tables[table]);
         let dropped = &mut self.position.dropped_columns;
         dropped.extend(columns.dropped.iter().map(qualified));
-        let reused = columns.added.iter().filter(|it| dropped.remove(&qualified(it)));
+        let reused = columns
+            .added
+            .iter()
+            .filter(|it| dropped.remove(&qualified(it)));
         self.ready.push_back(match reused.count() {
             0 => Item::Altered(table),
             _ => Item::Reload(table),

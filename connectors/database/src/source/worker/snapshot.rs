@@ -5,11 +5,12 @@ use crate::source::capture::Capture;
 use crate::source::encoder::Target;
 use crate::source::position::Stage;
 use crate::source::sweep::Sweep;
-use crate::source::{Chunk, ChunkRequest, Database, Row};
+use crate::source::{Chunk, ChunkRequest, Database, Row, Table};
 use millstream_connect::{ErrorPolicy, OperatorError};
 use millstream_record::Columns;
 use std::collections::HashSet;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CHUNK_BYTES_MAX: usize = 2 << 20;
@@ -37,6 +38,8 @@ pub(super) struct Snapshots {
 /// A chunk that waits for its marker.
 struct PendingChunk {
     capture: usize,
+    /// The description that the rows follow.
+    table: Arc<Table>,
     /// `None` if the chunk must be read again.
     chunk: Option<Chunk>,
     /// Keys that have changed since the chunk was read.
@@ -175,6 +178,7 @@ impl<D: Database> Session<D> {
         self.snapshots.rows_max = fitting.map(|rows| rows.clamp(1, CHUNK_ROWS_MAX));
         self.snapshots.chunk = Some(PendingChunk {
             capture: index,
+            table: layout.table.clone(),
             chunk: Some(chunk),
             changed: HashSet::new(),
             changed_bytes: 0,
@@ -186,6 +190,7 @@ impl<D: Database> Session<D> {
     pub(super) fn write_chunk(&mut self) {
         let Some(PendingChunk {
             capture: index,
+            table,
             chunk: Some(chunk),
             changed,
             ..
@@ -193,6 +198,11 @@ impl<D: Database> Session<D> {
         else {
             return;
         };
+        // After a column was added or dropped, the values would go to the wrong columns.
+        let catalog = self.captures[index].catalog.as_ref();
+        if !catalog.is_some_and(|layout| Arc::ptr_eq(&layout.table, &table)) {
+            return;
+        }
         let stage = match self.captures[index].position.stage.clone() {
             Stage::Rows { id, .. } => {
                 if self.write_rows(index, &chunk, &changed).is_break() {
