@@ -19,7 +19,6 @@ use millstream_connector_database::source::{
     Chunk, ChunkRequest, Context, Database, Event, Settings, Status, Table, TableName, json,
 };
 use millstream_runtime::Clock;
-use millstream_types::ErrorKind;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +34,8 @@ const DDL_SETTLE_TIME: Duration = Duration::from_secs(3);
 /// Limit for a call that reads only events without an outcome, as in a huge foreign transaction.
 const EVENTS_PER_CALL_MAX: usize = 4096;
 
-/// The table is locked or has just been altered.
-const BUSY_ERRORS: [u16; 3] = [1205, 1412, 1615];
+/// A column or the table is gone, or the table is locked or has just been altered.
+const DDL_ERRORS: [u16; 6] = [1054, 1146, 1176, 1205, 1412, 1615];
 
 pub(super) struct Session {
     client: Client,
@@ -166,15 +165,39 @@ impl Database for Session {
         let Some(table) = table.filter(|_| read.cursor.has_reached(&self.end_at_start)) else {
             return Ok(None);
         };
-        let mut chunk = None;
-        if visibility::begin(&mut self.client, read).await? {
-            chunk = self.read_rows(table, request).await?;
+        let described = self.tables[table].described.as_ref();
+        let Some(described) = described.filter(|it| it.is_like(request.table)) else {
+            return Ok(None);
+        };
+        if !visibility::begin(&mut self.client, read).await? {
+            return Ok(None);
         }
-        self.client.rows("end a transaction", "COMMIT").await?;
-        if chunk.is_some() {
+        let Client { server, conn, .. } = &mut self.client;
+        let rows = chunk::read(conn, described, request, &mut self.zero_dates);
+        let result = match server.limited(CHUNK_TIMEOUT, rows).await {
+            Ok(chunk) => Ok(Some(chunk)),
+            Err(error) if error_code(&error).is_some_and(|code| DDL_ERRORS.contains(&code)) => {
+                Ok(None)
+            }
+            Err(error) => Err(server.error(&format!("read table {}", request.table.name), &error)),
+        };
+        if result
+            .as_ref()
+            .is_err_and(|error| error.kind.is_retriable())
+        {
+            return result;
+        }
+        // Inside the transaction, MySQL would show the catalog as it was at its start.
+        visibility::end(&mut self.client).await?;
+        self.describe(table).await?;
+        let described = self.tables[table].described.as_ref();
+        if !described.is_some_and(|it| it.is_like(request.table)) {
+            return Ok(None);
+        }
+        if matches!(result, Ok(Some(_))) {
             self.marker = Some(Place::end(&mut self.client).await?);
         }
-        Ok(chunk)
+        result
     }
 
     async fn status(&mut self) -> Result<Status, OperatorError> {
@@ -293,43 +316,6 @@ impl Session {
             known.previous = Some(old);
         }
         Ok(())
-    }
-
-    /// Reads a chunk in the open transaction, which then keeps DDL away from the table.
-    async fn read_rows(
-        &mut self,
-        table: usize,
-        request: ChunkRequest<'_>,
-    ) -> Result<Option<Chunk>, OperatorError> {
-        let Some(described) = self.tables[table].described.clone() else {
-            return Ok(None);
-        };
-        let Client { server, conn, .. } = &mut self.client;
-        let read = chunk::read(conn, &described, request, &mut self.zero_dates);
-        let result = match server.limited(CHUNK_TIMEOUT, read).await {
-            Ok(chunk) => Ok(chunk),
-            Err(error) if error_code(&error).is_some_and(|code| BUSY_ERRORS.contains(&code)) => {
-                return Ok(None);
-            }
-            Err(error) => Err(server.error(&format!("read table {}", request.table.name), &error)),
-        };
-        if let Err(error) = &result
-            && error.kind.is_retriable()
-        {
-            return result.map(Some);
-        }
-        self.describe(table).await?;
-        let current = self.tables[table].described.as_ref();
-        if !(described.is_like(request.table)
-            && current.is_some_and(|it| it.is_like(request.table)))
-        {
-            return Ok(None);
-        }
-        match result {
-            // The table was missing for a moment.
-            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
-            result => result.map(Some),
-        }
     }
 
     fn undecodable(&self, table: usize, reason: Malformed) -> OperatorError {

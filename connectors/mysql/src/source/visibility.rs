@@ -15,8 +15,8 @@ const POLLS_MAX: usize = 100;
 /// The number of commit groups that can be ahead of one that replicas have received, with that one.
 const GROUPS_IN_FLIGHT_MAX: usize = 4;
 
-/// Starts a transaction whose queries see everything that was read. Returns false if the server has
-/// not committed all of it yet. In both cases the caller ends the transaction.
+/// Starts a transaction whose queries see everything that was read. Returns false and starts none
+/// if the server has not committed all of it yet.
 pub(super) async fn begin(client: &mut Client, read: &Transactions) -> Result<bool, OperatorError> {
     if client.flavor == Flavor::MySql && !has_committed(client, read).await? {
         return Ok(false);
@@ -40,7 +40,14 @@ pub(super) async fn begin(client: &mut Client, read: &Transactions) -> Result<bo
             _ => snapshot.offset = row.number(1),
         }
     }
-    Ok(snapshot.has_reached(&read.cursor))
+    if snapshot.has_reached(&read.cursor) {
+        return Ok(true);
+    }
+    end(client).await.map(|()| false)
+}
+
+pub(super) async fn end(client: &mut Client) -> Result<(), OperatorError> {
+    client.rows("end a transaction", "COMMIT").await.map(drop)
 }
 
 async fn has_committed(client: &mut Client, read: &Transactions) -> Result<bool, OperatorError> {

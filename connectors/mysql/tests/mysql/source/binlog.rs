@@ -1,7 +1,9 @@
 //! Forms of transactions in the binlog (trap 16).
 
 use super::harness::{Shop, numbers, scale};
+use millstream_connect::testing::key;
 use serde_json::json;
+use std::collections::HashSet;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_events_are_decoded() {
@@ -63,11 +65,17 @@ async fn logged_changes_that_were_rolled_back_are_not_written() {
     let shop = Shop::new("savepoints").await;
     shop.capture_simple().await;
     // After a change that it cannot undo, the server logs the rollback instead of dropping events.
-    shop.sql(
-        "CREATE TABLE plain (a int) ENGINE = MyISAM; SET binlog_direct_non_transactional_updates = 0;
+    // MySQL refuses such a change if it has GTIDs.
+    let lasting = if shop.has_gtids() {
+        "DO 0"
+    } else {
+        "INSERT INTO plain VALUES (1)"
+    };
+    shop.sql(&format!(
+        "CREATE TABLE plain (a int) ENGINE = MyISAM;
          BEGIN; INSERT INTO t VALUES (3, 'kept'); SAVEPOINT s; INSERT INTO t VALUES (4, 'undone');
-         INSERT INTO plain VALUES (1); ROLLBACK TO s; INSERT INTO t VALUES (5, 'kept'); COMMIT",
-    );
+         {lasting}; ROLLBACK TO s; INSERT INTO t VALUES (5, 'kept'); COMMIT"
+    ));
     shop.until_equal("t").await;
     assert_eq!(shop.records("t").len(), 4);
 }
@@ -103,25 +111,30 @@ async fn xa_transactions_count_from_their_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn huge_transaction_continues_after_a_restart() {
-    let count = (20_000 * scale()).min(1_000_000);
-    let mut shop = Shop::exclusive("huge").await;
-    shop.capture_simple().await;
+    let count = 20_000 * scale();
+    let shop = Shop::exclusive("huge").await;
+    shop.sql("CREATE TABLE t (id int, day date, v text, PRIMARY KEY (id, day))");
+    shop.capture("t").await;
+    // A zero date in a key has no record, so the connector stops in the middle.
     shop.sql(&format!(
-        "INSERT INTO t SELECT n + 2, repeat('x', 500) FROM {}",
+        "SET sql_mode = ''; INSERT INTO t SELECT n, if(n = {count} DIV 2, 0, 20240131), \
+         repeat('x', 500 DIV {} + 1) FROM {} ORDER BY n",
+        scale(),
         numbers(count)
     ));
-    let written = |shop: &Shop| shop.node.topics.records("c.huge.t", 0).len() as u64;
-    shop.until("the first rows", || written(&shop) > 2).await;
-    shop.stop().await;
-    assert!(
-        written(&shop) < count,
-        "the stop came too late to show anything"
-    );
-    shop.start();
-    shop.sql("INSERT INTO t VALUES (0, 'last')");
-    shop.until("all rows", || written(&shop) >= count + 3).await;
-    assert_eq!(shop.latest("t").len() as u64, count + 3);
-    assert_eq!(written(&shop), count + 3);
+    shop.until_failed(&["huge.t", "day", "0000-00-00"]).await;
+    let written = || shop.node.topics.records("c.huge.t", 0).len() as u64;
+    assert_eq!(written(), count / 2 - 1);
+
+    let spec =
+        json!({"type": "mysql-cdc", "on_error": "skip", "settings": shop.settings(json!({}))});
+    shop.host.deploy(key(), spec).await.unwrap();
+    shop.until_not_failed().await;
+    shop.sql("INSERT INTO t VALUES (0, 20240131, 'last')");
+    shop.until("all rows", || written() >= count).await;
+    let keys = shop.node.topics.records("c.huge.t", 0).keys;
+    assert_eq!(HashSet::<_>::from_iter(keys.iter()).len() as u64, count);
+    assert_eq!(written(), count);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,5 +166,10 @@ async fn snapshot_waits_for_a_logged_transaction_to_be_visible() {
         "SET GLOBAL rpl_semi_sync_source_enabled = 0",
     ));
     shop.until_equal("t").await;
-    assert_eq!(shop.records("t").len(), 1);
+    let records = shop.records("t");
+    assert!(
+        records
+            .iter()
+            .all(|(_, row)| row.as_ref().unwrap()["v"] == "new")
+    );
 }

@@ -95,6 +95,10 @@ impl Shop {
         }
     }
 
+    pub fn has_gtids(&self) -> bool {
+        self.sql("SHOW VARIABLES LIKE 'gtid_mode'").ends_with("ON")
+    }
+
     pub fn sql(&self, statements: &str) -> String {
         self.server().sql(self.name, statements)
     }

@@ -3,7 +3,7 @@
 use super::harness::{Shop, numbers, scale};
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::json;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 
 const ROWS: u64 = 12_000;
@@ -47,12 +47,17 @@ fn changes(random: &SeededRandom, version: &mut u64) -> String {
 async fn topic_equals_the_table_after_restarts() {
     let mut shop = Shop::exclusive("random").await;
     shop.sql(&format!(
-        "CREATE TABLE t (id int PRIMARY KEY, version int); INSERT INTO t SELECT n, 0 FROM {}",
+        "CREATE TABLE t (id int PRIMARY KEY, version int); INSERT INTO t SELECT n, 0 FROM {};
+         CREATE TABLE written LIKE t; ALTER TABLE written DROP PRIMARY KEY;
+         CREATE TRIGGER i AFTER INSERT ON t FOR EACH ROW INSERT INTO written VALUES (NEW.id, NEW.version);
+         CREATE TRIGGER u AFTER UPDATE ON t FOR EACH ROW INSERT INTO written VALUES (NEW.id, NEW.version)",
         numbers(ROWS)
     ));
     let random = SeededRandom::new(scale());
     let mut version = 0;
     shop.deploy(json!({})).await;
+    shop.until("the first row", || !shop.records("t").is_empty())
+        .await;
     for round in 0..8 * scale() {
         let written = shop.status().counts.records_out;
         shop.sql(&changes(&random, &mut version));
@@ -75,9 +80,29 @@ async fn topic_equals_the_table_after_restarts() {
     }
     shop.until_equal("t").await;
 
-    let mut seen = HashSet::new();
-    for row in shop.records("t").into_iter().filter_map(|(_, row)| row) {
-        let change = (row["id"].as_u64(), row["version"].as_u64());
-        assert!(seen.insert(change), "{row} is in the topic twice");
+    let headers = shop.node.topics.records("c.random.t", 0).headers;
+    let mut versions = HashMap::new();
+    let mut copied = HashSet::new();
+    let mut changes = Vec::new();
+    for (index, (_, row)) in shop.records("t").into_iter().enumerate() {
+        let Some(row) = row else { continue };
+        let [id, version] = ["id", "version"].map(|column| row[column].as_u64().unwrap());
+        assert!(
+            versions.insert(id, version) <= Some(version),
+            "{row} follows a newer row"
+        );
+        if headers
+            .get(index)
+            .any(|header| header == ("millstream.op", Some(b"r")))
+        {
+            assert!(copied.insert(id), "{row} was copied twice");
+        } else {
+            changes.push(format!("{id}\t{version}"));
+        }
     }
+    let written = shop.sql("SELECT * FROM written ORDER BY version, id");
+    assert!(
+        changes.iter().eq(written.lines()),
+        "changes are missing, repeated or out of order"
+    );
 }

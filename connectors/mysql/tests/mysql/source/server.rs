@@ -124,8 +124,7 @@ async fn another_server_stops_the_connector() {
     other.create_database("moved");
     other.sql("moved", "CREATE TABLE t (id int PRIMARY KEY, v text)");
     shop.deploy(json!({"url": other.url("moved")})).await;
-    let has_gtids = !shop.server().is_mariadb() && shop.sql("SELECT @@gtid_mode") == "ON";
-    let reason = if has_gtids {
+    let reason = if shop.has_gtids() {
         "lacks the transactions"
     } else {
         "belongs to server_"

@@ -145,7 +145,7 @@ async fn documents_and_compressed_values_have_the_servers_text() {
         ('[32767, -32769, 65536, 4294967295, -9223372036854775808, 18446744073709551615]'),
         (json_array(1e0, -0e0, 1e14, 1e15, 1e20, 1e-15, 1.25e-16, 1234567890123456.5e0, 1.5e-7)),
         (json_array(1.50, -0.001, now(6), curdate(), cast('-10:00:01.5' AS time(1)))),
-        (json_array('\Z/\t\n\b"ü\\', convert(repeat('ab', 60) USING binary))),
+        (json_array('\Z/\t\n\b"ü\\')), (json_array(convert(repeat('ab', 60) USING binary))),
         (json_object('long', repeat('x', 70000), 'b', 100000, 'a', json_array(false, 7)))"#,
     );
     let texts = shop.sql("SELECT hex(cast(v AS char)) FROM t ORDER BY id");
