@@ -10,10 +10,11 @@ use std::time::Duration;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 const SYNTAX_ERROR: u16 = 1064;
 
-/// Reads take no row locks, and give way to DDL quickly because the binlog waits meanwhile.
+/// Reads take no row locks, and give way to DDL quickly because the binlog waits meanwhile. MySQL
+/// would otherwise cache its estimates of rows for a day.
 const SESSION: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
-    "SET SESSION lock_wait_timeout = 1",
+    "SET SESSION lock_wait_timeout = 1 /*!80003 , information_schema_stats_expiry = 0 */",
 ];
 
 /// The values of one row of a result.

@@ -9,7 +9,7 @@ use super::layout::Layout;
 use super::position::{Place, Position, lost_changes};
 use super::reader::Malformed;
 use super::table_map::TableMap;
-use super::transactions::{Item, Rows};
+use super::transactions::{Item, MapBytes, Rows};
 use super::{chunk, prerequisites, visibility};
 use crate::address::Address;
 use crate::connection::error_code;
@@ -59,7 +59,7 @@ struct Known {
     described_at: Duration,
     uncached_until: Duration,
     /// The last table map, and its layout.
-    layout: Option<(Arc<[u8]>, Arc<Layout>)>,
+    layout: Option<(MapBytes, Arc<Layout>)>,
 }
 
 #[async_trait]
@@ -266,7 +266,7 @@ impl Session {
     async fn new_layout(
         &mut self,
         table: usize,
-        bytes: &Arc<[u8]>,
+        bytes: &MapBytes,
     ) -> Result<Arc<Layout>, OperatorError> {
         let name = self.name(table).clone();
         let map =

@@ -20,6 +20,9 @@ const HELD_BYTES_MAX: usize = 8 << 20;
 /// Memory of a held event beside its data.
 const EVENT_OVERHEAD_BYTES: usize = 512;
 
+/// The event that describes a table, after the table's name.
+pub(super) type MapBytes = Arc<[u8]>;
+
 /// An outcome of the events so far. Tables are indexes of the [`Selection`].
 pub(super) enum Item {
     Rows(Box<Rows>),
@@ -38,8 +41,7 @@ pub(super) enum Item {
 /// A row event of a selected table.
 pub(super) struct Rows {
     pub table: usize,
-    /// The table's map, after its name.
-    pub map: Arc<[u8]>,
+    pub map: MapBytes,
     pub event: Event,
     pub format: RowsFormat,
     /// Number of the first row. The next event's number is 2^32 higher.
@@ -80,7 +82,7 @@ pub(super) struct Transactions {
     pub ready: VecDeque<Item>,
     open: Option<Open>,
     /// The table and the map of each table id in the open transaction; `None` for other tables.
-    maps: HashMap<u64, Option<(usize, Arc<[u8]>)>>,
+    maps: HashMap<u64, Option<(usize, MapBytes)>>,
     prepared: HashMap<String, Open>,
     prepared_bytes: usize,
 }

@@ -4,9 +4,10 @@ use super::harness::{Shop, numbers, scale};
 use millstream_runtime::{Random, SeededRandom};
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
-use std::fmt::Write;
 
 const ROWS: u64 = 12_000;
+/// Distance of the first ids, which leaves room for a new id with each version.
+const ID_STEP: u64 = 1_000_000;
 
 /// Returns transactions in which each written row gets a new value of `version`.
 fn changes(random: &SeededRandom, version: &mut u64) -> String {
@@ -15,24 +16,14 @@ fn changes(random: &SeededRandom, version: &mut u64) -> String {
         sql.push_str("BEGIN;");
         for _ in 0..=random.below(4) {
             *version += 1;
-            let id = random.below(ROWS);
-            let other = random.below(2 * ROWS);
-            match random.below(4) {
-                0 => write!(
-                    sql,
-                    "INSERT IGNORE INTO t (id, version) VALUES ({other}, {version});"
-                ),
-                1 => write!(
-                    sql,
-                    "UPDATE t SET version = {version} WHERE id BETWEEN {id} AND {id} + 5;"
-                ),
-                2 => write!(
-                    sql,
-                    "UPDATE IGNORE t SET id = {other}, version = {version} WHERE id = {id};"
-                ),
-                _ => write!(sql, "DELETE FROM t WHERE id = {id};"),
-            }
-            .unwrap();
+            let from = format!("WHERE id > {} ORDER BY id", random.below(ROWS) * ID_STEP);
+            let id = random.below(ROWS) * ID_STEP + *version;
+            sql += &match random.below(4) {
+                0 => format!("INSERT INTO t (id, version) VALUES ({id}, {version});"),
+                1 => format!("UPDATE t SET version = {version} {from} LIMIT 5;"),
+                2 => format!("UPDATE t SET id = {id}, version = {version} {from} LIMIT 1;"),
+                _ => format!("DELETE FROM t {from} LIMIT 1;"),
+            };
         }
         sql.push_str(if random.below(10) == 0 {
             "ROLLBACK;"
@@ -47,7 +38,7 @@ fn changes(random: &SeededRandom, version: &mut u64) -> String {
 async fn topic_equals_the_table_after_restarts() {
     let mut shop = Shop::exclusive("random").await;
     shop.sql(&format!(
-        "CREATE TABLE t (id int PRIMARY KEY, version int); INSERT INTO t SELECT n, 0 FROM {};
+        "CREATE TABLE t (id bigint PRIMARY KEY, version int); INSERT INTO t SELECT n * {ID_STEP}, 0 FROM {};
          CREATE TABLE written LIKE t; ALTER TABLE written DROP PRIMARY KEY;
          CREATE TRIGGER i AFTER INSERT ON t FOR EACH ROW INSERT INTO written VALUES (NEW.id, NEW.version);
          CREATE TRIGGER u AFTER UPDATE ON t FOR EACH ROW INSERT INTO written VALUES (NEW.id, NEW.version)",
