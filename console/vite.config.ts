@@ -22,7 +22,7 @@ function sources(): Plugin {
 const node = `http://${process.env.MILLSTREAM_HTTP ?? '127.0.0.1:9080'}`
 // The node refuses requests from pages of other origins, such as this development server.
 const to = { target: node, configure: (proxy: { on: (event: string, act: (request: { removeHeader: (name: string) => void }) => void) => void }) => proxy.on('proxyReq', (request) => request.removeHeader('origin')) }
-const proxy = { '/v1': to, '/subjects': to, '/config': to, '/readyz': to }
+const proxy = { '/v1': to, '/subjects': to, '/compatibility': to, '/config': to, '/readyz': to }
 
 // The built files are checked in, because `cargo build` must not need Node.js. Names without hashes keep the changes
 // readable; the node sends them with an ETag instead.
@@ -38,6 +38,8 @@ export default defineConfig({
         entryFileNames: 'app.js',
         chunkFileNames: '[name].js',
         assetFileNames: '[name][extname]',
+        // The node lists every file, so code that two pages share must not become a file of its own.
+        experimentalMinChunkSize: 10_000,
       },
     },
   },

@@ -5,6 +5,14 @@ import { parse } from './json'
 
 export const SESSION = '/v1/session'
 
+/** Path of the console without its last slash: empty, or `/kafka` behind a reverse proxy. */
+const PREFIX = location.pathname.replace(/\/[^/]*$/, '')
+
+/** Address of a path of the API, as the browser must use it. */
+export const url = (path: string) => `${location.origin}${PREFIX}${path}`
+
+export const identifier = (name: string) => `"${name.replaceAll('"', '""')}"`
+
 /** A request without a session sends the event `needed`, and repeats itself at the next event `valid`. */
 export const logins = new EventTarget()
 
@@ -36,10 +44,11 @@ async function failure(response: Response): Promise<ApiError> {
 export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<Response> {
   let response: Response
   try {
-    response = await fetch(path, {
+    response = await fetch(url(path), {
       method,
       signal,
-      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json' },
+      // The prefix limits the session's cookie to this console.
+      headers: method === 'GET' ? {} : { 'content-type': body instanceof Blob ? 'application/wasm' : 'application/json', 'x-forwarded-prefix': PREFIX },
       body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
     })
   } catch (error) {
@@ -51,6 +60,8 @@ export async function request(method: string, path: string, body?: unknown, sign
     await new Promise((resolve) => logins.addEventListener('valid', resolve, { once: true }))
     return request(method, path, body, signal)
   }
+  // A reverse proxy answers for a node that it cannot reach. The node's own errors are JSON.
+  if ([502, 503, 504].includes(response.status) && !response.headers.get('content-type')?.includes('json')) throw unreachable()
   if (!response.ok) throw await failure(response)
   return response
 }
@@ -130,19 +141,30 @@ export interface Topic {
   internal: boolean
   partitions: number
   records: number
+  records_estimated: boolean
   bytes: number
   cleanup_policy: string
   cold: boolean
 }
 
+/** The value that an option has, and where it comes from. `set_by` names the option of the node that gives it. */
+export interface Option {
+  name: string
+  value: string
+  source: 'topic' | 'node' | 'cluster' | 'default'
+  set_by: string | null
+}
+
 export interface TopicDetail extends Topic {
-  configs: Record<string, string>
+  options: Option[]
   partition_details: {
     partition: number
     leader: number
     leader_epoch: number
     log_start: number | null
     high_watermark: number | null
+    records: number | null
+    records_estimated: boolean
     bytes: number | null
     replicas?: number[]
     isr?: number[]
@@ -156,13 +178,15 @@ export interface Group {
   group_type: string
   members: number
   lag: number
+  lag_estimated: boolean
   /** Lag by topic. */
   topics: Record<string, number>
 }
 
 export interface GroupDetail extends Group {
   member_details: { member_id: string; client_id: string; client_host: string }[]
-  offsets: { topic: string; partition: number; offset: number; high_watermark: number | null; lag: number | null; member: string | null }[]
+  /** `offset` is null for an assigned partition without a commit. */
+  offsets: { topic: string; partition: number; offset: number | null; high_watermark: number | null; lag: number | null; lag_estimated: boolean; member: string | null }[]
 }
 
 /** Kinds of deployments, as in the API's paths. */
@@ -180,8 +204,12 @@ export interface Deployment {
   records_out: number
   records_failed: number
   lag: number | null
+  lag_estimated: boolean
   error: unknown
   tasks: number
+  author: string | null
+  /** Set if the node has paused it because the rights of its author have ended. */
+  pause_reason: string | null
 }
 
 export interface TaskStatus {
@@ -195,7 +223,20 @@ export interface TaskStatus {
   dead_letters: number
   retries: number
   lag: { amount: number; unit: string } | null
+  lag_estimated: boolean
   error: unknown
+}
+
+type Phase = 'waiting' | 'snapshot' | 'streaming'
+
+/** Progress of a source that copies tables. */
+export interface Progress {
+  origin: string | null
+  phase: Phase
+  behind_ms: number | null
+  retained_bytes: number | null
+  warnings: string[]
+  tables: { table: string; topic: string; phase: Phase; copied_rows: number; estimated_rows: number | null }[]
 }
 
 export interface DeploymentDetail extends Deployment {
@@ -203,7 +244,8 @@ export interface DeploymentDetail extends Deployment {
   history: { generation: number }[]
   last_error: unknown
   may_change: boolean
-  status: { tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
+  may_take_over: boolean
+  status: { progress?: Progress | null; tasks: TaskStatus[]; dead_letter_topic: string | null; dead_letters: number; lag: { amount: number; unit: string } | null }
 }
 
 export interface Broker {
@@ -229,6 +271,21 @@ export interface Traffic {
   /** Seconds since the epoch, for the topics that were written since the node started. */
   last_writes: Record<string, number>
   disk: { folder: string; free_bytes: number; used_bytes: number }[]
+  /** Largest first. `kind` is `group`, or a kind of deployment in the singular. */
+  growing_lags: { kind: string; name: string; lag: number; lag_estimated: boolean }[]
+}
+
+/** The node's account of a dead letter. The headers of the record are no source for it, because anyone can set them. */
+export interface DeadLetter {
+  by: string
+  error: string
+  origin: { topic: string; partition: number; offset: number } | null
+  /** Place in the input of a source, which has no origin. */
+  place: string | null
+  /** Number of leading headers that are the record's own. */
+  own_headers: number
+  is_whole: boolean
+  sent: { topic: string; time: number; user: string | null } | null
 }
 
 /** Record of a topic, as the API returns it. */
@@ -239,6 +296,7 @@ export interface Record_ {
   key: unknown
   value: unknown
   headers: [string, unknown][]
+  dead_letter?: DeadLetter
 }
 
 /** Text of an error in a status, which is a string or an object with a message. */

@@ -5,7 +5,7 @@ import { useElementSize } from '@mantine/hooks'
 import { useEffect, useRef } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import { moment } from './format'
+import { moment, useZone } from './time'
 
 export interface Series {
   label: string
@@ -41,7 +41,7 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
   const picked = useRef(onRange)
   picked.current = onRange
   const dark = useComputedColorScheme('light') === 'dark'
-  const shape = series.map((one) => `${one.label}${one.colour}`).join()
+  const shape = useZone() + series.map((one) => `${one.label}${one.colour}`).join()
   const data = [times, ...series.map((one) => one.values)] as uPlot.AlignedData
   const latest = useRef(data)
   latest.current = data
@@ -69,7 +69,7 @@ export function Chart({ times, series, show, height = 170, bars, onRange }: {
         },
         axes: [
           { ...axis, size: 26, space: (_, _axis, min, max) => (max - min >= 86_400 ? 90 : 58), values: (_, times, _axis, _space, step) => times.map((time) => tick(time, step, times.at(-1)! - times[0]!)) },
-          { ...axis, size: 58, values: (_, values) => values.map(show).map((label, at, all) => (label === all[at - 1] ? '' : label)) },
+          { ...axis, size: 58, values: (_, values) => values.map((value) => show(value)).map((label, at, all) => (label === all[at - 1] ? '' : label)) },
         ],
         series: [
           { value: (_, time) => (time == null ? '–' : moment(time * 1000).slice(0, 19)) },

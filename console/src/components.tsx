@@ -30,7 +30,7 @@ export function Heading({ title, children, about, parent, state }: { title: Reac
 export function Problem({ title, error }: { title: string; error: unknown }) {
   const text = error instanceof Error ? error.message : String(error)
   return (
-    <Alert color="red" icon={<IconAlertTriangle size={18} />} title={title} my="sm" style={{ overflowWrap: 'anywhere' }}>
+    <Alert color="red" icon={<IconAlertTriangle size={18} />} title={title} my="sm" style={{ overflowWrap: 'anywhere', whiteSpace: 'pre-line' }}>
       {text}
     </Alert>
   )
@@ -82,7 +82,7 @@ export function Card({ title, right, children, p = 'md' }: { title?: ReactNode; 
 }
 
 const COLOURS: Record<string, string> = {
-  running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', retrying: 'orange', starting: 'yellow', stable: 'teal', empty: 'gray', dead: 'red',
+  running: 'teal', finished: 'blue', paused: 'gray', failed: 'red', retrying: 'orange', starting: 'yellow', streaming: 'teal', snapshot: 'blue', stable: 'teal', empty: 'gray', dead: 'red',
   function: 'grape', stream: 'blue', connector: 'orange', rule: 'pink',
 }
 

@@ -1,4 +1,4 @@
-// Loads a sample of the demo into the node, with the steps of `millstream demo` and the rights of the user.
+// Loads a sample of the demo into the node, with the steps of `millstream demo` and the rights of the user. A generator adds live traffic.
 
 import { ApiError, send } from './api'
 
@@ -15,6 +15,21 @@ const STATEMENTS = [
   'CREATE STREAM long_delays AS SELECT carrier, flight, route, dep_delay, time_hour FROM flights WHERE dep_delay > 120',
   `CREATE MATERIALIZED VIEW late_airlines AS SELECT a.name, count(*) AS long_delays, max(d.dep_delay) AS longest
   FROM long_delays d JOIN latest(airlines) a ON a._key = d.carrier GROUP BY a.name`,
+]
+const SHOP = {
+  rate: 20,
+  key: 'customer',
+  fields: {
+    id: { type: 'sequence', start: 1 }, customer: { type: 'integer', min: 1, max: 500 },
+    country: { type: 'choice', values: ['US', 'DE', 'JP', 'BR', 'NO'], weights: [8, 5, 4, 2, 1] }, amount: { type: 'number', min: 5, max: 500 },
+  },
+}
+const ORDER = { type: 'object', properties: { id: { type: 'integer' }, customer: { type: 'integer' }, country: { type: 'string' }, amount: { type: 'number' } } }
+/** The generator never ends, so its topics keep only the last hour. */
+const LIVE_CONFIGS = { 'retention.ms': '3600000', 'segment.ms': '600000' }
+const LIVE_STATEMENTS = [
+  'CREATE STREAM large_orders AS SELECT id, customer, country, amount FROM orders WHERE amount > 400',
+  'CREATE MATERIALIZED VIEW revenue AS SELECT country, count(*) AS orders, round(sum(amount)) AS amount FROM orders GROUP BY country',
 ]
 /** Airport codes such as 369 look like numbers. */
 const TEXTS = ['faa', 'carrier', 'tailnum']
@@ -51,4 +66,9 @@ export async function loadDemo(step: (what: string) => void) {
     step(`Writing the ${table}`)
     await send('POST', `/v1/topics/${topic}/records`, { records: records(tables[table]!, key) })
   }
+  step('Starting a shop that keeps writing orders')
+  for (const name of ['orders', 'large_orders']) await create('/v1/topics', { name, partitions: 2, configs: LIVE_CONFIGS })
+  await send('POST', '/subjects/orders-value/versions', { schemaType: 'JSON', schema: JSON.stringify(ORDER) })
+  for (const sql of LIVE_STATEMENTS) await create('/v1/streams', { sql })
+  await create('/v1/connectors', { name: 'shop', type: 'generator', topics: ['orders'], settings: SHOP, replace: false })
 }

@@ -1,4 +1,4 @@
-// Numbers, sizes and times as people read them.
+// Numbers, sizes and values as people read them.
 
 /** Characters of JSON that are indented. Longer strings overflow the stack of regular expressions. */
 const INDENTED_MAX = 1_000_000
@@ -6,13 +6,17 @@ const INDENTED_MAX = 1_000_000
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 })
 const plain = new Intl.NumberFormat('en')
 
-export const count = (value: number | null | undefined) => (value == null ? '–' : value < 100_000 ? plain.format(Math.round(value)) : compact.format(value))
+/** An estimate starts with `~`. */
+export function count(value: number | null | undefined, isEstimate?: boolean): string {
+  if (value == null) return '–'
+  return (isEstimate ? '~' : '') + (value < 100_000 ? plain.format(Math.round(value)) : compact.format(value))
+}
 /** Like `count`, but keeps the decimals of small values. */
 export const measure = (value: number) => (Math.abs(value) < 1000 ? plain.format(Number(value.toPrecision(4))) : count(value))
-export const exact = (value: number | null | undefined) => (value == null ? '–' : plain.format(value))
+export const exact = (value: number | null | undefined, isEstimate?: boolean) => (value == null ? '–' : (isEstimate ? '~' : '') + plain.format(value))
 
-/** `1 record`, `2 records`. */
-export const many = (value: number, noun: string) => `${count(value)} ${noun}${value === 1 ? '' : 's'}`
+/** `1 record`, `2 records`, `about 3 records`. */
+export const many = (value: number, noun: string, isEstimate?: boolean) => `${isEstimate ? 'about ' : ''}${count(value)} ${noun}${value === 1 ? '' : 's'}`
 
 export function bytes(value: number | null | undefined): string {
   if (value == null) return '–'
@@ -30,24 +34,6 @@ export function rate(value: number | null | undefined): string {
   if (value == null) return '–'
   if (value > 0 && value < 10) return `${value.toFixed(1)}/s`
   return `${count(value)}/s`
-}
-
-/** `2026-01-31 12:34:56.789`, in the browser's time zone. */
-export function moment(ms: number): string {
-  if (ms < 0) return '–'
-  const at = new Date(ms)
-  if (Number.isNaN(at.getTime())) return String(ms)
-  const two = (n: number) => String(n).padStart(2, '0')
-  const date = `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`
-  return `${date} ${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}.${String(at.getMilliseconds()).padStart(3, '0')}`
-}
-
-export function ago(ms: number): string {
-  const seconds = Math.max(0, (Date.now() - ms) / 1000)
-  for (const [unit, length] of [['d', 86_400], ['h', 3_600], ['min', 60]] as const) {
-    if (seconds >= length) return `${Math.floor(seconds / length)} ${unit} ago`
-  }
-  return `${Math.floor(seconds)} s ago`
 }
 
 /** A key or value as one line of text. Bytes that are not text come as `{"base64": "..."}`. */

@@ -11,6 +11,7 @@ const CHARACTERS_MAX = 50_000_000
 
 export interface Filter {
   where: string
+  text: string
   key: string
   since: string
   until: string
@@ -31,9 +32,9 @@ function bounded(records: Record_[]): Record_[] {
 
 /**
  * The newest records that match, and with `live` every further one as it arrives. A tail that breaks, or gets more records than a page can
- * show, starts again at the newest records. Nothing is read until `isReady` is set.
+ * show, starts again at the newest records.
  */
-export function useRecords(topic: string, filter: Filter, amount: number, live: boolean, isReady: boolean) {
+export function useRecords(topic: string, filter: Filter, amount: number, live: boolean) {
   live &&= !filter.from
   const [records, setRecords] = useState<Record_[]>()
   const [error, setError] = useState<unknown>()
@@ -41,13 +42,8 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
   const [sampledPath, setSampledPath] = useState<string>()
   const [round, setRound] = useState(0)
   const reload = useCallback(() => setRound((now) => now + 1), [])
-  const path = address(topic, filter, filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' })
+  const path = address(topic, filter, { dead_letters: 'true', ...(filter.from ? { limit: String(amount) } : { last: String(amount), follow: live ? 'true' : '' }) })
   useEffect(() => {
-    if (!isReady) {
-      setRecords(undefined)
-      setError(undefined)
-      return
-    }
     const stop = new AbortController()
     let found: Record_[] = []
     let arrived = -amount
@@ -91,6 +87,6 @@ export function useRecords(topic: string, filter: Filter, amount: number, live: 
       clearTimeout(retrying)
       stop.abort()
     }
-  }, [path, isReady, amount, live, filter.until, filter.from, round, reload])
+  }, [path, amount, live, filter.until, filter.from, round, reload])
   return { records, error, notice, sampled: sampledPath === path, reload }
 }

@@ -38,7 +38,7 @@ export function Search({ pages }: { pages: { path: string; label: string }[] }) 
     ...find('Consumer group', groups.data?.map((one) => one.group), below('groups')),
     ...KINDS.flatMap((kind) => find(NOUN[kind], deployments[kind].data?.map((one) => one.name), below(kind))),
     ...find('Schema', subjects.data, below('schemas')),
-    ...find('User', users.data?.map((one) => one.name), (filter) => link(['access'], { filter })),
+    ...find('User', users.data?.map((one) => one.name), below('access')),
     ...find('Page', pages.map((page) => page.label), (label) => link([pages.find((page) => page.label === label)!.path])),
   ]
   return (

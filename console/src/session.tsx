@@ -1,10 +1,12 @@
 // Login, and the rights of the user. When a session ends, the page stays as it is behind a dialog, and its requests wait for the next login.
 
 import { Alert, Button, Center, Divider, Group, Menu, Modal, PasswordInput, Stack, Text, TextInput, Title } from '@mantine/core'
-import { IconLogout, IconUserCircle } from '@tabler/icons-react'
+import { modals } from '@mantine/modals'
+import { IconKey, IconLogout, IconUserCircle } from '@tabler/icons-react'
 import { createContext, useContext, useEffect, useState, type FormEvent, type ReactNode } from 'react'
-import { SESSION, logins, send, useApi } from './api'
-import { Problem, attempt } from './components'
+import { mutate } from 'swr'
+import { SESSION, logins, send, url, useApi } from './api'
+import { Problem, attempt, succeeded } from './components'
 
 interface User {
   name: string
@@ -56,7 +58,7 @@ function Login({ oidc, previous, done }: { oidc: boolean; previous?: string; don
   }
   const redirect = () => {
     sessionStorage.setItem(RETURN, previous ? '' : location.hash || '#/')
-    window.open(`${SESSION}/oidc`, previous ? '_blank' : '_self')
+    window.open(url(`${SESSION}/oidc`), previous ? '_blank' : '_self')
   }
   return (
     <form id="login" onSubmit={submit}>
@@ -112,9 +114,36 @@ export function Authenticated({ children }: { children: ReactNode }) {
   )
 }
 
+function PasswordForm({ user, close }: { user: string; close: () => void }) {
+  const [error, setError] = useState<unknown>()
+  const change = async ({ old_password, new_password, repeated }: Record<string, unknown>) => {
+    if (new_password !== repeated) throw new Error('The two new passwords differ.')
+    await send('PUT', `${SESSION}/password`, { old_password, new_password })
+    close()
+    succeeded('Your password is changed. Your other sessions have ended.')
+    // The change has ended this session too. If the login fails, the dialog for an ended session takes over.
+    await send('POST', SESSION, { user, password: new_password })
+    await mutate(SESSION)
+  }
+  return (
+    <form onSubmit={(event) => { event.preventDefault(); change(Object.fromEntries(new FormData(event.currentTarget))).catch(setError) }}>
+      <Stack>
+        <PasswordInput name="old_password" label="Current password" required data-autofocus autoComplete="current-password" />
+        <PasswordInput name="new_password" label="New password" description="Kafka and PostgreSQL clients of this user need it too." required minLength={8} autoComplete="new-password" />
+        <PasswordInput name="repeated" label="New password again" required autoComplete="new-password" />
+        {error !== undefined && <Problem title="The password is not changed" error={error} />}
+        <Button type="submit">Change password</Button>
+      </Stack>
+    </form>
+  )
+}
+
 export function UserMenu() {
   const { needs_login, user } = useSession()
   if (!needs_login) return null
+  const changePassword = () => {
+    const id = modals.open({ title: 'Change your password', children: <PasswordForm user={user.name} close={() => modals.close(id)} /> })
+  }
   return (
     <Menu position="bottom-end">
       <Menu.Target>
@@ -122,6 +151,7 @@ export function UserMenu() {
       </Menu.Target>
       <Menu.Dropdown>
         <Menu.Label>{user.name}, {user.role ?? 'rights from ACLs'}</Menu.Label>
+        {user.has_password && <Menu.Item leftSection={<IconKey size={15} />} onClick={changePassword}>Change password</Menu.Item>}
         <Menu.Item leftSection={<IconLogout size={15} />} onClick={() => attempt('log out', () => send('DELETE', SESSION).then(() => location.reload()))}>Log out</Menu.Item>
       </Menu.Dropdown>
     </Menu>

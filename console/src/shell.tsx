@@ -23,6 +23,7 @@ import Topics from './pages/topics'
 import { link, useRoute } from './route'
 import { Search, openSearch } from './search'
 import { UserMenu } from './session'
+import { useZone } from './time'
 
 // These two bring a graph library and an editor, which the first page does not need.
 const Flow = lazy(() => import('./pages/flow'))
@@ -53,7 +54,7 @@ function Page() {
   if (page === 'sql') return <Sql />
   if ((KINDS as readonly string[]).includes(page)) return <Deployments key={page} kind={page as Kind} name={name} />
   if (page === 'schemas') return <Schemas name={name} />
-  if (page === 'access') return <Access />
+  if (page === 'access') return <Access name={name} />
   if (page === 'cluster') return <Cluster />
   return <Problem title="There is no such page" error={`The address ends with "${path.join('/')}". Choose a page on the left.`} />
 }
@@ -74,6 +75,8 @@ export function Shell() {
   const { path } = useRoute()
   const { setColorScheme } = useMantineColorScheme()
   const scheme = useComputedColorScheme('light')
+  // Every page shows its times again when the zone changes.
+  useZone()
   useHotkeys([['/', openSearch], ['mod+K', openSearch]])
   const current = path[0] ?? ''
   const label = PAGES.find((page) => page.path === current)?.label

@@ -1,15 +1,16 @@
-// Users, ACLs, API tokens and quotas. Users who are not administrators see only their own tokens.
+// Users, ACLs, API tokens and quotas. Users who are not administrators see only their own rights and tokens.
 
 import { Alert, Badge, Button, Code, NativeSelect, PasswordInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
 import { modals } from '@mantine/modals'
 import { IconPlus } from '@tabler/icons-react'
 import type { FormEvent, ReactNode } from 'react'
 import { mutate } from 'swr'
-import { send, useApi } from '../api'
+import { send, useApi, type Topic } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, type Column } from '../components'
 import { text } from '../format'
 import { link, useQuery } from '../route'
-import { useSession } from '../session'
+import { useRights, useSession } from '../session'
+import { ROLES, UserForm, acl, type Acl } from './user-form'
 
 type Values = Record<string, string>
 
@@ -42,30 +43,29 @@ function List<T>({ path, noun, about, add, columns }: { path: string; noun: stri
 
 type User = { name: string; role: string | null; has_password: boolean; in_options: boolean }
 
-const ROLES = [
-  { value: 'read-only', label: 'read-only: reads all topics' },
-  { value: 'write', label: 'write: changes all topics and groups' },
-  { value: 'admin', label: 'admin: everything' },
-  { value: 'none', label: 'none: only what ACLs allow' },
-]
+const addUser = (existing?: string) => {
+  const id = modals.open({ title: existing ? `Add rights for ${existing}` : 'New user', closeOnClickOutside: false, children: <UserForm existing={existing} close={() => modals.close(id)} /> })
+}
 
-function editUser(user?: User) {
-  const before = user && (user.role ?? 'none')
-  ask(user ? `Edit ${user.name}` : 'New user', (
+function editUser(user: User) {
+  const before = user.role ?? 'none'
+  ask(`Edit ${user.name}`, (
     <>
-      {!user && <TextInput name="name" label="Name" required data-autofocus />}
-      <PasswordInput name="password" label="Password" autoComplete="new-password" minLength={8} description={user ? 'Empty keeps the password.' : 'Empty for single sign-on or a client certificate.'} />
+      <PasswordInput name="password" label="Password" autoComplete="new-password" minLength={8} description="Empty keeps the password." />
       <NativeSelect name="role" label="Role" data={ROLES} defaultValue={before} />
     </>
-  ), ({ name, password, role }) => send(user ? 'PATCH' : 'POST', `/v1/users/${encodeURIComponent(user?.name ?? name!)}`, { password: password || null, role: role === before ? null : role }))
+  ), ({ password, role }) => send('PATCH', `/v1/users/${encodeURIComponent(user.name)}`, { password: password || null, role: role === before ? null : role }))
 }
+
+const UserLink = ({ name }: { name: string }) => <a className="name-link" href={link(['access', name])}>{name}</a>
+const loginOf = (user: User) => (user.in_options ? "Password, in the node's options" : user.has_password ? 'Password' : 'Single sign-on or certificate')
 
 function Users() {
   const { user } = useSession()
-  return <List<User> path="/v1/users" noun="user" about="The same users log in to Kafka, HTTP and PostgreSQL." add={() => editUser()} columns={[
-    { title: 'Name', cell: (one) => <b>{one.name}</b>, by: (one) => one.name },
+  return <List<User> path="/v1/users" noun="user" about="The same users log in to Kafka, HTTP and PostgreSQL." add={() => addUser()} columns={[
+    { title: 'Name', cell: (one) => <UserLink name={one.name} />, by: (one) => one.name },
     { title: 'Role', cell: (one) => <Badge variant="light" size="sm" color={one.role === 'admin' ? 'orange' : one.role ? 'teal' : 'gray'}>{one.role ?? 'ACLs only'}</Badge>, by: (one) => one.role ?? '' },
-    { title: 'Login', cell: (one) => (one.in_options ? "Password, in the node's options" : one.has_password ? 'Password' : 'Single sign-on or certificate'), optional: true },
+    { title: 'Login', cell: loginOf, optional: true },
     { title: '', right: true, cell: (one) => (
       <>
         {!one.in_options && one.name !== user.name && <Remove what={one.name} effect="The user's sessions and tokens end. The ACLs remain." action={() => send('DELETE', `/v1/users/${encodeURIComponent(one.name)}`)} />}
@@ -75,8 +75,6 @@ function Users() {
   ]} />
 }
 
-type Acl = Record<'principal' | 'permission' | 'operation' | 'resource_type' | 'pattern_type' | 'name' | 'host', string>
-
 const addAcl = () => ask('New ACL', (
   <>
     <TextInput name="user" label="User" description="* stands for all clients." required data-autofocus />
@@ -85,20 +83,70 @@ const addAcl = () => ask('New ACL', (
     <NativeSelect name="resource_type" label="Resource" data={['topic', 'group', 'transactional-id', 'cluster']} />
     <TextInput name="name" label="Name" description="orders, a prefix such as orders-*, or * for all. The cluster needs none." />
   </>
-), ({ user, name = '', ...rest }) => {
-  const pattern = rest.resource_type === 'cluster' ? 'kafka-cluster' : name
-  const prefix = /^(.+)\*$/.exec(pattern)?.[1]
-  return send('POST', '/v1/acls', [{ ...rest, principal: `User:${user}`, host: '*', name: prefix ?? pattern, pattern_type: prefix ? 'prefixed' : 'literal' }])
-})
+), ({ user, permission, operation, resource_type, name }) => send('POST', '/v1/acls', [acl(user!, operation!, resource_type!, resource_type === 'cluster' ? 'kafka-cluster' : name!, permission)]))
 
-function Acls() {
-  return <List<Acl> path="/v1/acls" noun="ACL" about="ACLs add rights to a role. A denial overrides both." add={addAcl} columns={[
-    { title: 'User', cell: (one) => <b>{one.principal.replace(/^User:/, '')}</b>, by: (one) => one.principal },
-    { title: 'Operation', cell: (one) => <Badge variant="light" size="sm" color={one.permission === 'deny' ? 'red' : 'teal'}>{one.permission} {one.operation}</Badge>, by: (one) => one.operation },
-    { title: 'Resource', cell: (one) => <>{one.resource_type} <Code>{one.name}{one.pattern_type === 'prefixed' && '*'}</Code></>, by: (one) => one.name },
-    { title: 'From', cell: (one) => (one.host === '*' ? 'everywhere' : one.host), optional: true },
-    { title: '', right: true, cell: (one) => <Remove what="this ACL" effect={`${one.permission} ${one.operation} on ${one.name} for ${one.principal} ends at once.`} action={() => send('POST', '/v1/acls/delete', [one])} /> },
-  ]} />
+const ACL_COLUMNS: Column<Acl>[] = [
+  { title: 'User', cell: (one) => <UserLink name={one.principal.replace(/^User:/, '')} />, by: (one) => one.principal },
+  { title: 'Operation', cell: (one) => <Badge variant="light" size="sm" color={one.permission === 'deny' ? 'red' : 'teal'}>{one.permission} {one.operation}</Badge>, by: (one) => one.operation },
+  { title: 'Resource', cell: (one) => <>{one.resource_type} <Code>{one.name}{one.pattern_type === 'prefixed' && '*'}</Code></>, by: (one) => one.name },
+  { title: 'From', cell: (one) => (one.host === '*' ? 'everywhere' : one.host), optional: true },
+  { title: '', right: true, cell: (one) => <Remove what="this ACL" effect={`${one.permission} ${one.operation} on ${one.name} for ${one.principal} ends at once.`} action={() => send('POST', '/v1/acls/delete', [one])} /> },
+]
+
+const Acls = () => <List<Acl> path="/v1/acls" noun="ACL" about="ACLs add rights to a role. A denial overrides both." add={addAcl} columns={ACL_COLUMNS} />
+
+const ROLE_RIGHTS: Record<string, string> = {
+  'read-only': 'describes everything, reads all topics, and consumes in any group',
+  write: 'does everything with topics, groups and transactional ids',
+  admin: 'does everything, also with users, permissions and the cluster',
+}
+
+/** Everything that gives a user rights: the role, own ACLs, and the role and the ACLs of all users. */
+function UserPage({ name }: { name: string }) {
+  const users = useApi<User[]>('/v1/users')
+  const acls = useApi<Acl[]>('/v1/acls').data?.filter((one) => [`User:${name}`, 'User:*'].includes(one.principal))
+  const tokens = useApi<Token[]>('/v1/tokens').data?.filter((one) => one.user === name) ?? []
+  if (users.error && !users.data) return <Problem title={`The user ${name} cannot be shown`} error={users.error} />
+  if (!users.data) return null
+  const user = users.data.find((one) => one.name === name)
+  const role = user?.role ?? users.data.find((one) => one.name === '*')?.role
+  const allows = (type: string) => acls?.some((one) => one.permission === 'allow' && one.resource_type === type && ['read', 'all'].includes(one.operation))
+  return (
+    <>
+      <Heading title={name} parent={['Access', '#/access']} about={user ? loginOf(user) : 'No password and no role are stored for this name.'}>
+        {user && <Button size="xs" variant="default" onClick={() => editUser(user)}>Edit</Button>}
+        <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => addUser(name)}>Add rights</Button>
+      </Heading>
+      <Stack>
+        {!role && allows('topic') && !allows('group') && <Alert color="orange">{name} may read topics, but in no consumer group. A Kafka consumer with a group.id is refused.</Alert>}
+        <Card title="Role">
+          <Text size="sm">{role ? <><b>{role}</b>{!user?.role && ', the role of all users'}: {ROLE_RIGHTS[role]}, unless an ACL denies it.</> : 'No role. The user may do only what the ACLs allow.'}</Text>
+        </Card>
+        <Card title="ACLs" p={0}>
+          <DataTable rows={acls} id={text} empty={<Empty title="No ACL names this user" />} columns={[...ACL_COLUMNS.slice(1, -1), { title: 'For', cell: (one) => (one.principal === 'User:*' ? 'all users' : 'this user'), optional: true }, ...ACL_COLUMNS.slice(-1)]} />
+        </Card>
+        {tokens.length > 0 && <Card title="Tokens with these rights"><Text size="sm">{tokens.map((one) => one.name).join(', ')}</Text></Card>}
+      </Stack>
+    </>
+  )
+}
+
+function Allowed({ topic }: { topic: string }) {
+  const may = useRights(topic)
+  return (['read', 'write', 'alter', 'alter_configs', 'delete'] as const).filter((right) => may[right]).map((right) => <Badge key={right} variant="light" size="sm" mr={4}>{right.replace('_', ' ')}</Badge>)
+}
+
+/** The rights of a user who cannot list ACLs. Only the visible rows ask for theirs. */
+function OwnRights() {
+  const topics = useApi<Topic[]>('/v1/topics', 10_000).data?.filter((one) => !one.internal)
+  return (
+    <Card title="Your rights on topics" p={0}>
+      <DataTable height={320} rows={topics} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title="You have no right on a topic" />} columns={[
+        { title: 'Topic', cell: (one) => <a className="name-link" href={link(['topics', one.name])}>{one.name}</a>, by: (one) => one.name },
+        { title: 'You may', cell: (one) => <Allowed topic={one.name} /> },
+      ]} />
+    </Card>
+  )
 }
 
 type Token = { name: string; user: string; created: string; expires: string | null }
@@ -146,7 +194,7 @@ function Quotas() {
 
 const TABS = [['users', 'Users', Users], ['acls', 'ACLs', Acls], ['tokens', 'Tokens', Tokens], ['quotas', 'Quotas', Quotas]] as const
 
-export default function Access() {
+export default function Access({ name }: { name?: string }) {
   const { user, needs_login, is_enforced } = useSession()
   const [tab, setTab] = useQuery('tab', 'users')
   if (!needs_login) {
@@ -158,13 +206,14 @@ export default function Access() {
       </>
     )
   }
+  if (name && user.is_admin) return <UserPage key={name} name={name} />
   return (
     <>
       <Heading title="Access" about={`You are ${user.name}, with ${user.role ? `the role ${user.role}` : 'the rights of your ACLs'}.`}>
         {user.is_admin && <Button size="xs" variant="default" component="a" href={link(['topics', '__millstream_audit'])}>Audit log</Button>}
       </Heading>
       {!is_enforced && <Alert color="orange" mb="md" title="Every client has all rights">The first role or ACL changes that for good: clients without one are then refused, also on Kafka listeners without a login.</Alert>}
-      {!user.is_admin ? <Tokens /> : (
+      {!user.is_admin ? <Stack><OwnRights /><Tokens /></Stack> : (
         <Tabs value={tab} onChange={(value) => setTab(value ?? 'users')} keepMounted={false}>
           <Tabs.List mb="sm">{TABS.map(([value, label]) => <Tabs.Tab key={value} value={value}>{label}</Tabs.Tab>)}</Tabs.List>
           {TABS.map(([value, , Panel]) => <Tabs.Panel key={value} value={value}><Panel /></Tabs.Panel>)}

@@ -1,13 +1,16 @@
-// Form for a connector, made from the JSON Schema of its type.
+// Form for a connector, made from the JSON Schema of its type. For a database it lists the tables and the missing prerequisites.
 
-import { Anchor, Autocomplete, Button, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, Text, TextInput } from '@mantine/core'
-import { useMemo, useState } from 'react'
+import { Anchor, Autocomplete, Button, Group, JsonInput, PasswordInput, Select, Stack, Switch, TagsInput, TextInput } from '@mantine/core'
+import { useDebouncedCallback } from '@mantine/hooks'
+import { useEffect, useMemo, useRef, useState } from 'react'
 import { send, useApi, type Topic } from '../api'
-import { Problem, attempt, succeeded } from '../components'
+import { Problem, succeeded } from '../components'
 import { text } from '../format'
 import { parse } from '../json'
 import { go, link } from '../route'
 import { useSession } from '../session'
+import { duration, parseDuration } from '../time'
+import { Findings, TableChoice, type SourceTable, type Verdict } from './database'
 
 interface Schema {
   type?: string | string[]
@@ -42,6 +45,8 @@ function resolve(schema: Schema, root: Schema): Schema {
 const choices = (schema: Schema): string[] | undefined => schema.enum ?? (schema.oneOf?.every((one) => one.const !== undefined) ? schema.oneOf.map((one) => one.const!) : undefined)
 const typeOf = (schema: Schema) => (Array.isArray(schema.type) ? schema.type.find((one) => one !== 'null') : schema.type)
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/
+/** Settings in milliseconds, except points in time. */
+const DURATION = /(?<!^start)_ms$/
 
 function Field({ name, schema, required, value, change }: { name: string; schema: Schema; required: boolean; value: unknown; change: (value: unknown) => void }) {
   const shared = { label: name, required, description: schema.description?.replaceAll('\n', ' ') }
@@ -54,6 +59,10 @@ function Field({ name, schema, required, value, change }: { name: string; schema
       return <Switch {...shared} checked={Boolean(value ?? schema.default)} onChange={(event) => change(event.currentTarget.checked)} />
     case 'integer':
     case 'number':
+      if (DURATION.test(name)) {
+        const show = (ms: unknown) => (typeof ms === 'number' ? duration(ms) : text(ms))
+        return <TextInput {...shared} placeholder={schema.default == null ? 'Such as 30 seconds' : show(schema.default)} defaultValue={show(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : parseDuration(value) ?? (value || undefined))} />
+      }
       // A number input would round the value to a double.
       return <TextInput {...shared} placeholder={placeholder} inputMode="decimal" defaultValue={text(given)} onChange={({ currentTarget: { value } }) => change(NUMBER.test(value) ? parse(value) : value || undefined)} />
     case 'array':
@@ -94,50 +103,87 @@ export default function ConnectorForm({ name: edited, spec, close }: { name?: st
   const [settings, setSettings] = useState<Record<string, unknown>>((spec?.settings as Record<string, unknown>) ?? {})
   const { user } = useSession()
   const [all, setAll] = useState(false)
-  const [valid, setValid] = useState<boolean>()
+  const [verdict, setVerdict] = useState<Verdict>()
+  const [tables, setTables] = useState<SourceTable[]>()
+  const [error, setError] = useState<{ title: string; error: unknown }>()
+  const [busy, setBusy] = useState<'discover' | 'check' | 'save'>()
+  const lastRun = useRef(0)
   const chosen = types.data?.find((one) => one.name === type)
   const fields = useMemo(() => {
     const required = schema.data?.required ?? []
     const pairs = Object.entries(schema.data?.properties ?? {}).map(([field, one]) => ({ field, required: required.includes(field), schema: resolve(one, schema.data!) }))
     return pairs.sort((a, b) => Number(b.required) - Number(a.required))
   }, [schema.data])
+  // A source with tables names its topics itself.
+  const hasTables = chosen?.direction === 'source' && fields.some((one) => one.field === 'tables')
   // Fields that this form does not show, such as the error policy, stay as they are.
-  const body = { ...spec, name, type, topics: own, settings, replace: Boolean(edited) }
-  const submit = async (validate: boolean) => {
-    setValid(undefined)
-    const done = await attempt(validate ? 'use these settings' : 'save the connector', () => send('POST', validate ? '/v1/connectors/validate' : '/v1/connectors', body))
-    if (!done) return
-    if (validate) return setValid(true)
-    succeeded(`${name} runs with these settings.`)
+  const body = { ...spec, name: name || type, type, topics: hasTables ? undefined : own, settings, replace: Boolean(edited) }
+  /** `action` returns its effect on the form, which is dropped if the settings have changed or another action has started since. */
+  const run = (what: NonNullable<typeof busy>, title: string, action: () => Promise<() => void>) => {
+    const id = ++lastRun.current
+    setBusy(what)
+    setError(undefined)
+    void action().catch((error) => () => setError({ title, error })).then((effect) => {
+      if (id !== lastRun.current) return
+      setBusy(undefined)
+      effect()
+    })
+  }
+  const validate = () => send<Verdict>('POST', '/v1/connectors/validate', body)
+  const check = () => run('check', 'These settings do not work', () => validate().then((found) => () => setVerdict(found)))
+  const discover = () => run('discover', 'The tables cannot be listed', () => send<SourceTable[]>('POST', '/v1/connectors/discover', body).then((found) => () => setTables(found)))
+  const save = (isForced: boolean) => run('save', 'The connector is not saved', async () => {
+    const found = isForced ? undefined : await validate()
+    if (found?.valid === false) return () => setVerdict(found)
+    await send('POST', '/v1/connectors', body)
+    succeeded(`${name} has these settings now.`)
     close()
     go(link(['connectors', name]))
+    return () => undefined
+  })
+  const change = (field: string, value: unknown) => {
+    lastRun.current += 1
+    setBusy(undefined)
+    setVerdict(undefined)
+    if (field === 'url') setTables(undefined)
+    setSettings((now) => Object.fromEntries(Object.entries({ ...now, [field]: value }).filter(([, value]) => value !== undefined)))
   }
-  const basic = fields.filter((one) => one.required || settings[one.field] !== undefined)
+  const picked = (Array.isArray(settings.tables) ? settings.tables : String(settings.tables ?? '').split(',')).map((table) => String(table).trim()).filter(Boolean)
+  // The prerequisites depend on the tables, so they are checked whenever the choice in the list has settled.
+  const checkSoon = useDebouncedCallback(() => tables && picked.length > 0 && !busy && check(), 600)
+  useEffect(() => checkSoon(), [tables, settings.tables, checkSoon])
+  const others = fields.filter((one) => !hasTables || one.field !== 'tables')
+  const basic = others.filter((one) => one.required || settings[one.field] !== undefined || (one.field === 'password' && one.schema.writeOnly))
   return (
-    <form onSubmit={(event) => { event.preventDefault(); void submit(false) }}>
+    <form onSubmit={(event) => { event.preventDefault(); save(false) }}>
       <Stack>
-        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); setSettings({}) }} data={(types.data ?? []).filter((one) => user.is_admin || !one.needs_admin).map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
+        {!edited && <Select required data-autofocus label="Type" value={type} onChange={(next) => { setType(next); change('url', undefined); setSettings({}); setError(undefined) }} data={(types.data ?? []).filter((one) => user.is_admin || !one.needs_admin).map((one) => ({ value: one.name, label: `${one.name} (${one.direction})` }))} description={chosen?.description} />}
         {types.error && <Problem title="The types cannot be loaded" error={types.error} />}
-        {type && (
+        {type && !schema.isLoading && (
           <>
             {!edited && <TextInput required label="Name" value={name} onChange={(event) => setName(event.currentTarget.value)} />}
-            {chosen?.direction === 'source' && own.length < 2 ? (
+            {hasTables ? null : chosen?.direction === 'source' && own.length < 2 ? (
               <Autocomplete limit={50} label="Topic" description="Records are written here. The topic is created if it does not exist." value={own[0] ?? ''} onChange={(next) => setOwn(next ? [next] : [])} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
             ) : (
-              <TagsInput limit={50} label="Topics" description="Records are read from these." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
+              <TagsInput limit={50} label="Topics" description="Records are read from these. A * matches any characters, as in shop.public.*." value={own} onChange={setOwn} data={(topics.data ?? []).filter((one) => !one.internal).map((one) => one.name)} />
             )}
-            {(all ? fields : basic).map((one) => (
-              <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} required={one.required} value={settings[one.field]} change={(value) => setSettings((now) => {
-                const next = { ...now, [one.field]: value }
-                if (value === undefined) delete next[one.field]
-                return next
-              })} />
-            ))}
-            {fields.length > basic.length && <Anchor component="button" type="button" size="sm" onClick={() => setAll(!all)}>{all ? 'Only the settings in use' : `All ${fields.length} settings`}</Anchor>}
-            {valid && <Text size="sm" c="teal">These settings work.</Text>}
+            {(all ? others : basic).map((one) => <Field key={`${type}.${one.field}`} name={one.field} schema={one.schema} required={one.required} value={settings[one.field]} change={(value) => change(one.field, value)} />)}
+            {hasTables && (
+              <>
+                <Group align="flex-end" wrap="nowrap">
+                  <TagsInput flex={1} label="tables" withAsterisk description="Each table gets a topic of its own." value={picked} onChange={(next) => change('tables', next.length > 0 ? next : undefined)} />
+                  <Button variant={tables ? 'default' : 'light'} disabled={!settings.url} loading={busy === 'discover'} onClick={discover}>Connect and list the tables</Button>
+                </Group>
+                {tables && <TableChoice tables={tables} chosen={picked} change={(next) => change('tables', next.length > 0 ? next : undefined)} />}
+              </>
+            )}
+            {others.length > basic.length && <Anchor component="button" type="button" size="sm" onClick={() => setAll(!all)}>{all ? 'Only the settings in use' : `All ${fields.length} settings`}</Anchor>}
+            {error && <Problem {...error} />}
+            {verdict && <Findings verdict={verdict} />}
             <Group justify="flex-end">
-              <Button variant="default" onClick={() => void submit(true)}>Check</Button>
-              <Button type="submit">{edited ? 'Save' : 'Create connector'}</Button>
+              {verdict?.valid === false && <Button variant="subtle" color="red" disabled={!name || busy === 'save'} onClick={() => save(true)}>{edited ? 'Save' : 'Create'} anyway</Button>}
+              <Button variant="default" loading={busy === 'check'} onClick={check}>{verdict ? 'Check again' : 'Check'}</Button>
+              <Button type="submit" loading={busy === 'save'}>{edited ? 'Save' : 'Create connector'}</Button>
             </Group>
           </>
         )}

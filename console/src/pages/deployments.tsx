@@ -1,56 +1,109 @@
 // Functions, streams, connectors and rules: state, progress, errors and actions. They share one runtime and one page.
 
-import { Anchor, Button, Menu, Modal, SimpleGrid, Stack, Text, TextInput } from '@mantine/core'
+import { Anchor, Box, Button, Group, Menu, Modal, SimpleGrid, Stack, Text } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
-import { IconChevronDown, IconPlus } from '@tabler/icons-react'
+import { IconBinaryTree2, IconChevronDown, IconPlus } from '@tabler/icons-react'
 import { useState } from 'react'
-import { errorText, send, useApi, type Deployment, type DeploymentDetail, type Kind, type TaskStatus } from '../api'
+import useSWR from 'swr'
+import { ApiError, errorText, identifier, send, sql, useApi, type Answer, type Deployment, type DeploymentDetail, type Kind, type TaskStatus } from '../api'
 import { Block } from '../code'
 import { Card, DataTable, Empty, Figure, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
-import { bytes, count, many, moment } from '../format'
+import { bytes, count, many } from '../format'
 import { go, link } from '../route'
 import { useSession } from '../session'
+import { moment } from '../time'
+import { PositionInput, positionText } from '../time-input'
 import ConnectorForm from './connector-form'
+import { SourceProgress } from './database'
 import { Failure } from './failure'
 import FunctionForm from './function-form'
+import { LastHour } from './last-hour'
+import { Rows } from './rows'
 import RuleForm from './rule-form'
 
 const WORDS: Record<Kind, { title: string; one: string; about: string; empty: React.ReactNode }> = {
   functions: { title: 'Functions', one: 'function', about: 'WebAssembly that transforms records inside the broker.', empty: <>Make one with <code>millstream function new</code>, build it, and try it here on real records before you deploy it.</> },
   streams: { title: 'Streams', one: 'stream', about: 'Streams and materialized views: SQL queries that stay up to date.', empty: <>Write a query on the <Anchor href="#/sql" size="sm">SQL page</Anchor> and choose “Keep this up to date”.</> },
-  connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to read files, receive HTTP requests or write to an object store.' },
+  connectors: { title: 'Connectors', one: 'connector', about: 'Data from and to other systems.', empty: 'Create one to follow or fill a database, read files, receive HTTP requests or write to an object store.' },
   rules: { title: 'Event rules', one: 'rule', about: 'Patterns that send matching events on.', empty: 'Create one to send matching records to a topic or a URL.' },
 }
 
 const FORMS = { functions: FunctionForm, streams: undefined, connectors: ConnectorForm, rules: RuleForm }
 /** Failed tasks whose errors are shown above the table of all tasks. */
 const ERRORS_MAX = 3
+const VIEW_ROWS_MAX = 100
+/** Topics that are named in a list. */
+const NAMES_MAX = 4
 
-const lagOf = (lag: { amount: number; unit: string } | null | undefined) => (lag == null || lag.amount === 0 ? 'caught up' : lag.unit === 'bytes' ? `${bytes(lag.amount)} behind` : `${many(lag.amount, lag.unit.replace(/s$/, ''))} behind`)
+const lagOf = (lag: { amount: number; unit: string } | null | undefined, isEstimate: boolean) => (lag == null || lag.amount === 0 ? 'caught up' : lag.unit === 'bytes' ? `${bytes(lag.amount)} behind` : `${many(lag.amount, lag.unit.replace(/s$/, ''), isEstimate)} behind`)
 
 function Topics({ names }: { names: string[] }) {
-  return <>{names.map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}</>
+  return <>{names.slice(0, NAMES_MAX).map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}{names.length > NAMES_MAX && ` and ${names.length - NAMES_MAX} more`}</>
 }
 
-function Reset({ kind, name, close }: { kind: Kind; name: string; close: () => void }) {
-  const [to, setTo] = useState('earliest')
+/** `only` limits the move to one partition, as `orders:2`. */
+function Reset({ path, name, only, close }: { path: string; name: string; only?: string; close: () => void }) {
+  const [position, setPosition] = useState({ kind: only ? 'skip' : 'earliest', typed: '' })
   const reset = async () => {
-    if (await attempt('move it', () => send('POST', `/v1/${kind}/${encodeURIComponent(name)}/reset`, { to }))) {
-      succeeded(`${name} goes on at ${to}.`)
+    if (await attempt('move it', () => send('POST', `${path}/reset`, { to: positionText(position), partition: only }))) {
+      succeeded(position.kind === 'skip' ? `${name} skips one record.` : `${name} goes on at ${positionText(position)}.`)
       close()
     }
   }
   return (
     <form onSubmit={(event) => { event.preventDefault(); void reset() }}>
       <Stack>
-        <TextInput data-autofocus required label="Go on at" description="earliest, latest, an offset, or a time such as 2026-01-31T12:00:00Z. Records after it are processed again." value={to} onChange={(event) => setTo(event.currentTarget.value)} />
+        <PositionInput value={position} change={setPosition} canSkip={Boolean(only)} offsets={only ? 'The offset of the next record to process.' : 'The same offset in every partition.'} />
+        <Text size="sm" c="dimmed">Records before this place are not processed. Those after it are, even if they were before.</Text>
         <Button type="submit">Move</Button>
       </Stack>
     </form>
   )
 }
 
+/** A connector first removes what it has created in its database. If that fails, the dialog shows why and offers to go on without it. */
+function Removal({ kind, name, close }: { kind: Kind; name: string; close: () => void }) {
+  const [error, setError] = useState<unknown>()
+  const [isBusy, setBusy] = useState(false)
+  const remove = (isForced: boolean) => {
+    setBusy(true)
+    const done = () => {
+      succeeded(`Deleted ${name}.`)
+      go(link([kind]))
+    }
+    send('DELETE', `/v1/${kind}/${encodeURIComponent(name)}${isForced ? '?force=true' : ''}`).then(done, setError).finally(() => setBusy(false))
+  }
+  const canForce = kind === 'connectors' && error instanceof ApiError && ![0, 403, 404].includes(error.status)
+  return (
+    <Stack gap="sm">
+      <Text size="sm">It stops now. Its topics keep their records.{kind === 'connectors' && ' A connector for a database also removes its replication slot or its stored offsets there.'}</Text>
+      {error !== undefined && <Problem title={`${name} is not deleted`} error={error} />}
+      {canForce && <Text size="sm">If you delete it anyway, clean up the database by hand. A replication slot that is left behind fills its disk.</Text>}
+      <Group justify="flex-end">
+        <Button variant="default" onClick={close}>Cancel</Button>
+        {canForce && <Button color="red" variant="outline" disabled={isBusy} onClick={() => remove(true)}>Delete anyway</Button>}
+        <Button color="red" loading={isBusy} onClick={() => remove(false)}>Delete the {WORDS[kind].one}</Button>
+      </Group>
+    </Stack>
+  )
+}
+
+/** A large view takes longer to read, so it is read less often. */
+const viewInterval = (last?: Answer) => Math.max(2000, 10 * (last?.ms ?? 0))
+
+function ViewRows({ name, keys }: { name: string; keys: string[] }) {
+  const order = keys.filter((key) => key !== '_copy').map(identifier).join(', ')
+  const query = `SELECT * FROM ${identifier(name)}${order && ` ORDER BY ${order}`}`
+  const { data, error } = useSWR(['rows', query], () => sql(`${query} LIMIT ${VIEW_ROWS_MAX + 1}`, VIEW_ROWS_MAX), { refreshInterval: viewInterval })
+  return (
+    <Card p={0} title={data ? (data.truncated ? `The first ${VIEW_ROWS_MAX} rows` : many(data.rows.length, 'row')) : 'Rows'} right={<Anchor size="xs" href={link(['sql'], { q: query })}>Query with SQL</Anchor>}>
+      {error && !data ? <Box px="sm"><Problem title="The rows cannot be read" error={error} /></Box> : <Rows height={300} rows={data?.rows} empty="The view has no rows yet." />}
+    </Card>
+  )
+}
+
 function Errors({ data }: { data: DeploymentDetail }) {
+  if (data.pause_reason) return <Failure title="The rights of its author have ended" message={`It is ${data.pause_reason}.`} />
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
   if (failed.length > 0) return failed.slice(0, ERRORS_MAX).map((task) => <Failure key={task.task} title={`The task ${task.task} has failed`} message={errorText(task.error) ?? ''} />)
   const [error, earlier] = [errorText(data.error), errorText(data.last_error)]
@@ -58,7 +111,8 @@ function Errors({ data }: { data: DeploymentDetail }) {
   return earlier && <Failure past title="Earlier error" message={earlier} />
 }
 
-function Tasks({ tasks }: { tasks: TaskStatus[] }) {
+/** `move` gets the partition of a task, as `orders:2`. */
+function Tasks({ tasks, move }: { tasks: TaskStatus[]; move?: (partition: string) => void }) {
   return (
     <Card title="Tasks" p={0}>
       <DataTable height={340} rows={tasks} id={(task) => task.task} empty={<Empty title="No tasks run" />} columns={[
@@ -66,7 +120,8 @@ function Tasks({ tasks }: { tasks: TaskStatus[] }) {
         { title: 'State', cell: (task) => <span title={errorText(task.error) ?? undefined}><State state={task.state} /></span>, by: (task) => task.state },
         { title: 'In', cell: (task) => count(task.records_in), by: (task) => task.records_in, right: true },
         { title: 'Out', cell: (task) => count(task.records_out), by: (task) => task.records_out, right: true, optional: true },
-        { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
+        { title: 'Behind', cell: (task) => (task.lag?.amount ? count(task.lag.amount, task.lag_estimated) : '–'), by: (task) => task.lag?.amount ?? 0, right: true },
+        { title: '', right: true, cell: ({ task, state }) => move && /-\d+$/.test(task) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${task}`} onClick={() => move(task.replace(/-(\d+)$/, ':$1'))}>{state === 'failed' ? 'Skip…' : 'Move'}</Button> },
       ]} />
     </Card>
   )
@@ -87,34 +142,39 @@ function Log({ path }: { path: string }) {
 }
 
 function Detail({ kind, name }: { kind: Kind; name: string }) {
-  const one = useApi<DeploymentDetail>(`/v1/${kind}/${encodeURIComponent(name)}`, 1500)
-  const [resetting, setResetting] = useState(false)
+  const path = `/v1/${kind}/${encodeURIComponent(name)}`
+  const one = useApi<DeploymentDetail>(path, 1500)
+  const [resetting, setResetting] = useState<{ only?: string }>()
+  const [removing, setRemoving] = useState(false)
+  const { user } = useSession()
   const [editing, setEditing] = useState(false)
   const [words, Form] = [WORDS[kind], FORMS[kind]]
   if (one.error && !one.data) return <Problem title={`The ${words.one} ${name} cannot be shown`} error={one.error} />
   const data = one.data
   if (!data) return null
   const act = (verb: string, said: string, body: unknown = {}) => async () => {
-    if (await attempt(`${verb} ${name}`, () => send('POST', `/v1/${kind}/${encodeURIComponent(name)}/${verb}`, body).then(() => true))) succeeded(said)
+    if (await attempt(`${verb.replace('-', ' ')} ${name}`, () => send('POST', `${path}/${verb}`, body).then(() => true))) succeeded(said)
     void one.mutate()
   }
-  const remove = () => confirm({
-    title: `Delete ${name}?`, label: `Delete the ${words.one}`, children: 'It stops now. Its topics keep their records.',
-    action: async () => {
-      if (await attempt(`delete ${name}`, () => send('DELETE', `/v1/${kind}/${encodeURIComponent(name)}`).then(() => true))) {
-        succeeded(`Deleted ${name}.`)
-        go(link([kind]))
-      }
-    },
-  })
   const failed = data.status.tasks.filter((task) => task.state === 'failed')
   const isPartly = failed.length > 0 && failed.length < data.tasks
   const statement = typeof data.spec.sql === 'string' ? data.spec.sql : null
   const shown = { ...data.spec }
   for (const key of ['sql', 'query', 'schema']) if (statement) delete shown[key]
+  const view = data.spec.view as { key_columns?: string[] } | undefined
+  const sqlCard = statement && <Card title="SQL" p={0}><Block height={300} text={statement} /></Card>
+  const takeOver = () => confirm({
+    title: `Take over ${name}?`, label: 'Take over', action: act('take-over', `You are the author of ${name}.`),
+    children: <>It then reads {data.inputs.join(', ') || 'its source'} and writes {data.outputs.join(', ') || 'its target'} with your rights{data.pause_reason && ', and runs again'}. Check who can read what it writes.</>,
+  })
+  const about = [
+    view && 'Materialized view', `${view ? 'g' : 'G'}eneration ${data.generation}`, !data.status.progress && lagOf(data.status.lag, data.lag_estimated),
+  ].filter(Boolean).join(', ')
   return (
     <>
-      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>Generation {data.generation}, {lagOf(data.status.lag)}</>}>
+      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
+        <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
+        {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
         {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
         {data.may_change && Form && <Button size="xs" variant="default" onClick={() => setEditing(true)}>Edit</Button>}
         {data.may_change && data.state === 'failed' && <Button size="xs" onClick={act('restart-failed', `The failed tasks of ${name} start again.`)}>{isPartly ? `Restart ${many(failed.length, 'failed task')}` : 'Restart'}</Button>}
@@ -124,31 +184,45 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
             <Menu.Target><Button size="xs" variant="default" rightSection={<IconChevronDown size={14} />}>More</Button></Menu.Target>
             <Menu.Dropdown>
               <Menu.Item onClick={act('restart', `${name} starts again.`)}>Restart all tasks</Menu.Item>
-              <Menu.Item onClick={() => setResetting(true)}>Process records again…</Menu.Item>
+              <Menu.Item onClick={() => setResetting({})}>Process records again…</Menu.Item>
               {data.history.length > 0 && <Menu.Item onClick={act('rollback', `${name} is back at its previous generation.`)}>Roll back to the previous generation</Menu.Item>}
-              <Menu.Item color="red" onClick={remove}>Delete</Menu.Item>
+              {data.may_take_over && <Menu.Item onClick={takeOver}>Take over…</Menu.Item>}
+              <Menu.Item color="red" onClick={() => setRemoving(true)}>Delete</Menu.Item>
             </Menu.Dropdown>
           </Menu>
         )}
       </Heading>
       <Errors data={data} />
-      <SimpleGrid cols={{ base: 2, md: 4 }} mb="md">
-        <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>from <Topics names={data.inputs} /></> : 'since the last start'} />
-        <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>to <Topics names={data.outputs} /></> : 'since the last start'} />
-        <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
-        <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
-      </SimpleGrid>
-      <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
-        <Stack miw={0}>
-          <Tasks tasks={data.status.tasks} />
-          <Log path={`/v1/${kind}/${encodeURIComponent(name)}/logs`} />
-        </Stack>
-        <Card title="Specification" p={0}>
-          {statement && <Block text={statement} />}
-          {(!statement || Object.keys(shown).length > 0) && <Block text={JSON.stringify(shown, null, 2)} />}
-        </Card>
-      </SimpleGrid>
-      <Modal opened={resetting} onClose={() => setResetting(false)} title="Process records again"><Reset kind={kind} name={name} close={() => setResetting(false)} /></Modal>
+      <Stack>
+        {view && (
+          <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
+            <ViewRows name={String(data.spec.output ?? name)} keys={view.key_columns ?? []} />
+            {sqlCard}
+          </SimpleGrid>
+        )}
+        {data.status.progress && <SourceProgress name={name} progress={data.status.progress} mayChange={data.may_change} changed={() => void one.mutate()} />}
+        <SimpleGrid cols={{ base: 2, md: 4 }}>
+          <Figure label="Records in" value={count(data.records_in)} note={data.inputs.length > 0 ? <>from <Topics names={data.inputs} /></> : 'since the last start'} />
+          <Figure label="Records out" value={count(data.records_out)} note={data.outputs.length > 0 ? <>to <Topics names={data.outputs} /></> : 'since the last start'} />
+          <Figure label="Failed records" value={count(data.records_failed)} colour={data.records_failed > 0 ? 'red' : undefined} note={data.dead_letter_topic ? <>dead letters in <Topics names={[data.dead_letter_topic]} /></> : 'since the last start'} />
+          <Figure label="Tasks" value={count(data.tasks)} note={failed.length > 0 ? `${failed.length} failed` : 'none has failed'} />
+        </SimpleGrid>
+        <LastHour path={path} labels={{ records_in: 'In', records_out: 'Out', lag: 'Behind' }} />
+        <SimpleGrid cols={{ base: 1, lg: 2 }} style={{ alignItems: 'start' }}>
+          <Stack miw={0}>
+            <Tasks tasks={data.status.tasks} move={data.may_change && data.inputs.length > 0 && !data.spec.state ? (only) => setResetting({ only }) : undefined} />
+            <Log path={`${path}/logs`} />
+          </Stack>
+          <Stack miw={0}>
+            {!view && sqlCard}
+            <Card title="Specification" p={0}><Block text={JSON.stringify(shown, null, 2)} /></Card>
+          </Stack>
+        </SimpleGrid>
+      </Stack>
+      <Modal opened={resetting !== undefined} onClose={() => setResetting(undefined)} size="lg" title={resetting?.only ? `Move ${name} in ${resetting.only.replace(':', '-')}` : 'Process records again'}>
+        {resetting && <Reset path={path} name={name} only={resetting.only} close={() => setResetting(undefined)} />}
+      </Modal>
+      <Modal opened={removing} onClose={() => setRemoving(false)} size="lg" title={`Delete ${name}?`}><Removal kind={kind} name={name} close={() => setRemoving(false)} /></Modal>
       <Modal opened={editing} onClose={() => setEditing(false)} closeOnClickOutside={false} size={kind === 'functions' ? 860 : 'lg'} title={`Edit ${name}`}>
         {editing && Form && <Form name={name} spec={data.spec} close={() => setEditing(false)} />}
       </Modal>
@@ -175,9 +249,10 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
           { title: 'State', cell: (one) => <State state={one.state} />, by: (one) => one.state },
           { title: 'Reads', cell: (one) => <Topics names={one.inputs} />, optional: true },
           { title: 'Writes', cell: (one) => <Topics names={one.outputs} />, optional: true },
+          ...(all.data?.some((one) => one.author) ? [{ title: 'Author', cell: (one: Deployment) => one.author, by: (one: Deployment) => one.author ?? '', optional: true }] : []),
           { title: 'In', cell: (one) => count(one.records_in), by: (one) => one.records_in, right: true },
           { title: 'Failed', cell: (one) => <Text span size="sm" c={one.records_failed ? 'red' : undefined}>{count(one.records_failed)}</Text>, by: (one) => one.records_failed, right: true, optional: true },
-          { title: 'Behind', cell: (one) => (one.lag ? count(one.lag) : '–'), by: (one) => one.lag ?? 0, right: true },
+          { title: 'Behind', cell: (one) => (one.lag ? count(one.lag, one.lag_estimated) : '–'), by: (one) => one.lag ?? 0, right: true },
           { title: 'Error', cell: (one) => <Text size="xs" c="red" lineClamp={2} maw={320}>{errorText(one.error)}</Text>, optional: true },
         ]} />
       </Card>

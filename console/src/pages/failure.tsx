@@ -4,9 +4,10 @@ import { Alert, Anchor, Group, Text } from '@mantine/core'
 import { IconAlertTriangle } from '@tabler/icons-react'
 import { useApi, type Record_ } from '../api'
 import { Block } from '../code'
-import { moment, pretty, text } from '../format'
+import { pretty, text } from '../format'
 import { address } from '../records'
 import { link } from '../route'
+import { moment } from '../time'
 
 /** The node starts the message of a failed record with its place. */
 const PLACE = /^the record at offset (\d+) of ([\w.-]+)-(\d+) /

@@ -55,7 +55,7 @@ export function FirstSteps({ brokers, step, setStep }: { brokers?: Broker[]; ste
       <SimpleGrid cols={{ base: 1, md: 3 }} spacing="lg">
         <div>
           <Text fw={600} size="sm">See it with real data</Text>
-          <Text size="sm" c="dimmed" mb="xs" aria-live="polite">{step ?? 'A week of flights from New York, with a function, a stream, a view and a rule.'}</Text>
+          <Text size="sm" c="dimmed" mb="xs" aria-live="polite">{step ?? 'A week of flights from New York and a shop with live orders, with a function, streams, views and a rule.'}</Text>
           <Button size="xs" loading={step !== undefined && step !== STOPPED} onClick={demo}>Load the demo</Button>
         </div>
         <div>

@@ -1,150 +1,181 @@
-// The graph of everything that moves records: sources, topics, functions, streams, rules and sinks.
+// The graph of everything that moves records: databases, sources, topics, functions, streams, rules, sinks and groups.
 
-import { Group, Text, useComputedColorScheme } from '@mantine/core'
-import dagre from '@dagrejs/dagre'
+import { Badge, Button, CloseButton, Group, Text, TextInput, useComputedColorScheme } from '@mantine/core'
+import { useElementSize } from '@mantine/hooks'
+import { IconFocus2, IconSearch, IconX } from '@tabler/icons-react'
 import { Background, Controls, Handle, MarkerType, Position, ReactFlow, type Edge, type Node, type NodeProps } from '@xyflow/react'
 import '@xyflow/react/dist/style.css'
 import { useMemo } from 'react'
-import { errorText, useApi, type Group as ConsumerGroup, type Topic, type Traffic } from '../api'
+import useSWR from 'swr'
+import { errorText, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Kind, type Topic, type Traffic } from '../api'
 import { Card, Empty, Heading, Problem, State } from '../components'
+import { SIZE, neighbours, place } from '../flow-graph'
 import { count, many, rate } from '../format'
-import { go, link } from '../route'
+import { go, link, useQuery } from '../route'
 import { useDeployments } from './overview'
 
-type Part = { kind: string; name: string; path: string[]; note: string; state?: string; failed: boolean }
+type Part = { kind: string; name: string; path: string[]; note: string; state?: string; behind?: string; failed?: boolean; isFocus?: boolean }
+type Database = { name: string; server: string; isSource: boolean }
+type Graph = { parts: Map<string, Part>; links: Edge[] }
 
 const COLOURS: Record<string, string> = {
-  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', group: '#7c8794',
+  topic: '#12a594', function: '#8e4ec6', stream: '#3b82f6', connector: '#e8833a', rule: '#d6409f', group: '#7c8794', database: '#a07553',
 }
-const SIZE = { width: 176, height: 66 }
+/** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
+const READABLE_ZOOM = 0.55
+/** Pixels around the graph. */
+const MARGIN = 20
+/** Parts in the graph. The filter finds the others. */
+const PARTS_MAX = 300
+/** Failed parts that are named above the graph. */
+const FAILED_MAX = 6
+/** Links between a focused part and its furthest neighbours: from a topic through a deployment to the next topic. */
+const FOCUS_STEPS = 2
 
-function PartNode({ data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
-  const open = () => data.path.length > 0 && go(link(data.path))
+function PartNode({ id, data, sourcePosition = Position.Right, targetPosition = Position.Left }: NodeProps<Node<Part>>) {
   return (
-    <div className="flow-node" data-failed={data.failed} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties} role="link" tabIndex={0} onClick={open} onKeyDown={(event) => event.key === 'Enter' && open()}>
+    <div className="flow-node" data-failed={data.failed} data-focus={data.isFocus} style={{ '--kind': COLOURS[data.kind] } as React.CSSProperties}>
       <Handle type="target" position={targetPosition} style={{ opacity: 0 }} />
-      <Group justify="space-between" wrap="nowrap" gap={4}>
-        <span className="kind">{data.kind}</span>
-        {data.state && data.state !== 'running' && <State state={data.state} />}
-      </Group>
-      <div className="cut" title={data.name} style={{ fontWeight: 600 }}>{data.name}</div>
-      <div className="cut note">{data.note}</div>
+      <a href={link(data.path)} title={data.name} draggable={false}>
+        <Group justify="space-between" wrap="nowrap" gap={4} h={16}>
+          <span className="kind">{data.kind}</span>
+          {data.state && data.state !== 'running' ? <State state={data.state} /> : <span className="behind">{data.behind}</span>}
+        </Group>
+        <div className="cut" style={{ fontWeight: 600 }}>{data.name}</div>
+        <div className="cut note">{data.note}</div>
+      </a>
+      <a className="focus" href={link(['flow'], { focus: id })} title="Show only this part and its neighbours" aria-label={`Focus on the ${data.kind} ${data.name}`}><IconFocus2 size={16} /></a>
       <Handle type="source" position={sourcePosition} style={{ opacity: 0 }} />
     </div>
   )
 }
 
-/** Smallest zoom of the first view. A larger graph is panned, or fitted with the button. */
-const READABLE_ZOOM = 0.55
 const TYPES = { part: PartNode }
-/** Consumer groups in the graph. */
-const READERS_MAX = 40
-/** Topics without a connection in the graph. */
-const ALONE_MAX = 24
 
-/** Arranges the connected parts in layers, and estimates the zoom at which they fit the window. */
-function layers(connected: Set<string>, links: Edge[], rankdir: 'LR' | 'TB') {
-  const graph = new dagre.graphlib.Graph().setDefaultEdgeLabel(() => ({}))
-  graph.setGraph({ rankdir, nodesep: 24, ranksep: rankdir === 'LR' ? 72 : 54 })
-  connected.forEach((id) => graph.setNode(id, { ...SIZE }))
-  links.forEach((edge) => graph.setEdge(edge.source, edge.target))
-  dagre.layout(graph)
-  const { width = 0, height = 0 } = connected.size > 0 ? graph.graph() : {}
-  return { graph, width, height, zoom: Math.min(1, (0.75 * innerWidth) / width, (0.7 * innerHeight) / height) }
+/** The database of a connector: the one that a source reports, or else the one in its URL. */
+function databaseOf({ spec, status, inputs }: DeploymentDetail): Database | undefined {
+  const address = status.progress?.origin ?? (spec.settings as { url?: unknown } | undefined)?.url
+  const [, product, host, name] = /^(postgres|mysql|mariadb)\w*:\/\/(?:.*@)?([^/?]*)\/?([^?]*)/.exec(String(address)) ?? []
+  return product ? { name: name || product, server: `${product} ${host}`, isSource: Boolean(status.progress) || (inputs.length === 0 && !spec.topics) } : undefined
 }
 
-/** Places connected parts in the direction that shows them larger, and topics without a connection in rows below them. */
-function place(parts: Map<string, Part>, links: Edge[]): Node<Part>[] {
-  const connected = new Set(links.flatMap((edge) => [edge.source, edge.target]))
-  const [across, down] = [layers(connected, links, 'LR'), layers(connected, links, 'TB')]
-  const isDown = down.zoom > across.zoom
-  const { graph, width, height } = isDown ? down : across
-  const handles = { sourcePosition: isDown ? Position.Bottom : Position.Right, targetPosition: isDown ? Position.Top : Position.Left }
-  const columns = Math.max(4, Math.floor(width / (SIZE.width + 22)))
-  let alone = 0
-  return [...parts].map(([id, data]) => {
-    if (connected.has(id)) {
-      const { x, y } = graph.node(id)
-      return { id, type: 'part', data, ...handles, position: { x: x - SIZE.width / 2, y: y - SIZE.height / 2 } }
-    }
-    const at = alone++
-    return { id, type: 'part', data, position: { x: (at % columns) * (SIZE.width + 22), y: height + 30 + Math.floor(at / columns) * (SIZE.height + 22) } }
+/** Databases by the name of their connector. The list of connectors lacks them, so each connector is read once for each of its states. */
+function useDatabases(deployments: (Deployment & { kind: Kind })[], isLoaded: boolean) {
+  const connectors = deployments.filter((one) => one.kind === 'connectors').slice(0, PARTS_MAX).map(({ name, generation, state }) => ({ name, generation, state }))
+  const load = async () => {
+    const details = await Promise.all(connectors.map(({ name }) => send<DeploymentDetail>('GET', `/v1/connectors/${encodeURIComponent(name)}`).catch(() => undefined)))
+    return new Map(details.flatMap((one) => (one && databaseOf(one) ? [[one.name, databaseOf(one)!] as const] : [])))
+  }
+  return useSWR(isLoaded ? ['databases', connectors] : null, load, { keepPreviousData: true }).data
+}
+
+/** The id of a part is its page, such as `topics/orders`. */
+function build(topics: Topic[], deployments: (Deployment & { kind: Kind })[], groups: ConsumerGroup[], rates: Traffic['topics'], databases: Map<string, Database>): Graph {
+  const parts = new Map<string, Part>()
+  const links = new Map<string, Edge>()
+  const known = new Map(topics.map((topic) => [topic.name, topic]))
+  const add = (part: Part, id = part.path.join('/')) => (parts.set(id, part), id)
+  const topic = (name: string) => add({ kind: 'topic', name, path: ['topics', name], note: `${count(known.get(name)?.records ?? 0, known.get(name)?.records_estimated)} record${known.get(name)?.records === 1 ? '' : 's'}` })
+  const connect = (source: string, target: string, speed: number, lag = '', dashed = false) => links.set(`${source}>${target}`, {
+    id: `${source}>${target}`, source, target, animated: speed > 0, label: lag ? `${lag} behind` : speed > 0 ? rate(speed) : undefined, labelBgBorderRadius: 4,
+    markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : speed ? '#12a594' : '#98a2ab', strokeWidth: speed || lag ? 2 : 1.4, strokeDasharray: dashed ? '2 4' : undefined },
   })
+  const speedOf = (name: string, isActive: boolean) => (isActive && rates[name]?.records_in) || 0
+  for (const one of deployments) {
+    const id = add({
+      kind: one.kind.slice(0, -1), name: one.name, path: [one.kind, one.name], state: one.state, failed: one.state === 'failed' || errorText(one.error) !== null,
+      note: `${count(one.records_in)} in, ${count(one.records_out)} out`, behind: one.lag ? `${count(one.lag, one.lag_estimated)} behind` : undefined,
+    })
+    const speed = (name: string) => speedOf(name, one.state === 'running')
+    one.inputs.forEach((name) => connect(topic(name), id, speed(name)))
+    one.outputs.forEach((name) => connect(id, topic(name), speed(name)))
+    const database = one.kind === 'connectors' && databases.get(one.name)
+    if (database) {
+      // A database that is read and written is drawn twice, so that records flow in one direction.
+      const other = add({ kind: 'database', name: database.name, note: database.server, path: [one.kind, one.name] }, `databases/${database.isSource}/${database.server}/${database.name}`)
+      if (database.isSource) connect(other, id, one.outputs.reduce((sum, name) => sum + speed(name), 0))
+      else connect(id, other, one.inputs.reduce((sum, name) => sum + speed(name), 0))
+    }
+    // Rules share one dead-letter topic, which would connect all of them.
+    if (one.dead_letter_topic && (one.kind !== 'rules' || one.records_failed > 0)) connect(id, topic(one.dead_letter_topic), speed(one.dead_letter_topic), '', true)
+  }
+  for (const group of groups.filter((one) => !/^millstream-(function|stream|connector|rule)-/.test(one.group))) {
+    const id = add({ kind: 'group', name: group.group, path: ['groups', group.group], note: many(group.members, 'member') })
+    for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, speedOf(name, group.members > 0), lag ? count(lag, group.lag_estimated) : '')
+  }
+  topics.filter((one) => !one.internal).forEach((one) => topic(one.name))
+  return { parts, links: [...links.values()] }
 }
 
-/** Groups of clients, without those that belong to deployments. */
-function useReaders(): ConsumerGroup[] {
-  const groups = useApi<ConsumerGroup[]>('/v1/groups', 5000)
-  return (groups.data ?? []).filter((one) => !/^millstream-(function|stream|connector|rule)-/.test(one.group)).slice(0, READERS_MAX)
+/** Ids of the parts to draw. Those that were asked for and those that have failed come first, because the list may be cut. */
+function choose({ parts, links }: Graph, focus: string, filter: string, failed: string[]): string[] {
+  const wanted = filter.trim().toLowerCase()
+  if (focus) return parts.has(focus) ? [...neighbours([focus], links, FOCUS_STEPS)] : []
+  if (wanted) return [...neighbours([...parts].filter(([, part]) => part.name.toLowerCase().includes(wanted)).map(([id]) => id), links, 1)]
+  return [...new Set([...neighbours(failed, links, 1), ...parts.keys()])]
+}
+
+function Drawing({ graph, ids, failed, focus, frame }: { graph: Graph; ids: string[]; failed: string[]; focus: string; frame: { width: number; height: number } }) {
+  const dark = useComputedColorScheme('light') === 'dark'
+  const shown = new Set(ids)
+  const edges = graph.links.filter((edge) => shown.has(edge.source) && shown.has(edge.target))
+  const first = shown.has(focus) ? [focus] : failed.filter((id) => shown.has(id))
+  const inner = { width: frame.width - 2 * MARGIN, height: frame.height - 2 * MARGIN }
+  // The numbers change every few seconds. Parts move only if the shape of the graph changes.
+  // eslint-disable-next-line react-hooks/exhaustive-deps
+  const { places, view } = useMemo(() => place(ids.toSorted(), edges, first, inner, READABLE_ZOOM), [ids.toSorted().join(), edges.map((edge) => edge.id).join()])
+  const nodes = ids.map((id): Node<Part> => {
+    const { isDown, ...position } = places.get(id)!
+    return { id, type: 'part', position, ...SIZE, data: { ...graph.parts.get(id)!, isFocus: id === focus }, sourcePosition: isDown ? Position.Bottom : Position.Right, targetPosition: isDown ? Position.Top : Position.Left }
+  })
+  return (
+    <ReactFlow nodes={nodes} edges={edges} nodeTypes={TYPES} defaultViewport={{ x: view.x + MARGIN, y: view.y + MARGIN, zoom: view.zoom }} minZoom={Math.min(0.1, view.zoom)}
+      style={{ colorScheme: dark ? 'dark' : 'light' }} nodesConnectable={false} nodesDraggable={false} nodesFocusable={false} edgesFocusable={false} proOptions={{ hideAttribution: true }}>
+      <Background gap={22} />
+      <Controls showInteractive={false} position="bottom-right" />
+    </ReactFlow>
+  )
 }
 
 export default function Flow() {
   const topics = useApi<Topic[]>('/v1/topics')
-  const traffic = useApi<Traffic>('/v1/traffic', 5000)
+  const traffic = useApi<Traffic>('/v1/traffic', 3000)
+  const groups = useApi<ConsumerGroup[]>('/v1/groups')
   const { all: deployments, loaded } = useDeployments()
-  const readers = useReaders()
-  const dark = useComputedColorScheme('light') === 'dark'
-  const graph = useMemo(() => {
-    const parts = new Map<string, Part>()
-    const links = new Map<string, Edge>()
-    const rates = traffic.data?.topics ?? {}
-    const known = new Map((topics.data ?? []).map((topic) => [topic.name, topic]))
-    const topic = (name: string) => {
-      const id = `topic:${name}`
-      parts.set(id, { kind: 'topic', name, path: ['topics', name], failed: false, note: many(known.get(name)?.records ?? 0, 'record') })
-      return id
-    }
-    const connect = (source: string, target: string, lag: number | null | undefined, active: boolean, dashed = false) => {
-      const speed = active && rates[(source.startsWith('topic:') ? source : target).slice('topic:'.length)]?.records_in
-      const label = [speed && rate(speed), lag && `${count(lag)} behind`].filter(Boolean).join(', ')
-      links.set(`${source}>${target}`, {
-        id: `${source}>${target}`, source, target, animated: Boolean(speed), label: label || undefined, labelBgBorderRadius: 4,
-        markerEnd: { type: MarkerType.ArrowClosed }, style: { stroke: lag ? '#e8833a' : speed ? '#12a594' : '#98a2ab', strokeWidth: speed || lag ? 2 : 1.4, strokeDasharray: dashed ? '2 4' : undefined },
-      })
-    }
-    for (const one of deployments) {
-      const id = `${one.kind}:${one.name}`
-      const kind = one.kind.slice(0, -1)
-      const active = one.state === 'running'
-      parts.set(id, { kind, name: one.name, path: [one.kind, one.name], state: one.state, failed: one.state === 'failed' || errorText(one.error) !== null, note: `${count(one.records_in)} in, ${count(one.records_out)} out` })
-      const flows = (name: string) => active && (rates[name]?.records_in ?? 0) > 0
-      one.inputs.forEach((name) => connect(topic(name), id, one.lag, flows(name)))
-      one.outputs.forEach((name) => connect(id, topic(name), null, flows(name)))
-      // Rules share one dead-letter topic, which would connect all of them.
-      if (one.dead_letter_topic && (one.kind !== 'rules' || one.records_failed > 0)) connect(id, topic(one.dead_letter_topic), null, flows(one.dead_letter_topic), true)
-    }
-    for (const group of readers) {
-      const id = `group:${group.group}`
-      parts.set(id, { kind: 'group', name: group.group, path: ['groups', group.group], failed: false, note: many(group.members, 'member') })
-      for (const [name, lag] of Object.entries(group.topics)) connect(topic(name), id, lag, group.members > 0)
-    }
-    const alone = [...known.values()].filter((one) => !one.internal && !parts.has(`topic:${one.name}`))
-    alone.slice(0, ALONE_MAX).forEach((one) => topic(one.name))
-    const edges = [...links.values()]
-    return { nodes: place(parts, edges), edges, hidden: alone.length - ALONE_MAX }
-  }, [topics.data, traffic.data, deployments, readers])
+  const databases = useDatabases(deployments, loaded)
+  const [filter, setFilter] = useQuery('filter')
+  const [focus, setFocus] = useQuery('focus')
+  const { ref, ...frame } = useElementSize()
   if (topics.error && !topics.data) return <Problem title="The topics cannot be loaded" error={topics.error} />
-  const ready = topics.data && loaded
+  const graph = build(topics.data ?? [], deployments, groups.data ?? [], traffic.data?.topics ?? {}, databases ?? new Map())
+  const failed = [...graph.parts].filter(([, part]) => part.failed).map(([id]) => id)
+  const ids = choose(graph, focus, filter, failed)
+  const isReady = topics.data && databases && (groups.data || groups.error) && frame.width > 0
+  const empty = graph.parts.size === 0 ? <Empty title="Nothing flows yet">Write to a topic, or create a connector.</Empty> : <Empty title="No part has this name" />
   return (
     <>
-      <Heading title="Flow" about="How records move through this cluster. Click a part to open it." />
+      <Heading title="Flow" about="How records move through this cluster. Click a part to open it.">
+        {focus && <Button size="xs" variant="light" rightSection={<IconX size={14} />} aria-label="Show all parts" onClick={() => go('#/flow')}>Around {graph.parts.get(focus)?.name ?? focus}</Button>}
+        <TextInput size="xs" w={220} aria-label="Filter" placeholder={`Filter ${many(graph.parts.size, 'part')} by name`} leftSection={<IconSearch size={14} />} value={filter} onChange={(event) => { setFilter(event.currentTarget.value); setFocus('') }}
+          rightSection={filter && <CloseButton size="sm" aria-label="Clear the filter" onClick={() => setFilter('')} />} />
+      </Heading>
+      {failed.length > 0 && (
+        <Group gap={6} mb="xs">
+          <Text size="sm" c="red" fw={600}>Failing:</Text>
+          {failed.slice(0, FAILED_MAX).map((id) => <Badge key={id} component="a" href={link(['flow'], { focus: id })} color="red" variant="light" tt="none" style={{ cursor: 'pointer' }}>{graph.parts.get(id)!.name}</Badge>)}
+          {failed.length > FAILED_MAX && <Text size="sm" c="dimmed">and {failed.length - FAILED_MAX} more</Text>}
+        </Group>
+      )}
       <Card p={0}>
-        {ready && graph.nodes.length === 0 ? <Empty title="Nothing flows yet">Write to a topic, or create a connector.</Empty> : (
-          <div style={{ height: 'calc(100vh - 170px)', minHeight: 360 }}>
-            {ready && (
-              <ReactFlow nodes={graph.nodes} edges={graph.edges} nodeTypes={TYPES} fitView fitViewOptions={{ minZoom: READABLE_ZOOM, maxZoom: 1, padding: '28px' }} minZoom={0.1} style={{ colorScheme: dark ? 'dark' : 'light' }} nodesConnectable={false} nodesDraggable={false} proOptions={{ hideAttribution: true }}>
-                <Background gap={22} />
-                <Controls showInteractive={false} position="bottom-right" />
-              </ReactFlow>
-            )}
-          </div>
-        )}
+        <div ref={ref} style={{ height: `calc(100vh - ${failed.length > 0 ? 216 : 186}px)`, minHeight: 360 }}>
+          {isReady && (ids.length === 0 ? empty : <Drawing key={`${focus} ${filter}`} {...{ graph, failed, focus, frame }} ids={ids.slice(0, PARTS_MAX)} />)}
+        </div>
       </Card>
       <Group gap="md" mt="xs">
         {Object.entries(COLOURS).map(([kind, colour]) => (
           <Group key={kind} gap={5}><span style={{ width: 9, height: 9, borderRadius: 3, background: colour }} /><Text size="xs" c="dimmed">{kind}</Text></Group>
         ))}
-        {graph.hidden > 0 && <Text size="xs" c="dimmed">{count(graph.hidden)} more topics without a connection are not drawn.</Text>}
+        {ids.length > PARTS_MAX && <Text size="xs" c="dimmed">{count(ids.length - PARTS_MAX)} more parts are not drawn. The filter finds them.</Text>}
       </Group>
     </>
   )

@@ -1,16 +1,18 @@
 // Consumer groups: lag by partition, members, and moving offsets with a preview.
 
-import { Button, Modal, Select, Stack, Text, TextInput } from '@mantine/core'
+import { Button, Modal, NativeSelect, Stack, Text } from '@mantine/core'
 import { useState } from 'react'
 import { send, useApi, type Group as ConsumerGroup, type GroupDetail, type Topic } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, State, attempt, confirm, succeeded } from '../components'
 import { count, exact, many } from '../format'
 import { go, link } from '../route'
 import { useRights } from '../session'
+import { PositionInput, positionText } from '../time-input'
+import { LastHour } from './last-hour'
 
 interface Plan {
   applied: boolean
-  partitions: { topic: string; partition: number; old_offset: number | null; new_offset: number; read_again: number; skipped: number }[]
+  partitions: { topic: string; partition: number; old_offset: number | null; new_offset: number; read_again: number; read_again_estimated: boolean; skipped: number; skipped_estimated: boolean }[]
 }
 
 /** An offset, as a link to the records that are read from there. */
@@ -18,7 +20,7 @@ function Position({ topic, partition, offset, target }: { topic: string; partiti
   return <a className="name-link" title="Show the records from here" target={target} href={link(['topics', topic], { partition: String(partition), from: String(offset) })}>{exact(offset)}</a>
 }
 
-/** Names the partitions of the group's topics that have no committed offset, because the lag leaves them out. */
+/** Names the partitions of the group's topics that have neither a member nor a committed offset, because the lag leaves them out. */
 function Uncommitted({ group }: { group: GroupDetail }) {
   const topics = useApi<Topic[]>('/v1/topics', 10_000).data ?? []
   const gaps = topics.filter(({ name }) => Object.hasOwn(group.topics, name)).flatMap(({ name, partitions }) => {
@@ -26,39 +28,37 @@ function Uncommitted({ group }: { group: GroupDetail }) {
     return missing > 0 ? [`${missing} of ${many(partitions, 'partition')} of ${name}`] : []
   })
   if (gaps.length === 0) return null
-  return <Text size="sm" c="dimmed" px="md" pb="xs">The group has no committed offset in {gaps.join(', ')}. The lag does not count the records there.</Text>
+  return <Text size="sm" c="dimmed" px="md" pb="xs">The group has no member and no committed offset in {gaps.join(', ')}. The lag does not count the records there.</Text>
 }
 
-function Reset({ group, close, done }: { group: GroupDetail; close: () => void; done: () => void }) {
+/** `only` limits the move to one partition, as `orders:2`. */
+function Reset({ group, only, close, done }: { group: GroupDetail; only?: string; close: () => void; done: () => void }) {
   const topics = [...new Set(group.offsets.map((offset) => offset.topic))]
-  const [topic, setTopic] = useState<string | null>(topics.length === 1 ? topics[0]! : '')
-  const [kind, setKind] = useState<string | null>('earliest')
-  const [given, setGiven] = useState('')
-  const [plan, setPlan] = useState<Plan>()
+  const [topic, setTopic] = useState(only ?? (topics.length === 1 ? topics[0]! : ''))
+  const [position, setPosition] = useState({ kind: only ? 'skip' : 'earliest', typed: '' })
+  // An age such as "1 hour ago" must mean the same time in the plan and in the move.
+  const [plan, setPlan] = useState<Plan & { to: string }>()
   const reset = async (dry: boolean) => {
-    const to = kind === 'other' ? given : kind
+    const to = plan?.to ?? positionText(position)
     const choice = topic ? { topics: [topic] } : { all_topics: true }
     const answer = await attempt('move the offsets', () => send<Plan>('POST', `/v1/groups/${encodeURIComponent(group.group)}/reset`, { to, dry_run: dry, ...choice }))
     if (!answer) return
-    if (dry) return setPlan(answer)
+    if (dry) return setPlan({ ...answer, to })
     succeeded(`Moved the offsets of ${group.group}.`)
     close()
     done()
   }
-  const sum = (of: 'read_again' | 'skipped') => (plan?.partitions ?? []).reduce((total, one) => total + one[of], 0)
+  const sum = (of: 'read_again' | 'skipped') => many((plan?.partitions ?? []).reduce((total, one) => total + one[of], 0), 'record', plan?.partitions.some((one) => one[`${of}_estimated`]))
   const uncommitted = plan?.partitions.filter((one) => one.old_offset === null).length ?? 0
   return (
     <form onSubmit={(event) => { event.preventDefault(); void reset(!plan) }}>
       <Stack>
         {group.members > 0 && <Problem title="The group has members" error="Stop its consumers first. Otherwise they go on where they are and overwrite the new offsets." />}
-        <Select data-autofocus label="Topic" value={topic} onChange={(value) => { setTopic(value); setPlan(undefined) }} allowDeselect={false} data={[{ value: '', label: 'All topics that the group reads' }, ...topics]} />
-        <Select label="Go on at" value={kind} onChange={(value) => { setKind(value); setPlan(undefined) }} allowDeselect={false} data={[
-          { value: 'earliest', label: 'The first record' }, { value: 'latest', label: 'The end, skipping what is unread' }, { value: 'other', label: 'Another position' },
-        ]} />
-        {kind === 'other' && <TextInput required label="Position" description="An offset, a shift such as -100, an age such as 1h, or a time such as 2026-01-31T12:00:00Z." value={given} onChange={(event) => { setGiven(event.currentTarget.value); setPlan(undefined) }} />}
+        {!only && <NativeSelect data-autofocus label="Topic" value={topic} onChange={(event) => { setTopic(event.currentTarget.value); setPlan(undefined) }} data={[{ value: '', label: 'All topics that the group reads' }, ...topics]} />}
+        <PositionInput value={position} change={(next) => { setPosition(next); setPlan(undefined) }} canSkip={Boolean(only)} offsets="An offset, or a shift such as -100." />
         {plan && (
           <>
-            <Text size="sm"><b>{count(sum('read_again'))}</b> records will be read again, <b>{count(sum('skipped'))}</b> will be skipped.</Text>
+            <Text size="sm"><b>{sum('read_again')}</b> will be read again, <b>{sum('skipped')}</b> will be skipped.</Text>
             {uncommitted > 0 && <Text size="sm" c="orange">These numbers leave out {many(uncommitted, 'partition')} without a committed offset. There, the group will not read the records before the new offset.</Text>}
             <div className="scroll card" style={{ maxHeight: 220 }}>
               <table className="table">
@@ -85,7 +85,7 @@ export const GroupState = ({ group }: { group: ConsumerGroup }) => <State state=
 
 function Detail({ name }: { name: string }) {
   const group = useApi<GroupDetail>(`/v1/groups/${encodeURIComponent(name)}`, 2000)
-  const [resetting, setResetting] = useState(false)
+  const [resetting, setResetting] = useState<{ only?: string }>()
   const may = useRights(name)
   if (group.error && !group.data) return <Problem title={`The group ${name} cannot be shown`} error={group.error} />
   const data = group.data
@@ -102,24 +102,26 @@ function Detail({ name }: { name: string }) {
   })
   return (
     <>
-      <Heading title={name} parent={['Consumer groups', '#/groups']} state={owner(name) ? undefined : data?.state} about={data && `${many(data.members, 'member')}, ${many(data.lag, 'record')} behind`}>
+      <Heading title={name} parent={['Consumer groups', '#/groups']} state={owner(name) ? undefined : data?.state} about={data && `${many(data.members, 'member')}, ${many(data.lag, 'record', data.lag_estimated)} behind`}>
         {owner(name) ? <Button size="xs" variant="default" component="a" href={owner(name)!}>Open its {/^millstream-(\w+)-/.exec(name)?.[1]}</Button> : may.change_group && (
           <>
-            <Button size="xs" variant="default" onClick={() => setResetting(true)} disabled={!data || data.offsets.length === 0}>Move offsets</Button>
+            <Button size="xs" variant="default" onClick={() => setResetting({})} disabled={!data || data.offsets.length === 0}>Move offsets</Button>
             <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>
           </>
         )}
       </Heading>
       <Stack>
+        <LastHour path={`/v1/groups/${encodeURIComponent(name)}`} labels={{ records_in: 'Committed', lag: 'Behind' }} />
         <Card title="Offsets" p={0}>
           {data && <Uncommitted group={data} />}
           <DataTable rows={data?.offsets} id={(one) => `${one.topic}-${one.partition}`} empty={<Empty title="No committed offsets" />} columns={[
             { title: 'Topic', cell: (one) => <a className="name-link" href={link(['topics', one.topic])}>{one.topic}</a>, by: (one) => one.topic },
             { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition, right: true },
             { title: 'Member', cell: (one) => data?.member_details.find((member) => member.member_id === one.member)?.client_id ?? '–', by: (one) => one.member ?? '', optional: true },
-            { title: 'Committed', cell: (one) => <Position {...one} />, by: (one) => one.offset, right: true },
+            { title: 'Committed', cell: (one) => (one.offset === null ? <Text span size="sm" c="orange">never</Text> : <Position {...one} offset={one.offset} />), by: (one) => one.offset ?? -1, right: true },
             { title: 'End', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true, optional: true },
-            { title: 'Behind', cell: (one) => <Text span size="sm" fw={one.lag ? 600 : 400} c={one.lag ? 'orange' : undefined}>{exact(one.lag)}</Text>, by: (one) => one.lag ?? 0, right: true },
+            { title: 'Behind', cell: (one) => <Text span size="sm" fw={one.lag ? 600 : 400} c={one.lag ? 'orange' : undefined}>{exact(one.lag, one.lag_estimated)}</Text>, by: (one) => one.lag ?? 0, right: true },
+            { title: '', right: true, cell: (one) => may.change_group && !owner(name) && <Button size="compact-xs" variant="subtle" aria-label={`Move the offset of ${one.topic}-${one.partition}`} onClick={() => setResetting({ only: `${one.topic}:${one.partition}` })}>Move</Button> },
           ]} />
         </Card>
         <Card title="Members" p={0}>
@@ -127,12 +129,12 @@ function Detail({ name }: { name: string }) {
             { title: 'Client', cell: (one) => <span title={one.member_id}>{one.client_id}</span>, by: (one) => one.client_id },
             { title: 'Host', cell: (one) => one.client_host, by: (one) => one.client_host },
             { title: 'Partitions', cell: (one) => assigned(one.member_id).map(({ topic, partition }) => `${topic}-${partition}`).join(', '), optional: true },
-            { title: 'Behind', cell: (one) => exact(lagOf(one.member_id)), by: (one) => lagOf(one.member_id), right: true },
+            { title: 'Behind', cell: (one) => exact(lagOf(one.member_id), assigned(one.member_id).some((offset) => offset.lag_estimated)), by: (one) => lagOf(one.member_id), right: true },
           ]} />
         </Card>
       </Stack>
-      <Modal opened={resetting} onClose={() => setResetting(false)} title={`Move the offsets of ${name}`}>
-        {data && <Reset group={data} close={() => setResetting(false)} done={() => void group.mutate()} />}
+      <Modal opened={resetting !== undefined} onClose={() => setResetting(undefined)} size="lg" title={resetting?.only ? `Move the offset of ${name} in ${resetting.only.replace(':', '-')}` : `Move the offsets of ${name}`}>
+        {data && resetting && <Reset group={data} only={resetting.only} close={() => setResetting(undefined)} done={() => void group.mutate()} />}
       </Modal>
     </>
   )
@@ -151,7 +153,7 @@ export default function Groups({ name }: { name?: string }) {
           { title: 'State', cell: (group) => <GroupState group={group} />, by: (group) => group.state },
           { title: 'Reads', cell: (group) => <Text size="sm" lineClamp={1}>{Object.keys(group.topics).join(', ')}</Text>, optional: true },
           { title: 'Members', cell: (group) => group.members, by: (group) => group.members, right: true, optional: true },
-          { title: 'Behind', cell: (group) => (group.lag ? <Text span size="sm" fw={600} c="orange">{count(group.lag)}</Text> : '0'), by: (group) => group.lag, right: true },
+          { title: 'Behind', cell: (group) => (group.lag ? <Text span size="sm" fw={600} c="orange">{count(group.lag, group.lag_estimated)}</Text> : '0'), by: (group) => group.lag, right: true },
           { title: 'Protocol', cell: (group) => group.group_type, by: (group) => group.group_type, optional: true },
         ]} />
       </Card>

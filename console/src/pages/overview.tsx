@@ -4,17 +4,19 @@ import { Alert, Anchor, Code, List, SimpleGrid, Skeleton, Stack, Text } from '@m
 import { IconAlertTriangle, IconCircleCheck, IconCircleX } from '@tabler/icons-react'
 import { Suspense, lazy, useState } from 'react'
 import useSWR from 'swr'
-import { KINDS, errorText, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
+import { KINDS, errorText, url, useApi, type Broker, type Deployment, type Group as ConsumerGroup, type GroupDetail, type Kind, type Record_, type Topic, type Traffic } from '../api'
 import { Card, Empty, Figure, Heading, Problem, State } from '../components'
-import { ago, bytes, count, many, measure, rate } from '../format'
+import { bytes, count, many, measure, rate } from '../format'
 import { address } from '../records'
 import { link } from '../route'
 import { useRights, useSession } from '../session'
+import { roughly } from '../time'
 import { ClientSettings, FirstSteps } from './first-steps'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
 const NEEDS_MAX = 8
+const GROWING_MAX = 3
 
 /** Something that needs a person, with the page that helps. */
 interface Need {
@@ -34,11 +36,17 @@ export function useDeployments() {
 }
 
 /** `deadLetters` has the names of the dead-letter topics that hold records. */
-function Health({ needs, deadLetters }: { needs: Need[]; deadLetters: string[] }) {
-  if (needs.length === 0 && deadLetters.length > 0) {
+function Health({ needs, deadLetters, growing }: { needs: Need[]; deadLetters: string[]; growing: Traffic['growing_lags'] }) {
+  const lags = growing.slice(0, GROWING_MAX).map(({ kind, name, lag, lag_estimated }) => (
+    <Text key={`${kind} ${name}`} size="sm">The lag of the {kind} <a className="name-link" href={link([`${kind}s`, name])}>{name}</a> grows: it is {many(lag, 'record', lag_estimated)} behind.</Text>
+  ))
+  if (growing.length > GROWING_MAX) lags.push(<Text key="more" size="sm">So does the lag of {growing.length - GROWING_MAX} more.</Text>)
+  if (needs.length === 0 && deadLetters.length + growing.length > 0) {
     return (
-      <Alert color="yellow" icon={<IconAlertTriangle />} title="Some records have failed" mb="md" styles={{ body: { gap: 2 } }}>
-        The node serves clients, and no deployment has failed. There are dead letters in {deadLetters.map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}.
+      <Alert color="yellow" icon={<IconAlertTriangle />} title={growing.length === 0 ? 'Some records have failed' : growing.length === 1 ? 'A lag grows' : `${growing.length} lags grow`} mb="md" styles={{ body: { gap: 2 } }}>
+        {lags}
+        The node serves clients, and no deployment has failed.
+        {deadLetters.length > 0 && <> There are dead letters in {deadLetters.map((name, at) => <span key={name}>{at > 0 && ', '}<a className="name-link" href={link(['topics', name])}>{name}</a></span>)}.</>}
       </Alert>
     )
   }
@@ -49,19 +57,20 @@ function Health({ needs, deadLetters }: { needs: Need[]; deadLetters: string[] }
     <Alert color="red" icon={<IconCircleX />} title={needs.length === 1 ? 'One thing needs you' : `${needs.length} things need you`} mb="md">
       <List size="sm">{needs.slice(0, NEEDS_MAX).map((need) => <List.Item key={need.text}><Anchor href={need.to} size="sm" c="inherit" underline="always" lineClamp={2} style={{ overflowWrap: 'anywhere' }}>{need.text}</Anchor></List.Item>)}</List>
       {needs.length > NEEDS_MAX && <Text size="sm" c="dimmed">and {needs.length - NEEDS_MAX} more</Text>}
+      {lags}
     </Alert>
   )
 }
 
 /** Reasons why the node is not ready, and its partitions with damaged or missing records. */
 function useReadiness(): string[] {
-  const { data = '' } = useSWR('/readyz', (path) => fetch(path).then((response) => response.text()), { refreshInterval: 5000 })
+  const { data = '' } = useSWR('/readyz', (path) => fetch(url(path)).then((response) => (response.headers.get('content-type')?.startsWith('text/plain') ? response.text() : '')), { refreshInterval: 5000 })
   return data.split('\n').filter((line) => line !== '' && line !== 'ready').map((line) => line.replace(/^not ready/, 'The node is not ready'))
 }
 
 function useNeeds(brokers: Broker[] | undefined, deployments: (Deployment & { kind: Kind })[], traffic: Traffic | undefined): Need[] {
   const failed = deployments.filter((one) => one.state === 'failed' || errorText(one.error)).map((one) => ({
-    text: `${one.name} ${one.state === 'failed' ? 'has failed' : 'is retrying'}: ${errorText(one.error) ?? 'open it to see why'}`,
+    text: one.pause_reason ? `${one.name} is ${one.pause_reason}` : `${one.name} ${one.state === 'failed' ? 'has failed' : 'is retrying'}: ${errorText(one.error) ?? 'open it to see why'}`,
     to: link([one.kind, one.name]),
   }))
   const away = (brokers ?? []).filter((broker) => broker.fenced).map((broker) => ({ text: `Node ${broker.node} is not part of the cluster now`, to: '#/cluster' }))
@@ -86,9 +95,9 @@ function NextRecord({ group }: { group: string }) {
   const detail = useApi<GroupDetail>(`/v1/groups/${encodeURIComponent(group)}`, 10_000)
   const worst = detail.data?.offsets.toSorted((a, b) => (b.lag ?? 0) - (a.lag ?? 0))[0]
   const may = useRights(worst?.topic ?? null)
-  const path = worst && may.read ? address(worst.topic, {}, { partition: String(worst.partition), from: String(worst.offset), limit: '1' }) : null
+  const path = worst && may.read ? address(worst.topic, {}, { partition: String(worst.partition), from: String(worst.offset ?? 'earliest'), limit: '1' }) : null
   const time = useApi<Record_ | null>(path, 0).data?.timestamp
-  return time ? <Text span size="sm" c="dimmed" title="Age of the next record to read">{ago(time).replace('ago', 'behind')}</Text> : null
+  return time ? <Text span size="sm" c="dimmed" title="Age of the next record to read">{roughly(Date.now() - time)} behind</Text> : null
 }
 
 export function Overview() {
@@ -110,11 +119,11 @@ export function Overview() {
   return (
     <>
       <Heading title="Overview"><ClientSettings brokers={brokers.data} /></Heading>
-      {!brokers.error && <Health needs={needs} deadLetters={deadLetters} />}
+      {!brokers.error && <Health needs={needs} deadLetters={deadLetters} growing={traffic.data?.growing_lags ?? []} />}
       {(own.length === 0 || step) && user.creates_topics && <FirstSteps brokers={brokers.data} step={step} setStep={setStep} />}
       <SimpleGrid cols={{ base: 2, md: 4 }} spacing="md" my="md">
         <Figure label="Records in" value={rate(now('records_in'))} note={`${bytes(now('bytes_in'))}/s written`} />
-        <Figure label="Topics" value={count(own.length)} note={many(own.reduce((sum, topic) => sum + topic.records, 0), 'record')} />
+        <Figure label="Topics" value={count(own.length)} note={many(own.reduce((sum, topic) => sum + topic.records, 0), 'record', own.some((topic) => topic.records_estimated))} />
         <Figure label="On disk" value={bytes(topics.data.reduce((sum, topic) => sum + topic.bytes, 0))} note={traffic.data && room(traffic.data)} />
         <Figure label="Nodes" value={count(brokers.data?.length)} note={(brokers.data ?? []).some((one) => one.fenced) ? 'some are away' : 'all are here'} />
       </SimpleGrid>
@@ -142,7 +151,7 @@ export function Overview() {
               <tbody>{behind.map((group) => (
                 <tr key={group.group}>
                   <td><a className="name-link" href={link(['groups', group.group])}>{group.group}</a></td>
-                  <td className="right">{many(group.lag, 'record')}</td>
+                  <td className="right">{many(group.lag, 'record', group.lag_estimated)}</td>
                   <td className="right"><NextRecord group={group.group} /></td>
                 </tr>
               ))}</tbody>
@@ -158,7 +167,7 @@ export function Overview() {
                     <td><a className="name-link" href={link([one.kind, one.name])}>{one.name}</a></td>
                     <td><State state={one.state} /></td>
                     <td className="right optional">{count(one.records_in)} in</td>
-                    <td className="right optional">{one.lag ? `${count(one.lag)} behind` : ''}</td>
+                    <td className="right optional">{one.lag ? `${count(one.lag, one.lag_estimated)} behind` : ''}</td>
                   </tr>
                 ))}</tbody>
               </table>

@@ -1,20 +1,15 @@
-// Schemas by subject, with their versions.
+// Schemas by subject, with their versions and the differences between them.
 
-import { Button, SegmentedControl } from '@mantine/core'
+import { Button, Modal, NativeSelect } from '@mantine/core'
+import { IconPlus } from '@tabler/icons-react'
+import { useState } from 'react'
 import { send, useApi } from '../api'
 import { Block } from '../code'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { pretty } from '../format'
 import { go, link, useQuery } from '../route'
-import { useRights } from '../session'
-
-interface Version {
-  subject: string
-  version: number
-  id: number
-  schema: string
-  schemaType?: string
-}
+import { useRights, useSession } from '../session'
+import { Differences, SchemaForm, type Version } from './schema-form'
 
 /** A property of the latest version. Only the visible rows of the list load it. */
 function Latest({ subject, show }: { subject: string; show: (latest: Version) => string | number }) {
@@ -27,6 +22,10 @@ function Subject({ name }: { name: string }) {
   const [chosen, setChosen] = useQuery('version')
   const version = chosen || (versions.data && String(versions.data.at(-1)))
   const schema = useApi<Version>(version ? `/subjects/${encodeURIComponent(name)}/versions/${version}` : null, 0)
+  const [compared, setCompared] = useQuery('compare')
+  const other = useApi<Version>(compared ? `/subjects/${encodeURIComponent(name)}/versions/${encodeURIComponent(compared)}` : null, 0)
+  const latest = useApi<Version>(`/subjects/${encodeURIComponent(name)}/versions/latest`, 10_000).data
+  const [isEditing, setEditing] = useState(false)
   const may = useRights(name.replace(/-(key|value)$/, ''))
   if (versions.error && !versions.data) return <Problem title={`The subject ${name} cannot be shown`} error={versions.error} />
   const remove = () => confirm({
@@ -38,24 +37,35 @@ function Subject({ name }: { name: string }) {
       }
     },
   })
+  const all = (versions.data ?? []).map(String).toReversed()
+  const [older, newer] = compared && schema.data && other.data ? [schema.data, other.data].sort((a, b) => a.version - b.version) : []
   return (
     <>
       <Heading title={name} parent={['Schemas', '#/schemas']} about={schema.data && `${schema.data.schemaType ?? 'AVRO'}, version ${schema.data.version}, id ${schema.data.id}`}>
-        {versions.data && versions.data.length > 1 && <SegmentedControl size="xs" value={version} onChange={setChosen} data={versions.data.slice(-8).map((one) => ({ value: String(one), label: `Version ${one}` }))} />}
+        {all.length > 1 && <NativeSelect size="xs" aria-label="Version" value={version} onChange={(event) => { setChosen(event.currentTarget.value); setCompared('') }} data={all.map((value) => ({ value, label: `Version ${value}` }))} />}
+        {all.length > 1 && <NativeSelect size="xs" aria-label="Compare with" value={compared} onChange={(event) => setCompared(event.currentTarget.value)} data={[{ value: '', label: 'Compare with…' }, ...all.filter((one) => one !== version).map((value) => ({ value, label: `Compared with version ${value}` }))]} />}
+        {may.write && <Button size="xs" disabled={!latest} onClick={() => setEditing(true)}>New version</Button>}
         {may.delete && <Button size="xs" variant="default" color="red" onClick={remove}>Delete</Button>}
       </Heading>
-      <Card p={0}><Block height="none" text={schema.data ? pretty(schema.data.schema) : ''} /></Card>
+      {(schema.error ?? other.error) && <Problem title="The version cannot be shown" error={schema.error ?? other.error} />}
+      {older && newer ? <Card p={0} title={`From version ${older.version} to version ${newer.version}`}><Differences before={older.schema} after={newer.schema} /></Card> : <Card p={0}><Block height="none" text={schema.data ? pretty(schema.data.schema) : ''} /></Card>}
+      <Modal opened={isEditing} onClose={() => setEditing(false)} closeOnClickOutside={false} size="lg" title={`New version of ${name}`}><SchemaForm latest={latest} close={() => setEditing(false)} /></Modal>
     </>
   )
 }
 
 export default function Schemas({ name }: { name?: string }) {
   const subjects = useApi<string[]>(name ? null : '/subjects', 5000)
+  const [isAdding, setAdding] = useState(false)
+  const { user } = useSession()
   if (name) return <Subject key={name} name={name} />
   if (subjects.error && !subjects.data) return <Problem title="The schemas cannot be loaded" error={subjects.error} />
   return (
     <>
-      <Heading title="Schemas" about="The schema registry. Confluent's clients use it at this address." />
+      <Heading title="Schemas" about="The schema registry. Confluent's clients use it at this address.">
+        {user.writes_topics && <Button size="xs" leftSection={<IconPlus size={15} />} onClick={() => setAdding(true)}>New schema</Button>}
+      </Heading>
+      <Modal opened={isAdding} onClose={() => setAdding(false)} closeOnClickOutside={false} size="lg" title="New schema"><SchemaForm close={() => setAdding(false)} /></Modal>
       <Card p={0}>
         <DataTable rows={subjects.data} id={(one) => one} filter={(one) => one} empty={<Empty title="No schemas yet">Clients with Confluent's serializers register theirs, or use <code>millstream schema register</code>.</Empty>} columns={[
           { title: 'Subject', cell: (one) => <a className="name-link" href={link(['schemas', one])}>{one}</a>, by: (one) => one },

@@ -9,30 +9,24 @@ import { EditorView, keymap } from '@codemirror/view'
 import { IconDownload, IconHistory, IconPlayerPlay, IconPlayerStop, IconWaveSine } from '@tabler/icons-react'
 import { basicSetup } from 'codemirror'
 import { Suspense, lazy, useCallback, useEffect, useMemo, useRef, useState } from 'react'
-import { request, sql, type Answer } from '../api'
-import { Card, DataTable, Heading, Problem, attempt, succeeded, type Column } from '../components'
+import { identifier, request, sql, type Answer } from '../api'
+import { Card, Heading, Problem, attempt, succeeded } from '../components'
 import { count, many, measure, text } from '../format'
 import { approximate } from '../json'
 import { go, link, useQuery } from '../route'
 import { useSession } from '../session'
+import { Rows, columnsOf } from './rows'
+import { Tables, useTables, type Table } from './sql-tables'
 
 const Chart = lazy(() => import('../chart').then(({ Chart }) => ({ default: Chart })))
 
 const ROWS_MAX = 5000
 const COLOURS = ['#12a594', '#3b82f6', '#e8833a', '#8e4ec6', '#d6409f']
 
-/** Tables with their columns, for the completion. */
-async function tables(): Promise<Record<string, string[]>> {
-  const { rows } = await sql("SELECT table_schema, table_name, column_name FROM information_schema.columns WHERE table_schema IN ('public', 'system') ORDER BY 1, 2", 50_000)
-  const found: Record<string, string[]> = {}
-  for (const row of rows) {
-    const name = row.table_schema === 'public' ? String(row.table_name) : `system.${row.table_name}`
-    ;(found[name] ??= []).push(String(row.column_name))
-  }
-  return found
-}
+const completion = new Compartment()
+const dialect = (tables: Table[] = []) => language({ dialect: PostgreSQL, schema: Object.fromEntries(tables.map(({ name, columns }) => [name, columns.map((column) => column.name)])), upperCaseKeywords: true })
 
-function Editor({ value, change, run }: { value: string; change: (value: string) => void; run: () => void }) {
+function Editor({ value, change, run, tables }: { tables?: Table[]; value: string; change: (value: string) => void; run: () => void }) {
   const frame = useRef<HTMLDivElement>(null)
   const view = useRef<EditorView>(null)
   const dark = useComputedColorScheme('light') === 'dark'
@@ -40,8 +34,6 @@ function Editor({ value, change, run }: { value: string; change: (value: string)
   latest.current = { change, run }
   const start = useRef(value)
   useEffect(() => {
-    const completion = new Compartment()
-    const dialect = (schema: Record<string, string[]>) => language({ dialect: PostgreSQL, schema, upperCaseKeywords: true })
     const made = new EditorView({
       parent: frame.current!,
       state: EditorState.create({
@@ -49,7 +41,7 @@ function Editor({ value, change, run }: { value: string; change: (value: string)
         extensions: [
           Prec.highest(keymap.of([{ key: 'Mod-Enter', run: () => (latest.current.run(), true) }])),
           basicSetup,
-          completion.of(dialect({})),
+          completion.of(dialect()),
           EditorView.lineWrapping,
           EditorView.updateListener.of((update) => update.docChanged && latest.current.change(update.state.doc.toString())),
           EditorView.contentAttributes.of({ 'aria-label': 'SQL' }),
@@ -58,9 +50,9 @@ function Editor({ value, change, run }: { value: string; change: (value: string)
       }),
     })
     view.current = made
-    tables().then((schema) => made.dispatch({ effects: completion.reconfigure(dialect(schema)) })).catch(() => undefined)
     return () => made.destroy()
   }, [dark])
+  useEffect(() => view.current?.dispatch({ effects: completion.reconfigure(dialect(tables)) }), [tables, dark])
   useEffect(() => {
     const shown = view.current
     if (shown && shown.state.doc.toString() !== value) shown.dispatch({ changes: { from: 0, to: shown.state.doc.length, insert: value } })
@@ -115,7 +107,7 @@ function Continuous({ query, close }: { query: string; close: () => void }) {
   const [name, setName] = useState('')
   const [kind, setKind] = useState(needsView(query) ? 'view' : 'stream')
   const create = async () => {
-    const statement = `CREATE ${kind === 'view' ? 'MATERIALIZED VIEW' : 'STREAM'} "${name.replaceAll('"', '""')}" AS ${query.trim().replace(/;\s*$/, '')}`
+    const statement = `CREATE ${kind === 'view' ? 'MATERIALIZED VIEW' : 'STREAM'} ${identifier(name)} AS ${query.trim().replace(/;\s*$/, '')}`
     if (await attempt(`create the ${kind}`, () => request('POST', '/v1/streams', { sql: statement }))) {
       succeeded(`The ${kind} ${name} stays up to date. Query it by its name.`)
       close()
@@ -146,6 +138,7 @@ export default function Sql() {
   const [streaming, setStreaming] = useState(false)
   const { user } = useSession()
   const ran = useRef('')
+  const { data: tables, error: tablesError, mutate: reloadTables } = useTables()
   const run = useCallback(async (text: string) => {
     if (!text.trim()) return
     const stop = new AbortController()
@@ -157,12 +150,13 @@ export default function Sql() {
     try {
       const found = await sql(text, Number(limit ?? ROWS_MAX), stop.signal)
       if (!stop.signal.aborted) setAnswer(found)
+      if (!onlyReads(text)) void reloadTables()
     } catch (failed) {
       if (!stop.signal.aborted) setError(failed)
     } finally {
       setRunning((now) => (now === stop ? undefined : now))
     }
-  }, [limit, share, setHistory])
+  }, [limit, share, setHistory, reloadTables])
   // An address with another query, such as a link or a step back, runs that query. Any site can link here, so a change needs a click.
   useEffect(() => {
     if (!shared || shared === ran.current) return
@@ -170,51 +164,52 @@ export default function Sql() {
     if (onlyReads(shared)) void run(shared)
     else setAnswer(undefined)
   }, [shared, run])
-  const columns = useMemo(() => [...new Set((answer?.rows ?? []).slice(0, 200).flatMap((row) => (row && typeof row === 'object' ? Object.keys(row) : [])))], [answer])
-  const rows = useMemo(() => (answer?.rows ?? []).map((row, at) => ({ at, row })), [answer])
+  const columns = useMemo(() => columnsOf(answer?.rows ?? []), [answer])
+  const show = ({ quoted }: Table) => {
+    const next = `SELECT * FROM ${quoted} LIMIT 100`
+    // The history keeps a query that was typed but not run.
+    if (query.trim()) setHistory((before) => [query, ...before.filter((one) => one !== query)])
+    setQuery(next)
+    void run(next)
+  }
   const save = () => {
     const cell = (value: unknown) => (value == null ? '' : /[",\n]/.test(text(value)) ? `"${text(value).replaceAll('"', '""')}"` : text(value))
-    const csv = [columns.map(cell).join(','), ...rows.map(({ row }) => columns.map((column) => cell(row[column])).join(','))].join('\n')
+    const csv = [columns.map(cell).join(','), ...(answer?.rows ?? []).map((row) => columns.map((column) => cell(row[column])).join(','))].join('\n')
     Object.assign(document.createElement('a'), { href: URL.createObjectURL(new Blob([csv], { type: 'text/csv' })), download: 'rows.csv' }).click()
   }
   return (
     <>
       <Heading title="SQL" about="Topics are tables. Queries read their whole history, also from cold storage." />
-      <Stack gap="sm">
-        <Card p={0}><Editor value={query} change={setQuery} run={() => void run(query)} /></Card>
-        <Group gap="xs">
-          {running ? (
-            <Button color="red" variant="light" leftSection={<IconPlayerStop size={16} />} onClick={() => { running.abort(); setRunning(undefined) }}>Stop</Button>
-          ) : (
-            <Tooltip label="Ctrl+Enter"><Button leftSection={<IconPlayerPlay size={16} />} onClick={() => void run(query)}>Run</Button></Tooltip>
-          )}
-          {user.writes_topics && <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>Keep this up to date</Button>}
-          <Select aria-label="Rows" w={130} value={limit} onChange={setLimit} allowDeselect={false} data={[{ value: '100', label: '100 rows' }, { value: '1000', label: '1,000 rows' }, { value: '5000', label: '5,000 rows' }]} />
-          <Menu position="bottom-start" width={520}>
-            <Menu.Target><ActionIcon size={36} variant="default" aria-label="History"><IconHistory size={17} /></ActionIcon></Menu.Target>
-            <Menu.Dropdown mah={360} style={{ overflow: 'auto' }}>
-              {history.length === 0 && <Menu.Item disabled>Your queries appear here.</Menu.Item>}
-              {history.map((one) => <Menu.Item key={one} onClick={() => setQuery(one)}><Text className="mono cut">{one}</Text></Menu.Item>)}
-            </Menu.Dropdown>
-          </Menu>
-          {answer && <Text size="sm" c="dimmed">{answer.truncated ? `The first ${count(answer.rows.length)} rows` : many(answer.rows.length, 'row')} in {answer.ms < 1000 ? `${Math.round(answer.ms)} ms` : `${(answer.ms / 1000).toFixed(1)} s`}</Text>}
-        </Group>
-        {error !== undefined && <Problem title="The query failed" error={error} />}
-        {answer?.notice && <Alert color="orange">{answer.notice}</Alert>}
-        {answer && (
-          <Card p={0} title={<SegmentedControl size="xs" value={view} onChange={setView} data={[{ value: 'table', label: 'Table' }, { value: 'chart', label: 'Chart' }]} />} right={<Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={save}>CSV</Button>}>
-            {view === 'chart' ? <Drawn rows={answer.rows} columns={columns} /> : (
-              <DataTable height="50vh" rows={rows} id={({ at }) => String(at)} empty={<Text p="md" size="sm" c="dimmed">The query returned no rows.</Text>} columns={columns.map((column): Column<{ at: number; row: Record<string, unknown> }> => ({
-                title: column,
-                width: 140,
-                cell: ({ row }) => <span className="mono" style={{ whiteSpace: 'nowrap' }}>{row[column] == null ? <Text span c="dimmed" size="xs">null</Text> : text(row[column]).slice(0, 300)}</span>,
-                by: ({ row }) => approximate(row[column]) ?? text(row[column]),
-                right: approximate(answer.rows[0]?.[column]) !== null,
-              })).concat({ title: '', cell: () => null })} />
+      <div className="with-side">
+        <Stack gap="sm" miw={0}>
+          <Card p={0}><Editor tables={tables} value={query} change={setQuery} run={() => void run(query)} /></Card>
+          <Group gap="xs">
+            {running ? (
+              <Button color="red" variant="light" leftSection={<IconPlayerStop size={16} />} onClick={() => { running.abort(); setRunning(undefined) }}>Stop</Button>
+            ) : (
+              <Tooltip label="Ctrl+Enter"><Button leftSection={<IconPlayerPlay size={16} />} onClick={() => void run(query)}>Run</Button></Tooltip>
             )}
-          </Card>
-        )}
-      </Stack>
+            {user.writes_topics && <Button variant="default" leftSection={<IconWaveSine size={16} />} onClick={() => setStreaming(true)}>Keep this up to date</Button>}
+            <Select aria-label="Rows" w={130} value={limit} onChange={setLimit} allowDeselect={false} data={[{ value: '100', label: '100 rows' }, { value: '1000', label: '1,000 rows' }, { value: '5000', label: '5,000 rows' }]} />
+            <Menu position="bottom-start" width={520}>
+              <Menu.Target><ActionIcon size={36} variant="default" aria-label="History"><IconHistory size={17} /></ActionIcon></Menu.Target>
+              <Menu.Dropdown mah={360} style={{ overflow: 'auto' }}>
+                {history.length === 0 && <Menu.Item disabled>Your queries appear here.</Menu.Item>}
+                {history.map((one) => <Menu.Item key={one} onClick={() => setQuery(one)}><Text className="mono cut">{one}</Text></Menu.Item>)}
+              </Menu.Dropdown>
+            </Menu>
+            {answer && <Text size="sm" c="dimmed">{answer.truncated ? `The first ${count(answer.rows.length)} rows` : many(answer.rows.length, 'row')} in {answer.ms < 1000 ? `${Math.round(answer.ms)} ms` : `${(answer.ms / 1000).toFixed(1)} s`}</Text>}
+          </Group>
+          {error !== undefined && <Problem title="The query failed" error={error} />}
+          {answer?.notice && <Alert color="orange">{answer.notice}</Alert>}
+          {answer && (
+            <Card p={0} title={<SegmentedControl size="xs" value={view} onChange={setView} data={[{ value: 'table', label: 'Table' }, { value: 'chart', label: 'Chart' }]} />} right={<Button size="compact-xs" variant="subtle" leftSection={<IconDownload size={14} />} onClick={save}>CSV</Button>}>
+              {view === 'chart' ? <Drawn rows={answer.rows} columns={columns} /> : <Rows height="50vh" rows={answer.rows} empty="The query returned no rows." />}
+            </Card>
+          )}
+        </Stack>
+        <Tables tables={tables} error={tablesError} choose={show} />
+      </div>
       <Modal opened={streaming} onClose={() => setStreaming(false)} title="Keep this up to date"><Continuous query={query} close={() => setStreaming(false)} /></Modal>
     </>
   )

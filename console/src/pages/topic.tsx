@@ -1,14 +1,16 @@
-// One topic: its records, partitions, readers and options.
+// One topic: its records, partitions, readers, traffic and options.
 
 import { ActionIcon, Autocomplete, Badge, Button, Code, Group, Menu, NumberInput, Stack, Tabs, Text, TextInput } from '@mantine/core'
-import { IconDots, IconTrash } from '@tabler/icons-react'
+import { IconBinaryTree2, IconDots, IconEraser, IconTrash } from '@tabler/icons-react'
 import { useRef, useState } from 'react'
-import { send, useApi, type Group as ConsumerGroup, type TopicDetail } from '../api'
+import { identifier, send, useApi, type Deployment, type DeploymentDetail, type Group as ConsumerGroup, type Option, type TopicDetail } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, confirm, succeeded } from '../components'
 import { bytes, exact, many } from '../format'
+import { parseOption, showOption } from '../options'
 import { go, link, useQuery } from '../route'
 import { useRights } from '../session'
 import { GroupState } from './groups'
+import { LastHour } from './last-hour'
 import { Records } from './topic-records'
 
 function Readers({ topic }: { topic: string }) {
@@ -19,7 +21,7 @@ function Readers({ topic }: { topic: string }) {
       <DataTable rows={rows} id={({ group }) => group.group} empty={<Empty title="No consumer group reads this topic" />} columns={[
         { title: 'Group', cell: ({ group }) => <a className="name-link" href={link(['groups', group.group])}>{group.group}</a>, by: ({ group }) => group.group },
         { title: 'State', cell: ({ group }) => <GroupState group={group} />, by: ({ group }) => group.state },
-        { title: 'Behind', cell: ({ lag }) => many(lag, 'record'), by: ({ lag }) => lag, right: true },
+        { title: 'Behind', cell: ({ group, lag }) => many(lag, 'record', group.lag_estimated), by: ({ lag }) => lag, right: true },
       ]} />
     </Card>
   )
@@ -32,13 +34,16 @@ function Partitions({ topic }: { topic: TopicDetail }) {
         { title: 'Partition', cell: (one) => one.partition, by: (one) => one.partition },
         { title: 'Leader', cell: (one) => (one.leader < 0 ? <Badge color="red" variant="light">none</Badge> : `node ${one.leader}`), by: (one) => one.leader },
         { title: 'In sync', cell: (one) => (one.replicas && one.isr ? <Text span size="sm" c={one.isr.length < one.replicas.length ? 'red' : undefined}>{one.isr.length} of {one.replicas.length} (nodes: {one.isr.join(', ')})</Text> : `node ${one.leader}`), optional: true },
-        { title: 'First offset', cell: (one) => exact(one.log_start), by: (one) => one.log_start ?? 0, right: true },
+        { title: 'Records', cell: (one) => exact(one.records, one.records_estimated), by: (one) => one.records ?? 0, right: true },
+        { title: 'First offset', cell: (one) => exact(one.log_start), by: (one) => one.log_start ?? 0, right: true, optional: true },
         { title: 'End offset', cell: (one) => exact(one.high_watermark), by: (one) => one.high_watermark ?? 0, right: true },
         { title: 'Size', cell: (one) => bytes(one.bytes), by: (one) => one.bytes ?? 0, right: true, optional: true },
       ]} />
     </Card>
   )
 }
+
+const sourceOf = ({ source, set_by }: Option) => ({ topic: 'set on this topic', default: 'default', node: `from the node's ${set_by ?? 'options'}`, cluster: `from the cluster's ${set_by ?? 'options'}` })[source]
 
 function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }) {
   const [name, setName] = useState('')
@@ -47,34 +52,38 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
   const path = `/v1/topics/${encodeURIComponent(topic.name)}`
   const may = useRights(topic.name)
   const input = useRef<HTMLInputElement>(null)
-  const known = useApi<{ name: string; default: string; description: string }[]>('/v1/topic-options', 0).data ?? []
-  const isSet = (option: string) => Object.hasOwn(topic.configs, option)
-  const rows = known.toSorted((a, b) => Number(isSet(b.name)) - Number(isSet(a.name)))
+  const known = useApi<{ name: string; description: string }[]>('/v1/topic-options', 0).data ?? []
+  const rank = (option: Option) => ['topic', 'cluster', 'node', 'default'].indexOf(option.source)
+  const rows = topic.options.toSorted((a, b) => rank(a) - rank(b))
   const alter = async (body: unknown, said: string) => {
     if (await attempt('change the topic', () => send('PATCH', path, body))) {
       succeeded(said)
       changed()
     }
   }
+  const set = () => attempt('change the topic', async () => {
+    const parsed = parseOption(name, value)
+    await alter({ configs: { [name]: parsed } }, `Set ${name} to ${showOption(name, parsed)}.`)
+  })
   return (
     <Stack>
       <Card p={0}>
         {may.alter_configs && (
-          <form onSubmit={(event) => { event.preventDefault(); void alter({ configs: { [name]: value } }, `Set ${name} to ${value}.`) }}>
+          <form onSubmit={(event) => { event.preventDefault(); void set() }}>
             <Group px="sm" pt="sm" gap="xs" align="flex-end">
               <Autocomplete label="Option" placeholder="retention.ms" required withAsterisk={false} flex="1 1 200px" data={known.map((one) => one.name)} value={name} onChange={setName} />
-              <TextInput ref={input} label="Value" placeholder="86400000" required withAsterisk={false} flex="1 1 140px" value={value} onChange={(event) => setValue(event.currentTarget.value)} />
+              <TextInput ref={input} label="Value" placeholder="7 days" required withAsterisk={false} flex="1 1 140px" value={value} onChange={(event) => setValue(event.currentTarget.value)} />
               <Button type="submit">Set</Button>
             </Group>
           </form>
         )}
-        <DataTable height="55vh" rows={rows} id={(one) => one.name} filter={(one) => one.name} empty={null} columns={[
-          { title: 'Option', cell: (one) => <><Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>{one.name}</Text><Text size="xs" c="dimmed" className="optional">{one.description}</Text></>, by: (one) => one.name },
-          { title: 'Value', width: '34%', cell: (one) => (isSet(one.name) ? <Code>{topic.configs[one.name]}</Code> : <Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }} title="The built-in default. The options of the node can replace it.">not set{one.default && `, built-in: ${one.default}`}</Text>) },
+        <DataTable height="55vh" rows={rows} id={(one) => one.name} filter={(one) => one.name} empty={<Empty title="You may not see the options of this topic" />} columns={[
+          { title: 'Option', cell: (one) => <><Text size="sm" fw={600} style={{ overflowWrap: 'anywhere' }}>{one.name}</Text><Text size="xs" c="dimmed" className="optional">{known.find(({ name }) => name === one.name)?.description}</Text></>, by: (one) => one.name },
+          { title: 'Value', width: '34%', cell: (one) => <><Code title={one.value} fw={one.source === 'topic' ? 700 : undefined}>{showOption(one.name, one.value) || 'empty'}</Code><Text size="xs" c="dimmed" style={{ overflowWrap: 'anywhere' }}>{sourceOf(one)}</Text></> },
           { title: '', right: true, cell: (one) => may.alter_configs && (
             <Stack gap={0} align="flex-end">
-              <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => { setName(one.name); setValue(topic.configs[one.name] ?? one.default); input.current?.focus() }}>Edit</Button>
-              {isSet(one.name) && <Button size="compact-xs" variant="subtle" color="gray" onClick={() => alter({ configs: { [one.name]: null } }, `${one.name} has its default again.`)}>Restore default</Button>}
+              <Button size="compact-xs" variant="subtle" aria-label={`Edit ${one.name}`} onClick={() => { setName(one.name); setValue(showOption(one.name, one.value)); input.current?.focus() }}>Edit</Button>
+              {one.source === 'topic' && <Button size="compact-xs" variant="subtle" color="gray" onClick={() => alter({ configs: { [one.name]: null } }, `${one.name} has its default again.`)}>Restore default</Button>}
             </Stack>
           ) },
         ]} />
@@ -91,14 +100,22 @@ function Options({ topic, changed }: { topic: TopicDetail; changed: () => void }
   )
 }
 
+/** Link to the page of the view that writes the topic, whose records are only the changes of its rows. */
+function ViewLink({ topic }: { topic: string }) {
+  const writer = useApi<Deployment[]>('/v1/streams', 0).data?.find((one) => one.outputs.includes(topic))
+  const detail = useApi<DeploymentDetail>(writer ? `/v1/streams/${encodeURIComponent(writer.name)}` : null, 0).data
+  return writer && Boolean(detail?.spec.view) && <Button size="xs" variant="light" component="a" href={link(['streams', writer.name])}>Rows and SQL of the view</Button>
+}
+
 export default function Topic({ name }: { name: string }) {
   const topic = useApi<TopicDetail>(`/v1/topics/${encodeURIComponent(name)}`)
   const may = useRights(name)
   const [tab, setTab] = useQuery('tab', 'records')
+  const [emptiedAt, setEmptiedAt] = useState(0)
   if (topic.error && !topic.data) return <Problem title={`The topic ${name} cannot be shown`} error={topic.error} />
   const remove = () => confirm({
     title: `Delete ${name}?`, typed: name, label: 'Delete the topic',
-    children: <>All its records are deleted: {exact(topic.data?.records)}. This cannot be undone.</>,
+    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. This cannot be undone.</>,
     action: async () => {
       if ((await attempt('delete the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}`).then(() => true)))) {
         succeeded(`Deleted ${name}.`)
@@ -106,27 +123,44 @@ export default function Topic({ name }: { name: string }) {
       }
     },
   })
+  const empty = () => confirm({
+    title: `Empty ${name}?`, typed: name, label: 'Delete all records',
+    children: <>All its records are deleted: {exact(topic.data?.records, topic.data?.records_estimated)}. The topic, its options and its schemas stay. This cannot be undone.</>,
+    action: async () => {
+      if (!(await attempt('empty the topic', () => send('DELETE', `/v1/topics/${encodeURIComponent(name)}/records`)))) return
+      succeeded(`Emptied ${name}.`)
+      setEmptiedAt(Date.now())
+      void topic.mutate()
+    },
+  })
   const data = topic.data
   return (
     <>
-      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record')}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
-        <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM "${name.replaceAll('"', '""')}" LIMIT 100` }))}>Query with SQL</Button>
+      <Heading title={name} parent={['Topics', '#/topics']} about={data && `${many(data.records, 'record', data.records_estimated)}, ${bytes(data.bytes)} on disk, ${many(data.partitions, 'partition')}, cleanup policy: ${data.cleanup_policy}${data.cold ? ', cold storage' : ''}`}>
+        <ViewLink topic={name} />
+        {!data?.internal && <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `topics/${name}` })}>Flow</Button>}
+        <Button size="xs" variant="default" onClick={() => go(link(['sql'], { q: `SELECT * FROM ${identifier(name)} LIMIT 100` }))}>Query with SQL</Button>
         {may.delete && (
           <Menu position="bottom-end">
             <Menu.Target><ActionIcon variant="default" size={30} aria-label="More"><IconDots size={16} /></ActionIcon></Menu.Target>
-            <Menu.Dropdown><Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>Delete topic</Menu.Item></Menu.Dropdown>
+            <Menu.Dropdown>
+              <Menu.Item color="red" leftSection={<IconEraser size={15} />} onClick={empty}>Empty topic</Menu.Item>
+              <Menu.Item color="red" leftSection={<IconTrash size={15} />} onClick={remove}>Delete topic</Menu.Item>
+            </Menu.Dropdown>
           </Menu>
         )}
       </Heading>
-      <Tabs value={tab} onChange={(value) => setTab(value ?? 'records')} keepMounted={false} styles={{ tab: { paddingInline: 12 } }}>
+      <Tabs value={tab} onChange={(value) => setTab(value ?? 'records')} keepMounted={false} styles={{ tab: { paddingInline: 10 } }}>
         <Tabs.List mb="sm">
           <Tabs.Tab value="records">Records</Tabs.Tab>
           <Tabs.Tab value="readers">Readers</Tabs.Tab>
+          <Tabs.Tab value="traffic">Traffic</Tabs.Tab>
           <Tabs.Tab value="partitions">Partitions</Tabs.Tab>
           <Tabs.Tab value="options">Options</Tabs.Tab>
         </Tabs.List>
-        <Tabs.Panel value="records"><Records topic={name} partitions={data?.partitions ?? 1} /></Tabs.Panel>
+        <Tabs.Panel value="records"><Records key={emptiedAt} topic={name} partitions={data?.partitions ?? 1} /></Tabs.Panel>
         <Tabs.Panel value="readers"><Readers topic={name} /></Tabs.Panel>
+        <Tabs.Panel value="traffic"><LastHour path={`/v1/topics/${encodeURIComponent(name)}`} labels={{ records_in: 'Written', lag: 'Slowest group', bytes_in: 'Written', bytes_out: 'Read' }} /></Tabs.Panel>
         <Tabs.Panel value="partitions">{data && <Partitions topic={data} />}</Tabs.Panel>
         <Tabs.Panel value="options">{data && <Options key={data.partitions} topic={data} changed={() => void topic.mutate()} />}</Tabs.Panel>
       </Tabs>

@@ -4,20 +4,23 @@ import { Button, Modal, NumberInput, Select, Stack, Switch, TextInput } from '@m
 import { useDisclosure } from '@mantine/hooks'
 import { IconPlus } from '@tabler/icons-react'
 import { useMemo, useState } from 'react'
-import { send, useApi, type Group, type Topic, type Traffic } from '../api'
+import { send, useApi, type Group, type Option, type Topic, type Traffic } from '../api'
 import { Card, DataTable, Empty, Heading, Problem, attempt, succeeded } from '../components'
-import { ago, bytes, count, many, rate } from '../format'
+import { bytes, count, many, rate } from '../format'
+import { parseOption, showOption } from '../options'
 import { go, link, useQuery } from '../route'
 import { useSession } from '../session'
+import { ago } from '../time'
 
 function NewTopic({ close }: { close: () => void }) {
   const [name, setName] = useState('')
   const [partitions, setPartitions] = useState<string | number>(3)
   const [policy, setPolicy] = useState<string | null>('delete')
-  const [days, setDays] = useState<string | number>(7)
+  const [keep, setKeep] = useState('')
+  const usual = useApi<Option[]>('/v1/topic-options', 0).data?.find((one) => one.name === 'retention.ms')?.value
   const create = async () => {
-    const configs: Record<string, string> = policy === 'compact' ? { 'cleanup.policy': 'compact' } : { 'retention.ms': days === '' ? '-1' : String(Number(days) * 86_400_000) }
-    const made = await attempt('create the topic', () => send('POST', '/v1/topics', { name, partitions: Number(partitions), configs }))
+    const configs = () => (policy === 'compact' ? { 'cleanup.policy': 'compact' } : keep.trim() ? { 'retention.ms': parseOption('retention.ms', keep) } : {})
+    const made = await attempt('create the topic', () => send('POST', '/v1/topics', { name, partitions: Number(partitions), configs: configs() }))
     if (!made) return
     succeeded(`Created the topic ${name}.`)
     close()
@@ -29,7 +32,7 @@ function NewTopic({ close }: { close: () => void }) {
         <TextInput label="Name" required data-autofocus value={name} onChange={(event) => setName(event.currentTarget.value)} />
         <NumberInput label="Partitions" description="Records with the same key stay in order within a partition." min={1} max={10_000} value={partitions} onChange={setPartitions} />
         <Select label="Which records are kept" value={policy} onChange={setPolicy} allowDeselect={false} data={[{ value: 'delete', label: 'All, for some time' }, { value: 'compact', label: 'The newest of each key (compacted)' }]} />
-        {policy === 'delete' && <NumberInput label="Days to keep" description="Empty keeps them for ever." min={0} value={days} onChange={setDays} />}
+        {policy === 'delete' && <TextInput label="Keep them for" description="Such as 7 days, 12 hours or forever. Empty uses the node's default." placeholder={usual && showOption('retention.ms', usual)} pattern=".*[A-Za-z].*" title="A number needs a unit, such as 7 days." value={keep} onChange={(event) => setKeep(event.currentTarget.value)} />}
         <Button type="submit">Create topic</Button>
       </Stack>
     </form>
@@ -42,8 +45,8 @@ export default function Topics() {
   const groups = useApi<Group[]>('/v1/groups', 5000)
   const { user } = useSession()
   const readers = useMemo(() => {
-    const lags = new Map<string, number[]>()
-    for (const [topic, lag] of (groups.data ?? []).flatMap((group) => Object.entries(group.topics))) lags.set(topic, [...(lags.get(topic) ?? []), lag])
+    const lags = new Map<string, Group[]>()
+    for (const group of groups.data ?? []) for (const topic of Object.keys(group.topics)) lags.set(topic, [...(lags.get(topic) ?? []), group])
     return lags
   }, [groups.data])
   const [internal, setInternal] = useQuery('internal')
@@ -51,7 +54,7 @@ export default function Topics() {
   if (topics.error && !topics.data) return <Problem title="The topics cannot be loaded" error={topics.error} />
   const written = (topic: Topic) => Number(traffic.data?.last_writes[topic.name]) || 0
   const lags = (topic: Topic) => readers.get(topic.name) ?? []
-  const lag = (topic: Topic) => Math.max(0, ...lags(topic))
+  const lag = (topic: Topic) => Math.max(0, ...lags(topic).map((group) => group.topics[topic.name]!))
   const speed = (topic: Topic) => traffic.data?.topics[topic.name]?.records_in ?? 0
   return (
     <>
@@ -66,10 +69,10 @@ export default function Topics() {
           filter={(topic) => topic.name}
           columns={[
             { title: 'Name', cell: (topic) => <a className="name-link" href={link(['topics', topic.name])}>{topic.name}</a>, by: (topic) => topic.name },
-            { title: 'Records', cell: (topic) => <span title="Offsets in use, including markers of transactions and compacted records">{count(topic.records)}</span>, by: (topic) => topic.records, right: true },
+            { title: 'Records', cell: (topic) => <span title={topic.records_estimated ? 'An estimate: some records are aborted, compacted or in cold storage' : undefined}>{count(topic.records, topic.records_estimated)}</span>, by: (topic) => topic.records, right: true },
             { title: 'Written', cell: (topic) => (speed(topic) ? rate(speed(topic)) : '–'), by: speed, right: true },
             { title: 'Last write', cell: (topic) => (written(topic) ? ago(written(topic) * 1000) : <span title="Not written since the node started">–</span>), by: written, right: true, optional: true },
-            { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic))} behind` : '') : '–'), by: lag, right: true, optional: true },
+            { title: 'Readers', cell: (topic) => (lags(topic).length > 0 ? many(lags(topic).length, 'group') + (lag(topic) ? `, ${count(lag(topic), lags(topic).some((group) => group.lag_estimated))} behind` : '') : '–'), by: lag, right: true, optional: true },
             { title: 'Size', cell: (topic) => bytes(topic.bytes), by: (topic) => topic.bytes, right: true, optional: true },
             { title: 'Partitions', cell: (topic) => topic.partitions, by: (topic) => topic.partitions, right: true, optional: true },
             { title: 'Cleanup', cell: (topic) => topic.cleanup_policy + (topic.cold ? ', cold storage' : ''), by: (topic) => topic.cleanup_policy, optional: true },

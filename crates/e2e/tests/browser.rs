@@ -1,5 +1,6 @@
 //! The web console in a real browser.
 
+use millstream_connector_database::testing::{Database, Engine};
 use millstream_e2e::{Node, binary, run_program, run_script};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -26,7 +27,8 @@ fn chromium() -> PathBuf {
 fn everyday_jobs_in_the_console() {
     let node = Node::start(&[]);
     let for_demo = Node::start(&[]);
-    let pictures = node.folder().join("pictures");
+    let pictures = std::env::var_os("MILLSTREAM_PICTURES")
+        .map_or_else(|| node.folder().join("pictures"), PathBuf::from);
     std::fs::create_dir_all(&pictures).unwrap();
     let component = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../functions/flights-enrich/flights-enrich.wasm");
@@ -43,7 +45,7 @@ fn everyday_jobs_in_the_console() {
         ],
         &[],
     );
-    assert_eq!(jobs.len(), 18, "{jobs:?}");
+    assert_eq!(jobs.len(), 30, "{jobs:?}");
 }
 
 /// Runs the demo in `folder` on the first rows of its data.
@@ -89,5 +91,37 @@ fn every_page_as_admin_and_as_other_users() {
         &paths.each_ref().map(|path| path.to_str().unwrap()),
         &[],
     );
-    assert_eq!(jobs.len(), 13, "{jobs:?}");
+    assert_eq!(jobs.len(), 17, "{jobs:?}");
+}
+
+#[test]
+fn a_database_is_connected_in_the_console() {
+    let node = Node::start(&[]);
+    let database = Database::start(Engine::Postgres);
+    database.create_database("shop");
+    database.sql(
+        "shop",
+        "CREATE ROLE app LOGIN PASSWORD 'app-password';
+         ALTER DATABASE shop OWNER TO app;
+         CREATE DATABASE reports OWNER app;
+         SET ROLE app;
+         CREATE TABLE customers (id int PRIMARY KEY, name text);
+         CREATE TABLE orders (id int PRIMARY KEY, customer_id int, amount numeric(10, 2));
+         CREATE TABLE notes (text text);
+         INSERT INTO customers VALUES (1, 'ada');
+         INSERT INTO orders SELECT i, 1, i FROM generate_series(1, 100) i;
+         ANALYZE customers, orders;",
+    );
+    let url = format!(
+        "postgres://app:app-password@127.0.0.1:{}/shop",
+        database.port()
+    );
+    let pictures = std::env::var("MILLSTREAM_PICTURES").unwrap_or_default();
+    let chromium = chromium();
+    let psql = database.client("shop");
+    let mut arguments = vec![&*node.http, &url, &pictures, chromium.to_str().unwrap()];
+    let command = std::iter::once(psql.get_program()).chain(psql.get_args());
+    arguments.extend(command.map(|word| word.to_str().unwrap()));
+    let jobs = run_script("console-database.js", &arguments, &[]);
+    assert_eq!(jobs.len(), 5, "{jobs:?}");
 }

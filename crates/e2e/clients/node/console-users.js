@@ -1,5 +1,5 @@
-// Walks the console as different users, on a node with the demo's data and an OpenID provider. Arguments: the binary, the
-// folder of a finished demo, a folder for the pictures, and the path of Chromium. Prints a JSON line for each finished job.
+// Walks the console as different users, below /kafka/ of a reverse proxy, on a node with the demo's data and an OpenID provider.
+// Arguments: the binary, the folder of a finished demo, a folder for the pictures, and the path of Chromium. Prints a JSON line for each finished job.
 
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
@@ -7,6 +7,7 @@ const { once } = require('node:events')
 const { createServer } = require('node:http')
 const { createInterface } = require('node:readline')
 const { chromium } = require('playwright-core')
+const { startProxy } = require('./proxy')
 
 const [, , binary, folder, pictures, executablePath] = process.argv
 const PASSWORD = 'a long password'
@@ -19,10 +20,10 @@ const PAGES = {
   'rules/very-late': 'numeric', schemas: 'flights-value', 'schemas/flights-value': 'properties', access: 'You are', cluster: 'controller',
 }
 /** Buttons that change something. Every user may create tokens. */
-const CHANGES = /^(New (?!token)|Write|Delete|More|Pause|Restart|Move|Keep this|Set$|Restore|Add |Edit)/
+const CHANGES = /^(New (?!token)|Write|Delete|More|Pause|Restart|Move|Send|Take|Keep this|Set$|Restore|Add |Edit)/
 const problems = []
 const loading = new Set()
-let base, issuer, node, browser, page
+let address, base, issuer, node, browser, page
 
 async function listen() {
   const server = createServer().listen(0, '127.0.0.1')
@@ -47,7 +48,7 @@ async function startNode() {
     'oidc.client.id': 'console', 'oidc.client.secret': 'a+b/c', 'oidc.redirect.url': `${base}/v1/session/oidc/callback`,
   }
   const set = Object.entries(options).flatMap((pair) => ['--set', pair.join('=')])
-  node = spawn(binary, ['serve', '--log', 'error', '--data-dir', `${folder}/data`, '--kafka', '127.0.0.1:0', '--http', new URL(base).host, ...set], { stdio: ['ignore', 'pipe', 'inherit'] })
+  node = spawn(binary, ['serve', '--log', 'error', '--data-dir', `${folder}/data`, '--kafka', '127.0.0.1:0', '--http', address, ...set], { stdio: ['ignore', 'pipe', 'inherit'] })
   for await (const line of createInterface(node.stdout)) if (line.startsWith('http ')) break
   for (let tries = 0; tries < 600 && !(await fetch(`${base}/readyz`)).ok; tries++) await new Promise((done) => setTimeout(done, 100))
 }
@@ -126,13 +127,15 @@ const JOBS = {
   },
   async 'manage users'() {
     await logIn('admin')
-    await open('access')
+    await button('Account').waitFor()
     for (const [name, role] of [['reader', 'read-only'], ['<b>one', 'none']]) {
+      await open('access')
       await click('New user')
       await fill('Name', name)
       await page.locator('[name=password]').fill(PASSWORD)
       await page.locator('[name=role]').selectOption(role)
       await save()
+      await page.getByRole('heading', { name, exact: true }).waitFor()
     }
     await open('access?tab=tokens')
     await click('New token')
@@ -152,6 +155,27 @@ const JOBS = {
     await save()
     await see('<b>one')
   },
+  async 'create a user for some topics'() {
+    assert.deepEqual((await page.context().cookies()).map(({ name, path }) => [name, path]), [['millstream_session', '/kafka/']])
+    await open('access')
+    await click('New user')
+    await fill('Name', 'app')
+    await page.locator('[name=password]').fill(PASSWORD)
+    for (const [name, topics] of [['Reads the topics', 'airports,'], ['Writes the topics', 'app-*,']]) await page.getByRole('textbox', { name }).pressSequentially(topics)
+    await page.getByRole('textbox', { name: 'Name' }).click()
+    await picture('new user')
+    await save()
+    await see('No role')
+    await page.locator('tbody tr').nth(2).waitFor()
+    const rights = (await page.locator('tbody tr').allInnerTexts()).map((text) => text.toLowerCase().split(/\s+/).slice(0, 4).join(' '))
+    assert.deepEqual(rights.sort(), ['allow read group app', 'allow read topic airports', 'allow write topic app-*'])
+  },
+  async 'the audit log has columns'() {
+    await open('access')
+    await page.getByRole('link', { name: 'Audit log' }).click()
+    await page.getByRole('cell', { name: 'user:app', exact: true }).first().waitFor()
+    for (const name of ['user', 'resource']) assert((await page.getByRole('columnheader', { name, exact: true }).boundingBox()).x < 1200, name)
+  },
   async 'every page as admin'() {
     assert((await walk('admin')).length > 15)
   },
@@ -161,14 +185,14 @@ const JOBS = {
     await click('Write')
     await fill('Value', '{"id": 9007199254740993}')
     // Both happen in one step, before the page can notice the end of the session.
-    await button('Write to notes').evaluate((submit) => fetch('/v1/session', { method: 'DELETE', headers: { 'content-type': 'application/json' } }).then(() => submit.click()))
+    await button('Write to notes').evaluate((submit) => fetch('v1/session', { method: 'DELETE', headers: { 'content-type': 'application/json' } }).then(() => submit.click()))
     await see('Your session has ended')
     await page.keyboard.press('Escape')
     await picture('session ended')
     assert.equal(await page.getByLabel('Value').inputValue(), '{"id": 9007199254740993}')
     await logIn('admin')
     await see('at offset 0')
-    await page.locator('td', { hasText: '{"id":9007199254740993}' }).waitFor()
+    await page.locator('td', { hasText: '9007199254740993' }).waitFor()
   },
   async 'the live tail survives a restart and a flood'() {
     node.kill('SIGKILL')
@@ -224,6 +248,33 @@ const JOBS = {
     await page.locator('td', { hasText: '42' }).waitFor()
     await api('GET', 'streams/long_delays')
   },
+  async 'change the own password'() {
+    await api('POST', 'users/ann', { password: PASSWORD, role: 'write' })
+    await become('ann')
+    await click('Account')
+    await page.getByRole('menuitem', { name: 'Change password' }).click()
+    for (const [name, value] of Object.entries({ old_password: PASSWORD, new_password: 'a newer password', repeated: 'a newer password' })) await page.locator(`[name=${name}]`).fill(value)
+    await Promise.all([page.waitForResponse((response) => response.url().endsWith('/v1/session') && response.request().method() === 'POST'), click('Change password')])
+    await open('sql?q=SELECT faa FROM airports')
+    await click('Keep this up to date')
+    await fill('Name of the stream', 'codes')
+    await click('Create stream')
+    await see('by ann')
+    await logOut()
+    await logIn('ann', 'a newer password')
+    await button('Account').waitFor()
+  },
+  async 'take over the stream of a deleted user'() {
+    await become('admin')
+    await api('DELETE', 'users/ann')
+    await open('streams/codes')
+    await see('The rights of its author have ended')
+    await picture('paused stream')
+    await click('Take over')
+    await page.getByRole('dialog').getByRole('button', { name: 'Take over' }).click()
+    await see('by admin')
+    await button('Pause').waitFor()
+  },
   async 'every page as reader'() {
     await become('reader')
     assert.deepEqual(await walk('reader'), [])
@@ -232,7 +283,7 @@ const JOBS = {
     await become('<b>one')
     await page.setViewportSize({ width: 400, height: 800 })
     await page.emulateMedia({ colorScheme: 'dark' })
-    for (const [path, text] of [['access', 'No tokens'], ['flow', 'airlines'], ['topics/airlines', 'carrier'], ['topics', 'Written'], ['', '16 records']]) {
+    for (const [path, text] of [['access', /^read$/i], ['flow', 'airlines'], ['topics/airlines', 'carrier'], ['topics', 'Written'], ['', '16 records']]) {
       await open(path)
       await see(text)
       assert.doesNotMatch(await page.locator('main').innerText(), /flights|airports|billing/)
@@ -255,7 +306,8 @@ const JOBS = {
 
 async function main() {
   const reserved = await listen()
-  base = `http://127.0.0.1:${reserved.address().port}`
+  address = `127.0.0.1:${reserved.address().port}`
+  base = await startProxy(address, '/kafka', ({ url }) => url !== '/favicon.ico' && problems.push(`outside of the console's path: ${url}`))
   await startProvider()
   await once(reserved.close(), 'close')
   await startNode()

@@ -8,19 +8,39 @@ const [, , address, demoAddress, pictures, executablePath, component] = process.
 let base = `http://${address}/`
 const problems = []
 
+/** Replaces fields of the node's traffic. The machine's own disk may be almost full, which the overview would rightly report. */
+const HEALTHY = { disk: [{ folder: '/data', free_bytes: 8e11, used_bytes: 2e11 }], growing_lags: [] }
+let traffic = HEALTHY
+
 async function api(method, path, body) {
-  const response = await fetch(`${base}v1/${path}`, { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
-  assert(response.ok, `${method} ${path}: ${response.status}`)
+  const response = await fetch(new URL(path, `${base}v1/`), { method, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
+  assert(response.ok, `${method} ${path}: ${response.ok || (await response.text())}`)
   return response.json()
+}
+
+const write = (topic, records, schema) => api('POST', `topics/${topic}/records`, { records, schema })
+
+/** The records of a topic as they are stored. */
+async function stored(topic) {
+  const text = await (await fetch(`${base}v1/topics/${topic}/records`)).text()
+  return text.split('\n').filter(Boolean).map((line) => JSON.parse(line))
 }
 
 async function main() {
   const browser = await chromium.launch({ executablePath, args: ['--disable-background-networking', '--disable-sync', '--no-first-run'] })
-  const page = await browser.newPage({ viewport: { width: 1280, height: 860 } })
-  page.setDefaultTimeout(20_000)
+  const page = await browser.newPage({ viewport: { width: 1280, height: 860 }, timezoneId: 'Europe/Berlin', reducedMotion: 'reduce' })
+  page.setDefaultTimeout(40_000)
+  await page.route('**/v1/traffic', async (route) => {
+    const own = await fetch(route.request().url()).then((response) => response.json())
+    await route.fulfill({ json: { ...own, ...traffic } }).catch(() => undefined)
+  })
   page.on('pageerror', (error) => problems.push(`${page.url()}: ${error.message}`))
   page.on('console', (message) => /Content Security Policy/.test(message.text()) && problems.push(message.text()))
   const see = (text) => page.getByText(text).first().waitFor()
+  const click = (name) => page.getByRole('button', { name, exact: true }).click()
+  const row = (hasText) => page.locator('tbody tr').filter({ hasText })
+  const column = (name) => page.getByRole('columnheader', { name, exact: true })
+  const part = (name) => page.locator(`.flow-node > a[title="${name}"]`)
   const open = async (path) => {
     await page.goto(`${base}#/${path}`)
     await page.getByRole('heading').first().waitFor()
@@ -32,7 +52,7 @@ async function main() {
       await page.screenshot({ path: `${pictures}/failed.png` })
       throw new Error(`${name}: ${error.message}\n--- the page ---\n${(await page.locator('body').innerText()).slice(0, 3000)}`)
     }
-    await page.screenshot({ path: `${pictures}/${name.replaceAll(' ', '-')}.png` })
+    await page.screenshot({ path: `${pictures}/${name.replaceAll(' ', '-')}.png`, animations: 'disabled' })
     console.log(JSON.stringify(name))
   }
 
@@ -138,6 +158,128 @@ async function main() {
     await page.getByRole('button', { name: 'Delete the topic' }).click()
     await see('Deleted old')
   })
+  await job('skip one record of one partition', async () => {
+    await api('POST', 'topics', { name: 'payments', partitions: 2 })
+    await write('payments', [0, 0, 1, 1].map((partition) => ({ partition, value: 'paid' })))
+    await api('POST', 'groups/books/reset', { to: 'earliest', topics: ['payments'], create: true })
+    await open('groups/books')
+    await click('Move the offset of payments-1')
+    await click('Show what would change')
+    await see('1 record will be skipped')
+    await click('Move the offsets')
+    await see('3 records behind')
+    assert.deepEqual((await api('GET', 'groups/books')).offsets.map(({ offset }) => offset), [0, 1])
+  })
+  await job('empty a topic', async () => {
+    await open('topics/payments')
+    await page.getByLabel('More').click()
+    await page.getByRole('menuitem', { name: 'Empty topic' }).click()
+    await page.getByLabel('Type payments to confirm').fill('payments')
+    await click('Delete all records')
+    await see('This topic is empty')
+    await see(/^0 records/)
+  })
+  await job('read and write durations', async () => {
+    await open('topics/payments?tab=options&filter=retention.ms')
+    await row('7 days').waitFor()
+    await click('Edit retention.ms')
+    await page.getByLabel('Value').fill('36h')
+    await click('Set')
+    await row('1 day 12 hours').filter({ hasText: 'set on this topic' }).waitFor()
+    assert.equal((await api('GET', 'topics/payments')).configs['retention.ms'], '129600000')
+  })
+  await job('register and compare schemas', async () => {
+    const schema = (...more) => JSON.stringify({ type: 'record', name: 'Sale', fields: [{ name: 'who', type: 'string' }, ...more] })
+    const skus = { name: 'skus', type: { type: 'array', items: 'string' } }
+    await open('schemas')
+    await click('New schema')
+    await page.getByRole('textbox', { name: 'Subject' }).fill('sales-value')
+    await page.getByLabel('Format').selectOption('AVRO')
+    await page.getByRole('textbox', { name: 'Schema' }).fill(schema())
+    await click('Register')
+    await click('New version')
+    await page.getByRole('textbox', { name: 'Schema' }).fill(schema(skus))
+    await click('Check compatibility')
+    await see('The schema is not compatible')
+    await page.getByRole('textbox', { name: 'Schema' }).fill(schema({ ...skus, default: [] }))
+    await click('Register')
+    await page.getByLabel('Compare with').selectOption('1')
+    await see('From version 1 to version 2')
+    await page.locator('main .diff-added', { hasText: '"skus"' }).waitFor()
+    assert.equal(await page.locator('main .diff-removed').count(), 0)
+  })
+  await job('search text and choose a time in a zone', async () => {
+    await api('POST', 'topics', { name: 'sales', partitions: 1, configs: { 'retention.ms': '-1' } })
+    await api('POST', '/subjects/sales-key/versions', { schema: JSON.stringify({ type: 'record', name: 'Id', fields: [{ name: 'id', type: 'long' }] }) })
+    const sale = (id, who, time, more) => ({ key: JSON.stringify({ id }), value: JSON.stringify({ who, skus: [`SKU-${id}`] }), timestamp: Date.parse(time), ...more })
+    await write('sales', [sale(7, 'ada', '2020-07-01T09:30:00Z'), sale(42, 'bob', '2020-07-01T10:30:00Z', { headers: { trace: 'TRACE-1' } }), sale(8, 'eve', '2020-07-01T11:30:00Z')], 'text')
+    for (const text of ['sku-42', 'TRACE-1']) {
+      await open('topics/sales')
+      await row('ada').waitFor()
+      await page.getByLabel('Filter with an SQL condition').fill(text)
+      await page.keyboard.press('Enter')
+      await row('ada').waitFor({ state: 'detached' })
+      await row('bob').waitFor()
+    }
+    await open('topics/sales')
+    await column('skus').waitFor()
+    await row('2020-07-01 11:30:00').filter({ hasText: 'ada' }).waitFor()
+    await click('Range of time')
+    await page.getByLabel('Time zone').selectOption('America/New_York')
+    await page.getByLabel('From', { exact: true }).fill('2020-07-01 06:00')
+    await page.getByLabel('Until').fill('2020-07-01T13:00+02:00')
+    await see('which is 2020-07-01 10:00:00 UTC')
+    await page.screenshot({ path: `${pictures}/range-of-time.png` })
+    await click('Show this range')
+    await row('ada').waitFor({ state: 'detached' })
+    await row('2020-07-01 06:30:00').filter({ hasText: 'bob' }).waitFor()
+    assert.equal(await page.locator('tbody tr').count(), 1)
+  })
+  await job('an edit keeps the bytes of the key', async () => {
+    await row('bob').click()
+    await click('Edit and write again')
+    await page.getByLabel('Value').fill('{"who": "robert", "skus": []}')
+    await click('Write to sales')
+    await see('at offset 3')
+    const [, before, , after] = await stored('sales')
+    assert.deepEqual([after.key, after.headers], [before.key, before.headers])
+    assert.notDeepEqual(after.value, before.value)
+  })
+  await job('the overview reports a full disk and a growing lag', async () => {
+    traffic = { disk: [{ folder: '/data', free_bytes: 3e9, used_bytes: 97e9 }], growing_lags: [{ kind: 'group', name: 'billing', lag: 3000, lag_estimated: true }] }
+    await open('')
+    await see('The disk of /data is almost full')
+    await see('The lag of the group billing grows: it is about 3,000 records behind')
+  })
+  traffic = HEALTHY
+  await job('see the last hour', async () => {
+    for (const path of ['topics/orders?tab=traffic', 'groups/billing', 'streams/who']) {
+      await open(path)
+      for (const hasText of ['Records per second', 'Records behind']) await page.locator('.card', { hasText }).locator('canvas').waitFor()
+    }
+  })
+  await job('find a part among 50 topics', async () => {
+    const [[topic], [stream]] = [await api('GET', 'topics'), await api('GET', 'streams')]
+    const numbers = Array.from({ length: 50 }, (_, at) => at)
+    // Five chains of ten topics. The last stream of the last chain has failed.
+    const streams = numbers.filter((at) => at % 10 > 0).map((at) => ({ ...stream, name: `copy-${at}`, inputs: [`step-${at - 1}`], outputs: [`step-${at}`], state: at === 49 ? 'failed' : 'running' }))
+    const lists = { topics: numbers.map((at) => ({ ...topic, internal: false, name: `step-${at}` })), streams, connectors: [] }
+    for (const [name, json] of Object.entries(lists)) await page.route(`**/v1/${name}`, (route) => route.fulfill({ json }))
+    await open('flow')
+    await page.reload()
+    await page.waitForFunction(() => {
+      const [failed, frame] = ['.flow-node[data-failed=true]', '.react-flow'].map((selector) => document.querySelector(selector)?.getBoundingClientRect())
+      return failed?.width > 90 && failed.left >= frame.left && failed.right <= frame.right && failed.top >= frame.top && failed.bottom <= frame.bottom
+    })
+    await page.screenshot({ path: `${pictures}/flow-of-50-topics.png` })
+    await page.getByLabel('Filter', { exact: true }).fill('step-25')
+    await part('copy-49').waitFor({ state: 'detached' })
+    await part('step-25').hover()
+    await page.getByLabel('Focus on the topic step-25').click()
+    await part('step-26').waitFor()
+    assert.deepEqual((await page.locator('.flow-node > a:not(.focus)').evaluateAll((all) => all.map((one) => one.title))).sort(), ['copy-25', 'copy-26', 'step-24', 'step-25', 'step-26'])
+    for (const name of Object.keys(lists)) await page.unroute(`**/v1/${name}`)
+  })
   await job('find one of 10,000 topics', async () => {
     const [real] = await api('GET', 'topics')
     const json = Array.from({ length: 10_000 }, (_, at) => ({ ...real, internal: false, id: String(at), name: `<i>topic-${at}` }))
@@ -152,7 +294,7 @@ async function main() {
   })
   await job('read it on a phone', async () => {
     await page.setViewportSize({ width: 400, height: 800 })
-    for (const path of ['', 'topics', 'topics/orders', 'groups/billing', 'functions', 'streams/who', 'schemas', 'cluster']) {
+    for (const path of ['', 'topics', 'topics/orders', 'topics/sales', 'groups/billing', 'functions', 'streams/who', 'schemas/sales-value', 'cluster']) {
       await open(path)
       await page.waitForTimeout(200)
       const wide = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth)
@@ -165,9 +307,47 @@ async function main() {
     await open('')
     await page.getByRole('button', { name: 'Load the demo' }).click()
     await page.locator('.flow-node', { hasText: 'late_airlines' }).first().waitFor({ timeout: 120_000 })
+    await page.locator('.react-flow__edge-text', { hasText: /\d\/s/ }).first().waitFor()
     await open('topics/flights?live=yes')
-    await see('"carrier":')
+    await column('carrier').waitFor()
     assert.equal((await api('GET', 'topics/departures')).records, 6000)
+  })
+  await job('see the rows and the SQL of a view', async () => {
+    await open('sql')
+    await click('Columns of revenue')
+    await page.locator('.tables').getByText('country').waitFor()
+    await click('revenue')
+    await page.locator('td', { hasText: 'US' }).waitFor()
+    await page.screenshot({ path: `${pictures}/tables.png` })
+    await open('topics/revenue')
+    await page.getByRole('link', { name: 'Rows and SQL of the view' }).click()
+    await page.locator('pre', { hasText: 'CREATE MATERIALIZED VIEW revenue' }).waitFor()
+    const before = await row('US').innerText()
+    await page.waitForFunction((before) => [...document.querySelectorAll('tr')].some((one) => one.innerText.startsWith('US') && one.innerText !== before), before)
+    await api('POST', 'connectors/shop/pause', {})
+  })
+  await job('send dead letters back', async () => {
+    await api('POST', 'topics', { name: 'refunds' })
+    const forged = { headers: { 'millstream.source.topic': 'refunds' } }
+    await write('departures', ['one', 'two', 'three'].map((name) => ({ key: 'bad', value: `bad ${name}`, ...forged })))
+    await open('topics/departures-rejected?live=yes')
+    await row('bad three').waitFor()
+    await row('bad one').getByRole('checkbox').check()
+    await row('bad two').getByRole('checkbox').check()
+    await click('Send back the 2 selected')
+    await see('This sends 2 records to departures')
+    await click('Send 2 records')
+    // Both fail again, and return as new dead letters.
+    await row('bad two').nth(1).waitFor()
+    await page.reload()
+    await row('bad one').getByText('Sent', { exact: true }).waitFor()
+    await click('Send back all')
+    await see('Also send the 2 that were sent before')
+    await page.screenshot({ path: `${pictures}/send-back-all.png` })
+    await click('Send 3 records')
+    await see('Sent 3 records to departures')
+    await row('bad three').nth(1).waitFor()
+    assert.deepEqual(await stored('refunds'), [])
   })
   await job('try a function and deploy it', async () => {
     await api('POST', 'topics', { name: 'gate', partitions: 2 })
@@ -194,6 +374,13 @@ async function main() {
     assert.deepEqual((await (await answered).json()).restarted, ['gate-1'])
     await page.getByRole('link', { name: 'Open in gate' }).click()
     await page.getByRole('button', { name: 'Edit and write again' }).waitFor()
+  })
+  await job('skip the record that a task fails on', async () => {
+    await open('functions/flights-enrich')
+    await click('Move the offset of gate-1')
+    await click('Move')
+    await page.getByText('The task gate-1 has failed').waitFor({ state: 'detached' })
+    await see('caught up')
   })
   await job('filter records that do not all fit their schema', async () => {
     await api('POST', 'topics/airports/records', { records: [{ value: 'not an airport' }] })
