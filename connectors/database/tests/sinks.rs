@@ -1,0 +1,17 @@
+//! The database sinks against real servers. One suite serves all databases: it runs on PostgreSQL,
+//! and with `MILLSTREAM_SINK=mysql` on MariaDB, or on the MySQL in `MILLSTREAM_TEST_MYSQL`.
+
+#![cfg(test)]
+
+#[path = "sinks/exactly_once.rs"]
+mod exactly_once;
+#[path = "sinks/formats.rs"]
+mod formats;
+#[path = "sinks/refusals.rs"]
+mod refusals;
+#[path = "sinks/rig.rs"]
+mod rig;
+#[path = "sinks/setup.rs"]
+mod setup;
+#[path = "sinks/tables.rs"]
+mod tables;
