@@ -3,6 +3,8 @@
 
 #![cfg(test)]
 
+#[path = "sinks/copies.rs"]
+mod copies;
 #[path = "sinks/exactly_once.rs"]
 mod exactly_once;
 #[path = "sinks/formats.rs"]

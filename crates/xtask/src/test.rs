@@ -123,6 +123,14 @@ const LONG: &[Check] = &[
         "MILLSTREAM_CRASH_ROUNDS=50 cargo test --workspace --test e2e crash::",
     ),
     Check(
+        "all-mariadb-sink",
+        "MILLSTREAM_SINK=mysql cargo test --workspace --test sinks",
+    ),
+    Check(
+        "all-mysql-sink",
+        "MILLSTREAM_SINK=mysql MILLSTREAM_TEST_MYSQL={mysql} cargo test --workspace --test sinks",
+    ),
+    Check(
         "all-faults",
         "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
     ),

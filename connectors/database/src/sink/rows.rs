@@ -296,6 +296,8 @@ impl<'a> Rows<'a> {
                     }
                 }
             };
+            // A schema may allow a row of nulls.
+            has_field |= changes.value.is_declared && cell.is_null();
             self.cells.push(cell);
         }
         if !has_field {

@@ -4,7 +4,7 @@ use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_database::testing::{Database, Engine};
 use millstream_connector_mysql::MysqlSink;
-use millstream_connector_postgres::PostgresSink;
+use millstream_connector_postgres::{PostgresSink, PostgresSource};
 use millstream_record::Columns;
 use millstream_schema::{JsonForm, MemorySchemas, Schema, SchemaType, wire};
 use millstream_task::{DeploymentStatus, Host, State, Topics};
@@ -45,6 +45,7 @@ pub fn shared_server() -> Arc<Database> {
 
 pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {
     let types = ConnectorTypes::default()
+        .with_source(PostgresSource)
         .with_sink(PostgresSink::new(schemas.clone()))
         .with_sink(MysqlSink::new(schemas.clone()));
     let mut node = TestNode::new(types);

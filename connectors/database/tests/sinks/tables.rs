@@ -1,8 +1,8 @@
 //! Upserts, deletes and appends; tables that are created, extended, or used as they are.
 
 use crate::rig::{Rig, assert_has, either, engine};
-use millstream_connector_database::testing::{Database, Engine};
 use millstream_connect::testing::until;
+use millstream_connector_database::testing::{Database, Engine};
 use serde_json::json;
 
 /// Trap 18.
@@ -216,13 +216,17 @@ async fn large_batches_and_values_are_split_into_statements() {
     let mut records = Vec::from_iter((0..3000).map(|id| row(id, 1000)));
     records.push(row(3000, 2_000_000));
     rig.produce("t", &records).await;
-    rig.deploy(json!({"on_error": "dead-letter"}), json!({})).await;
+    rig.deploy(json!({"on_error": "dead-letter"}), json!({}))
+        .await;
     rig.settle("t").await;
     let tombstones = Vec::from_iter((0..2500).map(|id| (row(id, 0).0, String::new())));
     rig.produce("t", &tombstones).await;
     rig.settle("t").await;
     let expected = either("501|2500000", "500|500000");
-    assert_eq!(rig.sql("SELECT count(*), sum(length(body)) FROM t"), expected);
+    assert_eq!(
+        rig.sql("SELECT count(*), sum(length(body)) FROM t"),
+        expected
+    );
     if engine() == Engine::Mysql {
         assert_has(&rig.dead_letters()[0].1, &["table t", "max_allowed_packet"]);
     }

@@ -1,0 +1,175 @@
+//! Tables that travel from a source through a topic to a sink arrive equal.
+
+use crate::rig::{Rig, shared_server};
+use millstream_connect::testing::until;
+use millstream_connector_database::testing::{Database, Engine};
+use millstream_task::{DeploymentKey, DeploymentKind};
+use serde_json::json;
+use std::sync::Arc;
+
+/// Types with a value each, which both databases have.
+const COMMON: [(&str, &str); 12] = [
+    ("smallint", "-32768"),
+    ("integer", "2147483647"),
+    ("bigint", "9223372036854775807"),
+    ("double precision", "0.1"),
+    ("numeric(10,2)", "-12.30"),
+    (
+        "numeric(50,20)",
+        "123456789012345678901234567890.00000000000000000001",
+    ),
+    ("char(3)", "'abc'"),
+    ("varchar(20)", "'it''s \"é😀\"'"),
+    ("date", "'1969-12-31'"),
+    ("time(6)", "'23:59:59.999999'"),
+    ("json", "'{\"a\": [1, null]}'"),
+    ("varchar(9)", "''"),
+];
+const POSTGRES: [(&str, &str); 20] = [
+    ("boolean", "true"),
+    ("real", "'NaN'"),
+    ("double precision", "'-Infinity'"),
+    ("numeric", "-0.00100"),
+    ("money", "'1234.56'"),
+    ("text", r"E'a\tb\n\\N'"),
+    ("bytea", r"'\x00ff5c'"),
+    ("uuid", "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'"),
+    ("jsonb", "'\"text\"'"),
+    ("timestamp(3)", "'1969-12-31 23:59:59.999'"),
+    ("timestamptz", "'2024-01-31 10:00:00.5+02'"),
+    ("interval", "'-1 hour -0.5 seconds'"),
+    ("timetz", "'10:00:00+00'"),
+    ("bit(10)", "B'0100000101'"),
+    ("point", "'(1.5,-2)'"),
+    ("inet", "'10.0.0.1/8'"),
+    ("text[]", r#"ARRAY['a,b', NULL, 'NULL', '"\']"#),
+    ("numeric(5,2)[]", "'{1.50,NULL}'"),
+    ("bytea[]", r"ARRAY['\x00ff'::bytea]"),
+    ("date[]", "'{2024-01-31}'"),
+];
+const MYSQL: [(&str, &str); 9] = [
+    ("tinyint unsigned", "255"),
+    ("bigint unsigned", "18446744073709551615"),
+    ("float", "1.5"),
+    ("text", r"'a\tb\n\\N\0'"),
+    ("varbinary(9)", "X'00275c'"),
+    ("datetime(3)", "'1969-12-31 23:59:59.999'"),
+    ("timestamp(6) NULL", "'2024-01-31 10:00:00.5'"),
+    ("time(6)", "'-838:59:59'"),
+    ("boolean", "true"),
+];
+
+/// Creates the table `source` with a row of values and a row of nulls.
+fn create(rig: &Rig, columns: &[(&str, &str)]) -> String {
+    let definitions = columns
+        .iter()
+        .enumerate()
+        .map(|(at, (kind, _))| format!(", c{at} {kind}"));
+    let values: String = columns
+        .iter()
+        .map(|(_, value)| format!(", {value}"))
+        .collect();
+    rig.sql(&format!(
+        "CREATE TABLE source (id bigint PRIMARY KEY{}); INSERT INTO source VALUES (1{values}); INSERT INTO source (id) VALUES (2), (3)",
+        definitions.collect::<String>()
+    ));
+    values
+}
+
+/// Copies a table of one database to the table `target` of another. The connectors run on the node
+/// of `from`, and are named after `target`.
+async fn copy((from, table): (&Rig, &str), (to, target): (&Rig, &str), format: &str) {
+    let key = |name: String| DeploymentKey {
+        kind: DeploymentKind::Connector,
+        name,
+    };
+    let url = from.server.url(&from.database);
+    let kind = format!("{}-cdc", url.split(':').next().unwrap());
+    let settings = json!({"url": url, "tables": table, "format": format});
+    let source = json!({"type": kind, "settings": settings});
+    from.host
+        .deploy(key(target.to_owned()), source)
+        .await
+        .unwrap();
+    let sink = to.spec(
+        json!({"topics": [format!("{target}.*")]}),
+        json!({"table": target}),
+    );
+    from.host
+        .deploy(key(format!("{target}-sink")), sink)
+        .await
+        .unwrap();
+}
+
+async fn until_ids(rigs: &[&Rig], table: &str, ids: &str) {
+    let rig = rigs[0];
+    until("the copy has the rows", || {
+        for status in rigs.iter().flat_map(|rig| rig.host.status()) {
+            assert!(status.failed_tasks().is_empty(), "{:?}", status.error);
+        }
+        let found = rig.server.try_sql(
+            &rig.database,
+            &format!("SELECT id FROM {table} ORDER BY id"),
+        );
+        found.is_ok_and(|found| found.replace('\n', ";") == ids)
+    })
+    .await;
+}
+
+fn rows(rig: &Rig, table: &str) -> String {
+    rig.sql(&format!("SELECT * FROM {table} ORDER BY id"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_has_the_same_types_and_values_in_both_formats() {
+    let rig = Rig::new();
+    let own = crate::rig::either(&POSTGRES[..], &MYSQL[..]);
+    let values = create(&rig, &[&COMMON[..], own].concat());
+    let copies = [("as_rows", "row"), ("as_envelopes", "debezium")];
+    for (table, format) in copies {
+        copy((&rig, "source"), (&rig, table), format).await;
+        until_ids(&[&rig], table, "1;2;3").await;
+    }
+    rig.sql(&format!("DELETE FROM source WHERE id = 2; UPDATE source SET id = 4 WHERE id = 3; INSERT INTO source VALUES (5{values})"));
+    for (table, _) in copies {
+        until_ids(&[&rig], table, "1;4;5").await;
+        assert_eq!(rig.columns(table), rig.columns("source"));
+        assert_eq!(rows(&rig, table), rows(&rig, "source"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_travels_from_postgres_to_mysql_and_back() {
+    let server = |engine| match crate::rig::engine() == engine {
+        true => shared_server(),
+        false => Arc::new(Database::start(engine)),
+    };
+    let postgres = Rig::on(server(Engine::Postgres));
+    let mysql = Rig::on(server(Engine::Mysql));
+    let more = [
+        ("real", "1.5"),
+        ("text", r"E'a\tb\n\\N'"),
+        ("bytea", r"'\x00275c'"),
+        ("timestamp(3)", "'1969-12-31 23:59:59.999'"),
+    ];
+    let values = create(&postgres, &[&COMMON[..], &more].concat());
+    copy((&postgres, "source"), (&mysql, "there"), "row").await;
+    until_ids(&[&mysql, &postgres], "there", "1;2;3").await;
+    copy((&mysql, "there"), (&postgres, "back"), "debezium").await;
+    until_ids(&[&postgres, &mysql], "back", "1;2;3").await;
+    postgres.sql(&format!(
+        "DELETE FROM source WHERE id = 2; INSERT INTO source VALUES (4{values})"
+    ));
+    until_ids(&[&postgres, &mysql], "back", "1;3;4").await;
+    assert_eq!(rows(&postgres, "back"), rows(&postgres, "source"));
+    // MariaDB's `json` is text, so its column is left out.
+    let columns = |table| {
+        let all = postgres.columns(table).replace("time(6)", "time");
+        Vec::from_iter(
+            all.split(", ")
+                .filter(|column| !column.starts_with("c10 "))
+                .map(str::to_owned),
+        )
+    };
+    assert_eq!(columns("back"), columns("source"));
+}
