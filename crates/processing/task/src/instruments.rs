@@ -86,10 +86,13 @@ pub(crate) fn forget(metrics: &Metrics, status: &DeploymentStatus) {
     metrics.forget(catalogue::TASK_RESTARTS.definition(), &[kind, name]);
     metrics.forget(catalogue::TASK_BATCH_TIME.definition(), &[kind, name]);
     for task in &status.tasks {
-        let (topic, partition) = task.task.rsplit_once('-').unwrap_or((&task.task, ""));
-        metrics.forget(
-            catalogue::TASK_LAG.definition(),
-            &[kind, name, topic, partition],
-        );
+        forget_task(metrics, &status.key, &task.task);
     }
+}
+
+/// Removes the gauge of a task that has ended for good.
+pub(crate) fn forget_task(metrics: &Metrics, key: &DeploymentKey, task: &str) {
+    let (topic, partition) = task.rsplit_once('-').unwrap_or((task, ""));
+    let labels = [key.kind.as_str(), &key.name, topic, partition];
+    metrics.forget(catalogue::TASK_LAG.definition(), &labels);
 }

@@ -5,7 +5,7 @@
 use crate::context::{Backoff, Context, Halt};
 use crate::handle::{Job, TaskHandle};
 use crate::input::Input;
-use crate::instruments::TaskMetrics;
+use crate::instruments::{self, TaskMetrics};
 use crate::latest;
 use crate::pattern::Subscription;
 use crate::pending_commit::{ErrorScope, error_scope};
@@ -341,7 +341,10 @@ impl Runner {
             };
             let is_read = tasks.clone().any(works);
             if !is_read {
-                tasks.for_each(|task| self.board.remove_task(&task));
+                for task in tasks {
+                    self.board.remove_task(&task);
+                    instruments::forget_task(&self.context.metrics, &self.deployment.key, &task);
+                }
             }
             is_read
         });

@@ -1,7 +1,7 @@
 //! Preparation of a deployment before its tasks start: creates its topics, and commits an initial
 //! offset for each partition.
 
-use crate::{CommittedOffset, Error, StartAt, TopicView, Topics};
+use crate::{CommittedOffset, Error, Plan, StartAt, TopicView, Topics};
 use millstream_record::{Columns, Limits, split};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::collections::BTreeMap;
@@ -139,6 +139,29 @@ pub(crate) async fn positions(
         topics.commit(group, &new).await?;
     }
     Ok(positions)
+}
+
+/// Commits the offsets that a stopped sink has in its target to its group, whose own offsets lag
+/// after a crash. Does nothing for other deployments.
+pub(crate) async fn adopt_target_offsets(
+    topics: &dyn Topics,
+    group: &str,
+    plan: &Plan,
+    inputs: &[TopicView],
+) -> Result<(), Error> {
+    let partitions = Vec::from_iter(inputs.iter().flat_map(TopicView::topic_partitions));
+    let committed = topics.committed(group, &partitions).await?;
+    for (partition, committed) in partitions.into_iter().zip(committed) {
+        let Some(committed) = committed else { continue };
+        let Ok(mut operator) = (plan.operator)(partition) else {
+            break;
+        };
+        let Some(stored) = operator.start_at(committed).await? else {
+            break;
+        };
+        topics.commit(group, &[progress(partition, stored)]).await?;
+    }
+    Ok(())
 }
 
 /// Returns the offsets for a reset of all partitions. If one of them is out of range, the error

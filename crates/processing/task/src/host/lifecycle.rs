@@ -180,8 +180,8 @@ impl Host {
             let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
             return Err(invalid(why.to_owned()));
         };
-        let partition = Subscription::of(&plan, self.kind(key.kind)?.as_ref())
-            .topics(topics)?
+        let inputs = Subscription::of(&plan, self.kind(key.kind)?.as_ref()).topics(topics)?;
+        let partition = inputs
             .iter()
             .filter(|input| input.name == topic)
             .flat_map(TopicView::topic_partitions)
@@ -195,6 +195,7 @@ impl Host {
         let group = key.group();
         self.restart_after(&current, async {
             topics.abort(&group).await?;
+            start::adopt_target_offsets(topics, &group, &plan, &inputs).await?;
             let offset = match to {
                 Some(to) => start::resolve(topics, (topic, partition), to).await?,
                 None => {
