@@ -139,6 +139,38 @@ async fn the_offset_of_the_target_wins_and_a_reset_changes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn moving_one_partition_keeps_the_offsets_of_the_others() {
+    let rig = Rig::new();
+    rig.append(&numbers(0..1)).await;
+    rig.produce("u", &[("", "no row"), ("", r#"{"n":9}"#)])
+        .await;
+    rig.deploy(json!({"topics": ["t", "u"]}), json!({"table": "t"}))
+        .await;
+    assert_has(&rig.failure().await, &["offset 0 of u-0"]);
+    until("the first row is committed", || {
+        rig.node.committed() == Some(1)
+    })
+    .await;
+    rig.node
+        .topics
+        .fail_next(Operation::Commit, 10_000, ErrorKind::Unavailable);
+    rig.append(&numbers(1..2)).await;
+    until("the row is written", || rig.sql(COUNTS) == "2|2").await;
+    rig.host.pause(&key()).await.unwrap();
+    until_state(&rig.host, State::Paused).await;
+    rig.node.topics.clear_faults();
+    assert_eq!(rig.node.committed(), Some(1));
+    rig.host
+        .reset_partition(&key(), ("u", 0), None)
+        .await
+        .unwrap();
+    rig.host.resume(&key()).await.unwrap();
+    rig.settle("t").await;
+    rig.settle("u").await;
+    assert_eq!(rig.sql(COUNTS), "3|3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rows_are_committed_only_after_their_dead_letters() {
     let mut rig = Rig::new();
     rig.sql("CREATE TABLE t (n int CHECK (n <> 1))");
