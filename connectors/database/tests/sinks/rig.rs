@@ -3,7 +3,7 @@
 use millstream_connect::ConnectorTypes;
 use millstream_connect::testing::{TestNode, key, merged, until, until_state};
 use millstream_connector_database::testing::{Database, Engine};
-use millstream_connector_mysql::MysqlSink;
+use millstream_connector_mysql::{MysqlSink, MysqlSource};
 use millstream_connector_postgres::{PostgresSink, PostgresSource};
 use millstream_record::Columns;
 use millstream_schema::{JsonForm, MemorySchemas, Schema, SchemaType, wire};
@@ -46,6 +46,7 @@ pub fn shared_server() -> Arc<Database> {
 pub fn node(schemas: &Arc<MemorySchemas>) -> TestNode {
     let types = ConnectorTypes::default()
         .with_source(PostgresSource)
+        .with_source(MysqlSource)
         .with_sink(PostgresSink::new(schemas.clone()))
         .with_sink(MysqlSink::new(schemas.clone()));
     let mut node = TestNode::new(types);
