@@ -255,11 +255,13 @@ fn classify(code: &str) -> (ErrorKind, &'static str) {
         ),
         (_, "3F000" | "42P01" | "42703" | "42704") => (ErrorKind::NotFound, ""),
         (_, "25006") => (ErrorKind::Unavailable, "; `url` must lead to the primary"),
+        (_, "55006") => (
+            ErrorKind::Unavailable,
+            "; if this lasts, end that process, or rename the connector if another cluster has one of its name",
+        ),
         ("53", _) => (ErrorKind::Exhausted, ""),
         // Connections, deadlocks, shutdowns and cancellations, I/O, locks, and sessions that timed out.
-        ("08" | "40" | "57" | "58", _) | (_, "55P03" | "55006" | "25P03") => {
-            (ErrorKind::Unavailable, "")
-        }
+        ("08" | "40" | "57" | "58", _) | (_, "55P03" | "25P03") => (ErrorKind::Unavailable, ""),
         _ => (ErrorKind::Invalid, ""),
     }
 }

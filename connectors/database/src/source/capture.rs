@@ -39,14 +39,15 @@ impl Capture {
             Format::Debezium => &[],
         };
         let output = context.handle.declare(&topic, configs).await?;
-        let position = match stored {
-            Some(stored) => stored,
-            None if is_empty(context, output).await? => TablePosition {
-                stage: Stage::First,
-                ..TablePosition::default()
-            },
-            None => TablePosition::default(),
-        };
+        let is_new = stored.is_none();
+        let mut position = stored.unwrap_or_default();
+        let has_written = position.stage == Stage::Done || position.copied > 0;
+        if is_new && is_empty(context, output).await? {
+            position.stage = Stage::First;
+        } else if has_written && format == Format::Row && is_empty(context, output).await? {
+            // The topic may have been deleted. In the other format, retention empties it too.
+            position.restart();
+        }
         Ok(Self {
             name,
             topic,

@@ -18,10 +18,15 @@ static DECIMAL: Encoding = Encoding {
 static VARIABLE_DECIMAL: Encoding = Encoding {
     name: "io.debezium.data.VariableScaleDecimal",
     json_type: "object",
-    write: |text, out| {
+    write: |mut text, out| {
         let point = text.iter().position(|byte| *byte == b'.');
+        while let (Some(_), Some(shorter)) = (point, text.strip_suffix(b"0")) {
+            text = shorter;
+        }
+        let scale = point.map_or(0, |at| text.len() - at - 1);
+        let text = text.strip_suffix(b".").unwrap_or(text);
         out.extend_from_slice(b"{\"scale\":");
-        json::integer(point.map_or(0, |at| text.len() - at - 1) as i64, out);
+        json::integer(scale as i64, out);
         out.extend_from_slice(b",\"value\":");
         decimal(text, out)?;
         out.push(b'}');
@@ -84,7 +89,7 @@ pub(super) fn value(
 }
 
 /// Returns the text of the value that Debezium gives to a NOT NULL column of an old row that has
-/// only its key.
+/// only its key. A database's own encoding of a text gets the empty one.
 pub(super) const fn zero(kind: &Type) -> &'static [u8] {
     match kind {
         Type::Boolean => b"f",
@@ -159,8 +164,10 @@ fn days(text: &[u8]) -> Result<i64, Unfit> {
 }
 
 fn timestamp(text: &[u8], unit_micros: i64, out: &mut Vec<u8>) -> Result<(), Unfit> {
-    // Debezium has the infinite values from PostgreSQL's JDBC driver.
     let value = match text {
+        b"infinity" if unit_micros == 1 => i64::MAX,
+        b"-infinity" if unit_micros == 1 => i64::MIN,
+        // The milliseconds are those of PostgreSQL's JDBC driver.
         b"infinity" => 9_223_372_036_825_200_000,
         b"-infinity" => -9_223_372_036_832_400_000,
         _ if text.len() < 19 || !json::is_finite(text) => return Err(DATE),
@@ -208,6 +215,11 @@ mod tests {
                 &Type::Numeric { scale: None },
                 "-0.1",
                 r#"{"scale":1,"value":"/w=="}"#,
+            ),
+            (
+                &Type::Numeric { scale: None },
+                "100.00",
+                r#"{"scale":0,"value":"ZA=="}"#,
             ),
             (&Type::Date, "1969-12-31", "-1"),
             (&Type::Time { precision: 3 }, "00:00:01.5", "1500"),

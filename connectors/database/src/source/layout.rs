@@ -134,7 +134,9 @@ impl Layout {
 
     fn zero(&self, at: usize, kind: &Type, out: &mut Vec<u8>) {
         let start = out.len();
-        if self.value(at, debezium::zero(kind), out).is_err() {
+        if let Type::TimestampTz { .. } = kind {
+            json::string(b"1970-01-01T00:00:00Z", out);
+        } else if self.value(at, debezium::zero(kind), out).is_err() {
             out.truncate(start);
             out.extend_from_slice(b"null");
         }

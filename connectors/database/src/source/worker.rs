@@ -68,8 +68,14 @@ impl<D: Database> SourceWorker for Worker<D> {
     }
 
     async fn close(&mut self) {
-        if let Some(session) = &mut self.session {
-            session.database.close().await;
+        let Some(session) = &mut self.session else {
+            return;
+        };
+        session.database.close().await;
+        if session.status.retained_bytes.is_some() {
+            let warning = "the database retains its log as long as the connector does not run, which can fill its disk; delete a connector that is no longer needed";
+            session.status.warnings = vec![warning.to_owned()];
+            self.context.handle.report(session.progress());
         }
     }
 }
@@ -200,9 +206,7 @@ impl<D: Database> Session<D> {
                 _ => TRANSACTION_WAIT,
             };
             let Some(event) = self.database.next(wait).await? else {
-                if self.batch_bytes == 0 && self.changes == 0 {
-                    self.behind_ms = Some(0);
-                }
+                self.note_pause();
                 break;
             };
             if self.apply(event).await?.is_break() || self.elapsed() >= self.next_check {
@@ -210,6 +214,13 @@ impl<D: Database> Session<D> {
             }
         }
         Ok(())
+    }
+
+    /// The worker is current if the log pauses before it has given a change for this batch.
+    fn note_pause(&mut self) {
+        if self.batch_bytes == 0 && self.changes == 0 {
+            self.behind_ms = Some(0);
+        }
     }
 
     /// Applies one event. `Break` ends the batch.
@@ -234,7 +245,10 @@ impl<D: Database> Session<D> {
                 self.log = log;
                 self.changes = 0;
             }
-            Event::Idle(log) if self.changes == 0 => self.log = log,
+            Event::Idle(log) if self.changes == 0 => {
+                self.log = log;
+                self.note_pause();
+            }
             Event::Idle(_) => {}
             Event::Marker => {
                 self.write_chunk();

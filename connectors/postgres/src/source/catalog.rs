@@ -15,7 +15,9 @@ const RELATIONS: &str = "
         (SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index WHERE indrelid = c.oid
             AND indimmediate AND indisvalid
             AND CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END),
-        tree.*, columns.*
+        tree.*, columns.*,
+        (SELECT min(oid::regclass::text) FROM pg_class
+            WHERE oid = ANY (tree.oids) AND relreplident = 'f')
     FROM unnest($1::text[], $2::text[]) wanted(schema, name)
     JOIN pg_namespace n ON n.nspname = wanted.schema
     JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name,
@@ -25,9 +27,12 @@ const RELATIONS: &str = "
             SELECT inhrelid FROM member JOIN pg_inherits ON inhparent = member.oid
             WHERE c.relkind = 'p')
         SELECT array_agg(m.oid) AS oids, sum(m.relfilenode::int8)::int8,
-            sum(m.reltuples::float8) FILTER (WHERE m.relkind = 'r' AND m.reltuples >= 0),
+            sum(coalesce(nullif(pg_stat_get_live_tuples(m.oid), 0), nullif(m.reltuples, -1))::float8)
+                FILTER (WHERE m.relkind = 'r'),
             min(m.oid::regclass::text) FILTER (WHERE m.relpersistence <> 'p'),
-            min(m.oid::regclass::text) FILTER (WHERE m.relreplident = 'n')
+            min(m.oid::regclass::text) FILTER (WHERE m.relreplident <> 'f' AND NOT EXISTS (
+                SELECT FROM pg_index WHERE indrelid = m.oid AND CASE m.relreplident
+                    WHEN 'i' THEN indisreplident WHEN 'd' THEN indisprimary END))
         FROM member JOIN pg_class m USING (oid)) tree,
     LATERAL (
         SELECT array_agg(attnum), array_agg(attname::text), array_agg(atttypid),
@@ -53,12 +58,16 @@ pub(super) struct Relation {
     pub tree: Vec<u32>,
     pub is_published: bool,
     pub has_full_identity: bool,
+    /// Not set for generated columns from PostgreSQL 18, which then refuses updates.
+    pub allows_full_identity: bool,
     /// `pg_class.relkind`.
     kind: String,
     /// The table or one of its partitions, if it is unlogged.
     unlogged: Option<String>,
-    /// The table or one of its partitions, if it has `REPLICA IDENTITY NOTHING`.
+    /// The table or one of its partitions, if it has no replica identity.
     unidentified: Option<String>,
+    /// The table or one of its partitions, if it has `REPLICA IDENTITY FULL`.
+    full: Option<String>,
 }
 
 impl Relation {
@@ -86,11 +95,6 @@ impl Relation {
                 "table {table} is unlogged, so its changes are not in the WAL"
             ))
             .with_sql(format!("ALTER TABLE {table} SET LOGGED;"))
-        } else if let Some(table) = &self.unidentified {
-            Finding::error(format!(
-                "table {table} has REPLICA IDENTITY NOTHING, so its updates and deletes would fail in a publication"
-            ))
-            .with_sql(format!("ALTER TABLE {table} REPLICA IDENTITY DEFAULT;"))
         } else if self.table.key.is_empty() {
             let column = if self.table.column("id").is_some() {
                 "row_id"
@@ -104,6 +108,16 @@ impl Relation {
                 "ALTER TABLE {} ADD COLUMN {column} bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY;",
                 qualified(name)
             ))
+        } else if let Some(table) = &self.unidentified {
+            Finding::error(format!(
+                "table {table} has no replica identity, so its updates and deletes would fail in a publication"
+            ))
+            .with_sql(format!("ALTER TABLE {table} REPLICA IDENTITY FULL;"))
+        } else if let Some(table) = self.full.as_ref().filter(|_| !self.allows_full_identity) {
+            Finding::error(format!(
+                "table {table} has generated columns and REPLICA IDENTITY FULL, so its updates and deletes would fail in a publication"
+            ))
+            .with_sql(format!("ALTER TABLE {table} REPLICA IDENTITY DEFAULT;"))
         } else {
             return None;
         })
@@ -145,6 +159,8 @@ impl Catalog {
         for row in &rows {
             let mut relation = relation(row)?;
             self.add_columns(sql, row, &mut relation).await?;
+            relation.allows_full_identity =
+                sql.connection.version < 180_000 || relation.generated.is_empty();
             relations.push(relation);
         }
         Ok(relations)
@@ -220,5 +236,7 @@ fn relation(row: &Row) -> Result<Relation, OperatorError> {
         kind: get(row, 3)?,
         unlogged: get(row, 10)?,
         unidentified: get(row, 11)?,
+        full: get(row, 20)?,
+        allows_full_identity: true,
     })
 }

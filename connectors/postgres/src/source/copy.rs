@@ -5,6 +5,7 @@ use super::sql::Sql;
 use crate::connection::{literal, quote};
 use futures::TryStreamExt;
 use millstream_connector_database::source::{Chunk, ChunkRequest, Column, Row, Table, Value};
+use tokio_postgres::SimpleQueryMessage;
 
 /// Reads the next rows in key order.
 pub(super) async fn chunk(
@@ -37,12 +38,13 @@ pub(super) async fn chunk(
     Ok(Chunk { rows, last_key })
 }
 
-/// Reads some columns of the row with the key of `row`, which has the columns of `table`.
-pub(super) async fn columns_of(
+/// Returns a row of `table` with the present values in place of its unchanged ones, or `None` if its
+/// key is gone.
+pub(super) async fn completed(
     sql: &Sql,
     relation: &Relation,
-    (table, row): (&Table, &Row),
-    columns: &[usize],
+    table: &Table,
+    row: &Row,
 ) -> Result<Option<Row>, tokio_postgres::Error> {
     // The table may have been altered since the change.
     let present = |column: &Column| {
@@ -51,6 +53,7 @@ pub(super) async fn columns_of(
             all.find(|other| other.id == column.id || column.id == 0 && other.name == column.name);
         same.map_or_else(|| "NULL".to_owned(), |column| quote(&column.name))
     };
+    let columns: Vec<usize> = row.unchanged().collect();
     let wanted: Vec<String> = columns
         .iter()
         .map(|at| present(&table.columns[*at]))
@@ -63,7 +66,17 @@ pub(super) async fn columns_of(
         key.join(", "),
         literals(key_texts(table, row).iter().map(String::as_str))
     );
-    Ok(rows(sql, &query, columns.len(), 1).await?.0.pop())
+    // A simple query takes one round trip, and COPY two.
+    for message in sql.connection.simple_query(&query).await? {
+        if let SimpleQueryMessage::Row(found) = message {
+            let mut completed = row.clone();
+            for (at, column) in columns.iter().enumerate() {
+                completed.set(*column, found.try_get(at)?.map(str::as_bytes));
+            }
+            return Ok(Some(completed));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the rows of a query up to `bytes_max`, and whether it has more.

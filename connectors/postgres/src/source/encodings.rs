@@ -24,7 +24,8 @@ static DURATION: Encoding = Encoding {
     name: "io.debezium.time.MicroDuration",
     json_type: "integer",
     write: |text, out| {
-        let micros = interval_micros(text).ok_or(Unfit("an interval below 292,000 years"))?;
+        let micros =
+            interval_micros(or_zero(text, b"P")).ok_or(Unfit("an interval below 292,000 years"))?;
         json::integer(micros, out);
         Ok(())
     },
@@ -32,12 +33,14 @@ static DURATION: Encoding = Encoding {
 static ZONED_TIME: Encoding = Encoding {
     name: "io.debezium.time.ZonedTime",
     json_type: "string",
-    write: zoned_time,
+    write: |text, out| zoned_time(or_zero(text, b"00:00:00+00"), out),
 };
 static POINT: Encoding = Encoding {
     name: "io.debezium.data.geometry.Point",
     json_type: "object",
-    write: |text, out| point(text, out).ok_or(Unfit("a point with finite coordinates")),
+    write: |text, out| {
+        point(or_zero(text, b"(0,0)"), out).ok_or(Unfit("a point with finite coordinates"))
+    },
 };
 static HSTORE: Encoding = Encoding {
     name: "io.debezium.data.Json",
@@ -55,6 +58,11 @@ pub(super) fn of(type_name: &str, modifier: i32) -> Option<&'static Encoding> {
         ("hstore", _) => Some(&HSTORE),
         _ => None,
     }
+}
+
+/// The empty text stands for a NOT NULL column of a deleted row.
+const fn or_zero<'a>(text: &'a [u8], zero: &'a [u8]) -> &'a [u8] {
+    if text.is_empty() { zero } else { text }
 }
 
 /// Writes the number in little-endian order, without leading zeros.

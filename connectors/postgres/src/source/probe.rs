@@ -201,7 +201,7 @@ async fn check_privileges(
 fn table_warnings(relation: &Relation, format: Format) -> Vec<Finding> {
     let name = &relation.table.name;
     let mut findings = Vec::new();
-    if format == Format::Debezium && !relation.has_full_identity {
+    if format == Format::Debezium && !relation.has_full_identity && relation.allows_full_identity {
         let message = format!(
             "updates of table {name} will have no `before`, which readers such as Flink's debezium-json need"
         );

@@ -83,8 +83,11 @@ impl Database for Session {
         let replication =
             Replication::start(wire, &slot, position.lsn, context.committed.clone()).await?;
         let mut catalog = Catalog::new(&slot.name);
-        slot.keep_only(&sql, &catalog.relations(&sql, &context.tables).await?)
-            .await?;
+        let relations = catalog.relations(&sql, &context.tables).await?;
+        // A misspelled name must not end the capture of the table that was meant.
+        if relations.len() == context.tables.len() {
+            slot.keep_only(&sql, &relations).await?;
+        }
         let session = Self {
             sql,
             slot,

@@ -5,7 +5,7 @@ use crate::source::catalog::Relation;
 use crate::source::copy;
 use crate::source::sql::{QUERY_LIMIT, get};
 use millstream_connect::OperatorError;
-use millstream_connector_database::source::{Chunk, ChunkRequest, Row, Table, Value};
+use millstream_connector_database::source::{Chunk, ChunkRequest, Row, Table};
 use millstream_types::ErrorKind;
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
@@ -67,13 +67,13 @@ impl Session {
             table.name
         );
         self.wait_until_visible(&action).await?;
-        let columns: Vec<usize> = row.unchanged().collect();
+
         let mut is_retry = false;
         let found = loop {
             let Some(relation) = self.known.get(&table.name) else {
                 break None;
             };
-            let read = copy::columns_of(&self.sql, relation, (table, row), &columns);
+            let read = copy::completed(&self.sql, relation, table, row);
             match self.sql.server.limited(QUERY_LIMIT, &action, read).await? {
                 Ok(found) => break found,
                 Err(error) if is_gone(&error) => break None,
@@ -87,12 +87,7 @@ impl Session {
         let Some(found) = found else {
             return Ok(false);
         };
-        for (at, column) in columns.into_iter().enumerate() {
-            match found.get(at) {
-                Value::Text(text) => row.set(column, Some(text)),
-                Value::Null | Value::Unchanged => row.set(column, None),
-            }
-        }
+        *row = found;
         Ok(true)
     }
 
