@@ -77,6 +77,11 @@ const LONG: &[Check] = &[
         "MILLSTREAM_SEEDS=10000 cargo test --workspace --test group -- share_simulation:: share_group_simulation::",
     ),
     Check(
+        "all-postgres-cdc",
+        "MILLSTREAM_CDC_ROUNDS=100 MILLSTREAM_TEST_POSTGRES={postgres} MILLSTREAM_TEST_DEBEZIUM={debezium} \
+         cargo test --workspace --test postgres source:: -- --include-ignored",
+    ),
+    Check(
         "all-dataflow",
         "MILLSTREAM_SEEDS=2000 cargo test --workspace --lib view_equals_query",
     ),

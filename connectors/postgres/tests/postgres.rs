@@ -1,0 +1,6 @@
+//! Runs the connectors against real PostgreSQL servers.
+
+#![cfg(test)]
+
+#[path = "postgres/source.rs"]
+mod source;

@@ -1,0 +1,188 @@
+//! The slot, and databases and logs that fail (traps 1 to 3, and 11).
+
+use super::{Pipeline, shared_server};
+use millstream_task::memory::Operation;
+use millstream_task::{ResetTo, State};
+use millstream_types::ErrorKind;
+use serde_json::json;
+
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1), (2)";
+
+impl Pipeline {
+    fn has_confirmed(&self, lsn: &str) -> bool {
+        let name = self.name;
+        self.sql(&format!(
+            "SELECT confirmed_flush_lsn >= '{lsn}' FROM pg_replication_slots WHERE database = '{name}'"
+        )) == "t"
+    }
+
+    /// Pauses the connector, and waits until its slot is free.
+    async fn release_slot(&self) {
+        self.pause().await;
+        let active =
+            "SELECT 1 FROM pg_replication_slots WHERE active AND database = current_database()";
+        self.until("the slot is free", || self.sql(active).is_empty())
+            .await;
+    }
+
+    async fn reset(&self) {
+        self.restarting(self.host.reset(&self.key(), ResetTo::Earliest))
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn slot_advances_while_only_other_tables_change() {
+    let pipeline = Pipeline::new("idle", TABLE);
+    pipeline.start(json!({})).await;
+    let lsn = pipeline
+        .sql("CREATE TABLE busy AS SELECT generate_series(1, 10000); SELECT pg_current_wal_lsn()");
+    pipeline
+        .running_until("the slot advances", || pipeline.has_confirmed(&lsn))
+        .await;
+    let progress = pipeline.progress();
+    assert!(progress.retained_bytes.is_some());
+    assert_eq!(progress.behind_ms, Some(0));
+    assert_eq!(progress.tables[0].copied_rows, 2);
+    pipeline.pause().await;
+    pipeline.until_warning("the database retains its log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn deleted_topic_is_filled_again() {
+    let pipeline = Pipeline::new("deleted", TABLE);
+    pipeline.start(json!({})).await;
+    pipeline.release_slot().await;
+    pipeline.node.topics.delete_topic(&pipeline.topic("t"));
+    pipeline.resume().await;
+    pipeline.until_equal("t").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn slot_is_confirmed_only_after_the_commit() {
+    let pipeline = Pipeline::new("unconfirmed", TABLE);
+    pipeline.start(json!({})).await;
+    pipeline.until_records("t", 2).await;
+    pipeline
+        .node
+        .topics
+        .fail_next(Operation::End, 10_000, ErrorKind::Unavailable);
+    let lsn = pipeline
+        .sql("BEGIN; INSERT INTO t VALUES (3); SELECT pg_current_wal_insert_lsn() + 1; COMMIT");
+    pipeline
+        .until("the commit fails", || {
+            pipeline.status().state == State::Retrying
+        })
+        .await;
+    // The status updates continue while the worker waits for the log.
+    let now = pipeline.sql("SELECT now()");
+    let replied = format!(
+        "SELECT 1 FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid
+        WHERE database = current_database() AND reply_time > '{now}'"
+    );
+    pipeline
+        .until("a status update", || !pipeline.sql(&replied).is_empty())
+        .await;
+    assert!(!pipeline.has_confirmed(&lsn));
+    pipeline.node.topics.clear_faults();
+    pipeline.until_records("t", 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn gap_stops_the_connector_until_a_reset_copies_again() {
+    let pipeline = Pipeline::new("gap", TABLE);
+    pipeline.start(json!({})).await;
+    for (damage, reason) in [
+        (
+            "SELECT pg_drop_replication_slot('millstream_gap')",
+            "slot millstream_gap no longer exists",
+        ),
+        (
+            "SELECT pg_replication_slot_advance('millstream_gap', pg_current_wal_lsn())",
+            "ahead of the connector's position",
+        ),
+        (
+            "DROP PUBLICATION millstream_gap",
+            "publication millstream_gap was dropped",
+        ),
+    ] {
+        pipeline.release_slot().await;
+        pipeline.sql(&format!("UPDATE t SET id = id + 10 WHERE id > 1; {damage}"));
+        pipeline.resume().await;
+        pipeline
+            .until_error(State::Failed, &[reason, "connector reset gap"])
+            .await;
+        pipeline.reset().await;
+        pipeline.until_equal("t").await;
+    }
+    pipeline.host.delete(&pipeline.key()).await.unwrap();
+    let left = "SELECT slot_name FROM pg_replication_slots WHERE database = 'gap' UNION SELECT pubname FROM pg_publication";
+    assert_eq!(pipeline.sql(left), "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn outages_are_retried_but_another_server_or_a_lost_slot_is_not() {
+    let mut pipeline =
+        Pipeline::with_own_server("outage", &[("max_slot_wal_keep_size", "32MB")], TABLE);
+    pipeline.own_server().stop();
+    pipeline.deploy(json!({})).await;
+    pipeline
+        .until_error(
+            State::Retrying,
+            &["cannot connect", "check that the server runs"],
+        )
+        .await;
+    pipeline.own_server().restart();
+    pipeline.until_streaming().await;
+    pipeline.sql("INSERT INTO t VALUES (3)");
+    pipeline.own_server().restart();
+    pipeline.sql("INSERT INTO t VALUES (4)");
+    pipeline.until_records("t", 4).await;
+    pipeline.own_server().kill();
+    let refusal = pipeline
+        .host
+        .delete(&pipeline.key())
+        .await
+        .unwrap_err()
+        .message;
+    assert!(
+        refusal.contains("pg_drop_replication_slot('millstream_outage')"),
+        "{refusal}"
+    );
+    pipeline.own_server().restart();
+    pipeline.sql("INSERT INTO t VALUES (5)");
+    pipeline.until_records("t", 5).await;
+
+    let other = shared_server();
+    pipeline.deploy(json!({"url": other.url("postgres")})).await;
+    pipeline
+        .until_error(State::Failed, &["system identifier", "if `url` is wrong"])
+        .await;
+
+    pipeline.release_slot().await;
+    pipeline.sql(&"UPDATE t SET v = 'x'; SELECT pg_switch_wal();".repeat(4));
+    pipeline.sql("CHECKPOINT");
+    pipeline.deploy(json!({})).await;
+    pipeline.resume().await;
+    pipeline
+        .until_error(State::Failed, &["is lost", "max_slot_wal_keep_size"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn row_above_the_topics_limit_is_named() {
+    let pipeline = Pipeline::new("oversized", TABLE);
+    pipeline.node.topics.set_append_bytes_max(1 << 20);
+    pipeline.start(json!({})).await;
+    pipeline.sql("INSERT INTO t VALUES (3, repeat('x', 5000000))");
+    pipeline
+        .until_error(State::Failed, &["oversized.public.t", r#"{"id":3}"#])
+        .await;
+    pipeline.node.topics.set_append_bytes_max(usize::MAX);
+    pipeline.resume().await;
+    pipeline.until_records("t", 3).await;
+    assert_eq!(
+        pipeline.records("t").values.get(2).unwrap().len(),
+        5_000_015
+    );
+}
