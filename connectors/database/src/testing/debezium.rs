@@ -38,7 +38,7 @@ impl Debezium {
             Engine::Postgres => format!(
                 "connector.class=io.debezium.connector.postgresql.PostgresConnector \
                  database.user=postgres database.dbname={database} plugin.name=pgoutput \
-                 publication.autocreate.mode=filtered"
+                 publication.autocreate.mode=filtered message.prefix.exclude.list=millstream"
             ),
             Engine::Mysql => format!(
                 "connector.class=io.debezium.connector.mysql.MySqlConnector database.user=root \

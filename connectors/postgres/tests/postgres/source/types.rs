@@ -222,8 +222,9 @@ async fn unfit_values_go_to_the_error_policy() {
 #[ignore = "needs Debezium, which `cargo xtask test --all` installs"]
 async fn records_equal_debeziums() {
     // Debezium has no values for these types.
-    let is_known =
-        |(kind, ..): &&(&str, _, _, _, _)| !["pair", "box[]", "integer[][]"].contains(kind);
+    let is_known = |(kind, ..): &&(&str, _, _, _, _)| {
+        !["pair", "price[]", "box[]", "integer[][]"].contains(kind)
+    };
     let types = Vec::from_iter(TYPES.iter().filter(is_known));
     let pair = |(at, (kind, ..)): (usize, &&(&str, _, _, _, _))| {
         format!(", c{at} {kind}, n{at} {kind} NOT NULL")
