@@ -199,6 +199,11 @@ impl OpenFile {
         self.ended || !self.settings.follow && !self.overwritten
     }
 
+    /// Returns whether the position is after the header.
+    pub fn has_rows(&self) -> bool {
+        !self.rows.needs_header() && self.consumed.offset > self.header_end
+    }
+
     /// Returns the position and the number of remaining bytes.
     pub fn position(&mut self) -> Result<(Position, Lag), OperatorError> {
         if !self.overwritten {
@@ -210,8 +215,11 @@ impl OpenFile {
         // If only the header was read, it is read again with the first row. It does not tell files
         // apart.
         let start = Consumed::default();
-        let has_rows = !self.rows.needs_header() && self.consumed.offset > self.header_end;
-        let consumed = if has_rows { &self.consumed } else { &start };
+        let consumed = if self.has_rows() {
+            &self.consumed
+        } else {
+            &start
+        };
         let done = if self.stream.is_plain() {
             self.consumed.offset
         } else {

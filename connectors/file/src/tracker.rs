@@ -1,9 +1,10 @@
 //! Finds the file to read after restarts and rotations. These functions block, so they run on
 //! compute threads only.
 //!
-//! The inode, the birth time and the content (the first bytes and those before the position)
-//! identify a file. A renamed, copied or compressed file is therefore read to its end, and a
-//! truncated or replaced one is read from its start.
+//! The content (the first bytes and those before the position) identifies a file, so the source
+//! continues in another node's copy of it. The inode and the birth time tell a renamed file from a
+//! new one with the same start. A renamed, copied or compressed file is therefore read to its end,
+//! and a truncated or replaced one is read from its start.
 
 use crate::folder::{Sibling, siblings};
 use crate::history::History;
@@ -256,6 +257,7 @@ impl Tracker {
                 })
             }
             Search::Lost(candidates) => {
+                self.check_copy_is_complete(&position)?;
                 let expected = position.finished || position.blocked && !self.settings.follow;
                 let notice = if expected {
                     self.reread_notice(&position)
@@ -265,6 +267,38 @@ impl Tracker {
                 self.open_next(&position, notice)
             }
         }
+    }
+
+    /// Fails with a retriable error while the followed file is a copy that has not reached the
+    /// position yet, as on a node whose copy is a moment behind.
+    fn check_copy_is_complete(&self, position: &Position) -> Result<(), OperatorError> {
+        let Some(here) = self.at_path()? else {
+            return Ok(());
+        };
+        if !self.settings.follow
+            || Identity::of(&here).is(position.identity)
+            || here.len() >= position.offset
+        {
+            return Ok(());
+        }
+        let path = &self.settings.path;
+        let start = Position {
+            offset: position.head.bytes as u64,
+            tail: Some(position.head),
+            ..position.clone()
+        };
+        let copy = OpenFile::resume(&self.settings, self.policy, path, &start)?;
+        // A header does not tell files apart.
+        if !copy.is_some_and(|copy| copy.has_rows()) {
+            return Ok(());
+        }
+        let message = format!(
+            "{} starts like the file that was read up to byte {}, but has only {} bytes on this node: the connector continues when this copy is complete. If it is a new file, reset the connector",
+            path.display(),
+            position.offset,
+            here.len()
+        );
+        Err(OperatorError::new(ErrorKind::Unavailable, message))
     }
 
     /// Continues in the file in which a position was found.
@@ -346,11 +380,12 @@ impl Tracker {
                 }
             }
         }
-        // After a restore from a backup, the same content has other inodes. A short match may be a
-        // coincidence.
+        // On another node, or after a restore from a backup, the same content has another inode. A
+        // short match may be a coincidence, but only if a rotated file could have the rest.
         if here.is_some()
             && !is_same
-            && position.offset >= WINDOW_BYTES as u64
+            && (position.offset >= WINDOW_BYTES as u64
+                || position.offset > 0 && unreadable.is_empty())
             && let Some(reading) = OpenFile::resume(&self.settings, self.policy, path, position)?
         {
             return Ok(Search::Found(Box::new(reading)));

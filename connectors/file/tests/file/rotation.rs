@@ -518,3 +518,48 @@ async fn duplicates_from_a_replaced_file_get_a_notice() {
         assert!(host.stop().await);
     }
 }
+
+/// Gives a file another inode and an older modification time, like its copy on another node.
+fn replace_with_copy(path: &Path, content: &str) {
+    let copy = beside(path, "copy");
+    std::fs::write(&copy, content).unwrap();
+    let earlier = std::fs::metadata(path).unwrap().modified().unwrap() - Duration::from_secs(60);
+    File::open(&copy).unwrap().set_modified(earlier).unwrap();
+    std::fs::rename(copy, path).unwrap();
+}
+
+#[tokio::test]
+async fn each_failover_continues_in_the_copy_of_its_node() {
+    // The first file is shorter than the fingerprints, the second is longer.
+    for width in [1, 2_000] {
+        let node = Node::new();
+        let line = |number: usize| format!("{number:width$}");
+        let mut lines = vec![line(0)];
+        let path = node.write("app.log", format!("{}\n", lines[0]).as_bytes());
+        assert!(follow(&node, &path, &[&lines[0]]).await.stop().await);
+        for failover in 1..=5 {
+            lines.push(line(failover));
+            replace_with_copy(&path, &(lines.join("\n") + "\n"));
+            let host = node.start();
+            until("the new line", || node.values().last() == lines.last()).await;
+            assert_eq!((node.values(), notices(&host)), (lines.clone(), vec![]));
+            assert!(host.stop().await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failover_waits_for_a_copy_that_is_behind() {
+    let node = Node::new();
+    let first = "x".repeat(2_000);
+    let path = node.write("app.log", format!("{first}\nb\n").as_bytes());
+    assert!(follow(&node, &path, &[&first, "b"]).await.stop().await);
+    replace_with_copy(&path, &format!("{first}\n"));
+    let host = node.start();
+    let error = until_state(&host, State::Retrying).await.error.unwrap();
+    assert!(error.message.contains("has only 2001 bytes on this node"));
+    append(&path, "b\nc\n");
+    until("the new line", || node.values().last().unwrap() == "c").await;
+    assert_eq!(node.values(), [&first, "b", "c"]);
+    assert!(host.stop().await);
+}
