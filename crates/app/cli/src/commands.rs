@@ -18,6 +18,7 @@ pub mod quota;
 pub mod rule;
 pub mod schema;
 pub mod serve;
+mod source_progress;
 pub mod sql;
 pub mod stream;
 pub mod tier;

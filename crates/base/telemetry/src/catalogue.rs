@@ -116,6 +116,12 @@ catalogue! {
     CounterDef TASK_RESTARTS = "millstream_task_restarts_total", Count, ["kind", "name"], "Retries of tasks after an error.";
     GaugeDef TASK_LAST_ERROR = "millstream_task_last_error_time_seconds", Seconds, ["kind", "name"], "Unix time of a deployment's last error, including failed records that were skipped.";
     HistogramDef TASK_BATCH_TIME = "millstream_task_batch_ms", Milliseconds, ["kind", "name"], "Time to process one batch.";
+    GaugeDef SOURCE_BEHIND = "millstream_source_behind_ms", Milliseconds, ["name"], "Age of the last change that a database source has read, or 0 if none waits. Absent while the source does not read.";
+    GaugeDef SOURCE_RETAINED = "millstream_source_retained_bytes", Bytes, ["name"], "Size of the log that the database keeps for a source. Absent while the source does not read.";
+    GaugeDef SOURCE_WARNINGS = "millstream_source_warnings", Count, ["name"], "Warnings in the status of a database source.";
+    GaugeDef SOURCE_TABLES = "millstream_source_tables", Count, ["name", "phase"], "Tables of a database source, by phase: waiting, snapshot or streaming.";
+    GaugeDef SOURCE_COPIED_ROWS = "millstream_source_copied_rows", Count, ["name", "table"], "Rows that the last snapshot of a table has copied.";
+    GaugeDef SOURCE_ESTIMATED_ROWS = "millstream_source_estimated_rows", Count, ["name", "table"], "Rows of a table, as its database estimates them.";
     CounterDef GUEST_CPU = "millstream_guest_cpu_ms_total", Milliseconds, ["name"], "CPU time used by a function's WebAssembly code.";
     GaugeDef GUEST_MEMORY = "millstream_guest_memory_bytes", Bytes, ["name"], "Linear memory of a function's WebAssembly instances.";
 

@@ -248,6 +248,11 @@ impl Host {
                 if self.deployment(&status.key).is_some() {
                     instruments::update_gauges(&context.metrics, &status);
                 }
+                let entry = self.inner.entries.lock().get(&status.key).cloned();
+                if let Some(entry) = entry {
+                    let mut gauges = entry.source_gauges.lock();
+                    gauges.update(&context.metrics, &status.key.name, status.progress.as_ref());
+                }
             }
         }
     }

@@ -32,6 +32,7 @@ mod runner;
 pub mod secret;
 mod source;
 mod source_commit;
+mod source_gauges;
 mod source_handle;
 mod source_progress;
 mod source_task;

@@ -332,6 +332,7 @@ fn row(status: &DeploymentStatus) -> Value {
         "records_in": status.counts.records_in, "records_out": status.counts.records_out, "records_failed": status.counts.records_failed,
         "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
         "error": status.error.as_ref().map(|error| &error.message),
+        "progress": status.progress,
     })
 }
 

@@ -1,6 +1,7 @@
 //! The wait after a deployment, until it has processed the records that its inputs already hold and
 //! consumers can read the outputs.
 
+use crate::commands::source_progress;
 use crate::error::Error;
 use crate::http::{Client, segment};
 use clap::Args;
@@ -154,6 +155,10 @@ fn warnings(described: &Value) -> Vec<String> {
         .into_iter()
         .chain(notices)
         .map(str::to_owned)
+        .chain(
+            source_progress::of(&described["status"])
+                .map_or_else(Vec::new, |source| source.warnings),
+        )
         .chain(failed)
         .collect()
 }
@@ -173,16 +178,23 @@ fn progress(described: &Value, generation: &Value) -> Progress {
     let has_outputs = status["outputs"]
         .as_array()
         .is_some_and(|outputs| !outputs.is_empty());
+    let source = source_progress::of(status);
     match status["state"].as_str() {
         Some("paused" | "finished") => Progress::Done,
         Some("failed") => Progress::Failed(error()),
         Some("retrying") => Progress::Retrying(error()),
         // A deployment without output topics delivers to external systems, whose speed this command
         // does not wait for.
-        Some("running") if status["caught_up"] == true || !has_outputs => Progress::Done,
+        Some("running") if !has_outputs && source.is_none() => Progress::Done,
+        Some("running") if status["caught_up"] == true => Progress::Done,
         _ => Progress::Working(
-            match (&status["lag"]["amount"], status["lag"]["unit"].as_str()) {
-                (Value::Number(amount), Some(unit)) => {
+            match (
+                source,
+                &status["lag"]["amount"],
+                status["lag"]["unit"].as_str(),
+            ) {
+                (Some(source), ..) => source_progress::bar(&source),
+                (_, Value::Number(amount), Some(unit)) => {
                     let mark = if status["lag_estimated"] == true {
                         "~"
                     } else {
@@ -214,8 +226,9 @@ impl<'a> StatusLine<'a> {
 
     fn show(&mut self, reason: &str) {
         if self.is_terminal {
+            // Without wrapping, because the next update clears only one line.
             eprint!(
-                "\r\x1b[K{}: waiting, {reason} (Ctrl-C leaves it running)",
+                "\r\x1b[K\x1b[?7l{}: waiting, {reason} (Ctrl-C leaves it running)\x1b[?7h",
                 self.name
             );
         } else if !self.is_shown {
@@ -279,6 +292,14 @@ mod tests {
         );
         status["caught_up"] = json!(true);
         assert_eq!(progress_of(&status), Progress::Done);
+    }
+
+    #[test]
+    fn a_database_source_is_awaited_before_it_has_topics() {
+        let progress = json!({"phase": "waiting", "tables": [], "warnings": []});
+        let status =
+            json!({"generation": 2, "state": "running", "outputs": [], "progress": progress});
+        assert!(matches!(progress_of(&status), Progress::Working(_)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! deployments.
 
 use crate::args::Node;
+use crate::commands::source_progress;
 use crate::error::Error;
 use crate::http::{Client, rows, segment};
 use crate::output::{print, print_result};
@@ -105,10 +106,7 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
     let client = Client::new(&node.http);
     let at = |name: &str| format!("/v1/{path}/{}", segment(name));
     match verb {
-        Verb::List => {
-            let listed = rows(client.get(&format!("/v1/{path}")).await?);
-            print(node.output, &COLUMNS, &listed)
-        }
+        Verb::List => list(node, rows(client.get(&format!("/v1/{path}")).await?)),
         Verb::Describe(named) => describe(node, &client.get(&at(&named.name)).await?),
         Verb::Pause(named) => {
             post_action(&client, node, &named.name, &at(&named.name), "pause").await
@@ -182,6 +180,21 @@ async fn post_action(
         .call(Method::POST, &format!("{path}/{verb}"), &Value::Null)
         .await?;
     print_result(node.output, &format!("{name}: {verb} accepted"), &answer)
+}
+
+/// Prints deployments. A table has the column `progress` only if a database source fills it.
+fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
+    let mut columns = COLUMNS.to_vec();
+    if node.output == crate::output::Format::Table {
+        for row in &mut listed {
+            let progress = source_progress::of(row);
+            row["progress"] = json!(progress.as_ref().map(source_progress::summary));
+        }
+        if listed.iter().any(|row| !row["progress"].is_null()) {
+            columns.insert(COLUMNS.len() - 1, "progress");
+        }
+    }
+    print(node.output, &columns, &listed)
 }
 
 fn describe(node: &Node, one: &Value) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use super::Inner;
 use crate::error_log::ErrorLog;
 use crate::runner::Runner;
+use crate::source_gauges::SourceGauges;
 use crate::stateful::changelog;
 use crate::status::StatusBoard;
 use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments, latest};
@@ -22,6 +23,7 @@ pub(super) struct Entry {
     board: Mutex<Arc<StatusBoard>>,
     /// Survives runs, so that errors are still available after a restart.
     pub errors: Arc<ErrorLog>,
+    pub source_gauges: Mutex<SourceGauges>,
 }
 
 /// A running generation of the deployment.
@@ -43,6 +45,7 @@ impl Entry {
             key: deployment.key.clone(),
             slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),
+            source_gauges: Mutex::default(),
             errors,
         }
     }
@@ -163,6 +166,11 @@ impl Inner {
             tracing::warn!(name = %entry.key.name, %error, "the progress of a deleted deployment could not be deleted");
         }
         instruments::forget(&self.context.metrics, &entry.board().status());
+        let metrics = &self.context.metrics;
+        entry
+            .source_gauges
+            .lock()
+            .update(metrics, &entry.key.name, None);
         self.entries.lock().remove(&entry.key);
     }
 
@@ -171,13 +179,14 @@ impl Inner {
     pub(super) async fn forget_progress(&self, key: &DeploymentKey) -> Result<(), Error> {
         self.context.topics.abort(&key.group()).await?;
         self.context.topics.delete_group(&key.group()).await?;
-        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
-        latest::forget(ports, key, self.context.runtime.clock.now()).await?;
         if key.kind == crate::DeploymentKind::Connector {
             self.positions
                 .forget(key, self.context.runtime.clock.now())
                 .await?;
         }
+        // After the positions, because it would wait for an open transaction of the source.
+        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+        latest::forget(ports, key, self.context.runtime.clock.now()).await?;
         self.forget_state(key).await
     }
 
