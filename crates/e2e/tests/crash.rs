@@ -2,14 +2,14 @@
 //! records, and a connector reads a growing file. In turn, the kill interrupts creating topics,
 //! deploying functions, offloading segments, joining groups and starting up. No acknowledged record
 //! may be lost, duplicated or reordered. Read-committed consumers must see the output of the
-//! function and the stream for each input exactly once and in order, and no line of the file may be
-//! skipped.
+//! function and the stream for each input, and each line of the file, exactly once and in order.
 //!
 //! `MILLSTREAM_CRASH_ROUNDS` sets the number of kills (6 by default, one per phase),
 //! `MILLSTREAM_CRASH_SEED` their timing. `--nocapture` shows each round.
 
 pub mod driver;
 mod evidence;
+mod file_source;
 mod phases;
 
 use base64::Engine as _;
@@ -210,17 +210,12 @@ fn records_are_processed_exactly_once_across_kills() {
     assert_exactly_once(&node, "followed", &sent, |number| {
         Some(json!({"id": number}))
     });
-    let doubled = assert_at_least_once(
-        &node,
-        "lines",
-        "line",
-        &(0..lines.count).collect::<Vec<_>>(),
-    );
+    file_source::assert_lines(&node, "lines", lines.count);
     let hit = |of: fn(&Kill) -> usize| kills.iter().filter(|kill| of(kill) > 0).count();
     let in_flight = hit(|kill| kill.unanswered);
     println!(
         "seed {seed}: {rounds} kills {:?}; {in_flight} with a produce request sent and not answered, {} of them with its batch in the log, {} with a torn log; \
-         {} records acknowledged, each there once and in order, and what came of them too; {} lines, {doubled} of them written again after a restart",
+         {} records acknowledged, each there once and in order, and what came of them too; {} lines, each once",
         acknowledged.kills,
         hit(|kill| kill.logged),
         hit(|kill| kill.torn),
@@ -339,28 +334,4 @@ fn records(node: &Node, topic: &str) -> u64 {
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     rows.find(|row| row["name"] == topic)
         .map_or(0, |row| row["records"].as_u64().unwrap())
-}
-
-/// Waits until `topic` contains every one of `expected`, at least once. Returns the number of
-/// records written again after a restart.
-fn assert_at_least_once(node: &Node, topic: &str, field: &str, expected: &[u64]) -> u64 {
-    let mut read_at = 0;
-    eventually(&format!("{topic} has everything"), TIMEOUT, || {
-        let count = records(node, topic);
-        if count < expected.len() as u64 || count == read_at {
-            return None;
-        }
-        read_at = count;
-        let consumed = node.ok(&["topic", "consume", topic]);
-        let number = |line: &str| {
-            serde_json::from_str::<Value>(line).unwrap()[field]
-                .as_u64()
-                .unwrap()
-        };
-        let mut seen: Vec<u64> = consumed.lines().map(number).collect();
-        let total = seen.len() as u64;
-        seen.sort_unstable();
-        seen.dedup();
-        (seen == expected).then(|| total - expected.len() as u64)
-    })
 }

@@ -125,7 +125,7 @@ const LONG: &[Check] = &[
     ),
     Check(
         "all-crash",
-        "MILLSTREAM_CRASH_ROUNDS=50 cargo test --workspace --test e2e crash::",
+        "MILLSTREAM_CRASH_ROUNDS=50 MILLSTREAM_SOURCE_KILLS=30 cargo test --workspace --test e2e crash::",
     ),
     Check(
         "all-mariadb-sink",

@@ -182,7 +182,7 @@ pub trait Connector: Send + Sync + 'static {
 /// A connector type that writes external records to the topics of its spec.
 pub trait Source: Connector {
     /// Returns whether the type names its topics itself, with [`SourceHandle::declare`]. Its spec
-    /// then has no `topics`.
+    /// then has no `topics`, and its worker must call [`SourceHandle::report`].
     fn declares_topics(&self) -> bool {
         false
     }

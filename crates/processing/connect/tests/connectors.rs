@@ -9,6 +9,8 @@ mod description;
 mod patterns;
 #[path = "connectors/setup.rs"]
 mod setup;
+#[path = "connectors/sources.rs"]
+mod sources;
 
 use async_trait::async_trait;
 use millstream_connect::testing::{TestNode, until};

@@ -14,6 +14,14 @@ use tokio::sync::{Mutex, MutexGuard};
 /// JSON `null` before the task's first commit, or a tombstone after a reset.
 pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
+/// Options of the topic. A new home node reads all of it before a source starts, and each commit
+/// adds a record and a marker, so compaction must remove them early.
+const CONFIGS: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "16777216"),
+    ("delete.retention.ms", "3600000"),
+];
+
 /// Maximum number of log bytes per read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -185,12 +193,12 @@ impl Positions {
     /// Returns the topic's only partition. If the topic was lost, it is created again with the
     /// known positions, so that no source starts over.
     async fn partition(&self, cache: &mut PositionCache) -> Result<TopicPartition, Error> {
-        let configs = BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
+        let configs = CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let topic = match self.topics.topic(SOURCE_POSITIONS_TOPIC) {
             Some(topic) => topic,
             None => match self
                 .topics
-                .create(SOURCE_POSITIONS_TOPIC, 1, &configs)
+                .create(SOURCE_POSITIONS_TOPIC, 1, &configs.into())
                 .await
             {
                 Err(error) if error.kind == ErrorKind::Conflict => {

@@ -461,6 +461,7 @@ impl Runner {
         self.board.update(|head| {
             head.outputs.clone_from(&plan.outputs);
             head.dead_letter_topic.clone_from(&plan.dead_letter_topic);
+            head.progress = plan.outputs.is_empty().then(crate::SourceProgress::default);
         });
         let written: Vec<String> = plan
             .outputs

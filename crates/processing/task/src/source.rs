@@ -100,7 +100,8 @@ pub trait SourceWorker: Send {
 
 /// Execution plan of a source deployment.
 pub struct SourcePlan {
-    /// Output topics, indexed by [`SourceOutput::topic`].
+    /// Output topics, indexed by [`SourceOutput::topic`]. A source without any declares its topics,
+    /// and has not caught up until it reports [`Phase::Streaming`](crate::Phase::Streaming).
     pub outputs: Vec<String>,
     /// Partition count of output topics that must be created.
     pub partitions: i32,

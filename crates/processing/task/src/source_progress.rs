@@ -45,6 +45,17 @@ pub struct SourceProgress {
     pub warnings: Vec<String>,
 }
 
+impl SourceProgress {
+    /// Removes the measurements of a worker that has ended, which would look current.
+    pub(crate) fn outdate(&mut self) {
+        self.behind_ms = None;
+        if self.retained_bytes.take().is_some() {
+            let warning = "the source does not read now, so the database keeps its log for it, which can fill its disk";
+            self.warnings.push(warning.to_owned());
+        }
+    }
+}
+
 /// Progress of one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableProgress {

@@ -13,13 +13,15 @@ use crate::status::{Progress, StatusBoard};
 use crate::writer::{Write, Writer};
 use crate::{
     DeploymentKey, Error, ErrorPolicy, Phase, RejectedRecord, SourceBatch, SourceFailure,
-    SourceHandle, SourcePlan, SourceWorker, State,
+    SourceHandle, SourcePlan, SourceProgress, SourceWorker, State,
 };
 use bytes::Bytes;
+use futures::future::try_join_all;
 use millstream_record::Columns;
 use millstream_runtime::Shutdown;
 use millstream_types::ErrorKind;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -172,6 +174,9 @@ impl SourceTask {
         drop(requests);
         let committed = self.end_transaction().await;
         worker.close().await;
+        self.job.board.update(|head| {
+            head.progress.iter_mut().for_each(SourceProgress::outdate);
+        });
         match ended {
             Err(Halt::Stopped) => ended,
             // The worker must repeat aborted batches, even if it has failed after them.
@@ -362,20 +367,42 @@ impl SourceTask {
         Ok(None)
     }
 
+    /// Writes the outputs of a batch. Topics are written concurrently, each in order, so that they
+    /// share the waits for replicas and syncs.
     async fn write(&mut self, batch: &SourceBatch) -> Result<Vec<RejectedRecord>, Halt> {
-        let now = self.job.context.runtime.clock.now().0;
         self.batches = self.batches.wrapping_add(1) & i32::MAX;
-        let mut all = Vec::new();
+        let mut by_topic: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (output, written) in batch.outputs.iter().enumerate() {
+            by_topic.entry(written.topic).or_default().push(output);
+        }
+        let topics = by_topic
+            .into_iter()
+            .map(|(topic, outputs)| self.write_topic(batch, topic, outputs));
+        let mut refused = try_join_all(topics).await?.concat();
+        refused.sort_by_key(|refused| (refused.output, refused.record));
+        Ok(refused)
+    }
+
+    async fn write_topic(
+        &self,
+        batch: &SourceBatch,
+        topic: usize,
+        outputs: Vec<usize>,
+    ) -> Result<Vec<RejectedRecord>, Halt> {
+        let now = self.job.context.runtime.clock.now().0;
+        let topic = self.job.output(topic)?;
+        let mut all = Vec::new();
+        for output in outputs {
+            let records = &batch.outputs[output].records;
             let write = Write {
-                topic: &self.job.output(written.topic)?,
-                records: &written.records,
+                topic: &topic,
+                records,
                 keyless_partition: self.batches,
                 timestamp: &|_| now,
             };
             let refused = self.writer().write(&write).await?;
-            let read = written.records.len() as u64;
-            let kept = (written.records.len() - refused.len()) as u64;
+            let read = records.len() as u64;
+            let kept = (records.len() - refused.len()) as u64;
             self.job.instruments.records_in.add(read);
             self.job.instruments.records_out.add(kept);
             self.progress.update(|task| {

@@ -3,10 +3,12 @@
 //! runs of one seed produce the same trace. Records acknowledged with `flush.messages=1` survive
 //! every crash, exactly once and in order. Readers of committed records see a prefix of the
 //! function's output at any time, and in the end all of it, exactly once and in order. The
-//! connector skips no line.
+//! connector writes each line once.
 
 #[path = "simulation/model.rs"]
 mod model;
+#[path = "simulation/source.rs"]
+mod source;
 #[path = "simulation/tasks.rs"]
 mod tasks;
 
@@ -25,7 +27,6 @@ use millstream_runtime::{Random, Runtime, SeededRandom, SimClock, SimDisk};
 use millstream_task::SOURCE_POSITIONS_TOPIC;
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use model::{Commits, ModelProducer, Topics};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -323,19 +324,17 @@ impl Simulation {
         }
     }
 
-    /// Returns the lines that the connector read, after checking that none is missing.
-    async fn lines(&mut self, node: &Node) -> BTreeSet<u64> {
-        let lines: BTreeSet<u64> = self
+    /// Returns the lines that the connector read, after checking that each is there once, in order.
+    async fn lines(&mut self, node: &Node) -> Vec<u64> {
+        let lines: Vec<u64> = self
             .read(node, LINES, 0)
             .await
             .iter()
             .map(|line| line.parse::<u64>().unwrap())
             .collect();
-        let count = lines.last().map_or(0, |last| last + 1);
-        assert_eq!(
-            lines.len() as u64,
-            count,
-            "{}: the connector skipped a line",
+        assert!(
+            lines.iter().copied().eq(0..lines.len() as u64),
+            "{}: the connector skipped or repeated a line: {lines:?}",
             self.context()
         );
         lines

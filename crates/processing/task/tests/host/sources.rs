@@ -221,7 +221,8 @@ async fn a_transient_error_restarts_the_worker_at_the_written_position() {
     assert_eq!(retrying.error.unwrap().message, "the numbers are away");
     state(&host, &connector(), State::Finished).await;
     assert_eq!(node.values("numbers", 0), ["0", "1", "2", "3"]);
-    assert_eq!(numbers.workers.load(Ordering::SeqCst), 3);
+    // A failed append aborts the transaction, so it also needs a new worker.
+    assert_eq!(numbers.workers.load(Ordering::SeqCst), 1 + 2 + 3);
 }
 
 #[tokio::test(start_paused = true)]

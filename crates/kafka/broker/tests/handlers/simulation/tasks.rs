@@ -9,13 +9,14 @@ use millstream_record::Columns;
 use millstream_runtime::Clock;
 use millstream_task::{
     Config, Deployment, DeploymentKey, DeploymentKind, Error, ErrorPolicy, Guarantee, Host, Kind,
-    Operator, OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceOutput, SourcePlan,
-    SourceWorker, StartAt, Work,
+    Operator, OperatorError, Outcome, Output, Plan, Ports, SourceBatch, SourceHandle, SourceOutput,
+    SourcePlan, SourceWorker, StartAt, Work,
 };
 use millstream_telemetry::Metrics;
 use millstream_types::ErrorKind;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Input topic and output topic of the function, and output topic of the connector.
@@ -35,6 +36,13 @@ fn key(kind: DeploymentKind) -> DeploymentKey {
 
 /// Runs the tasks on `node`, and deploys them if necessary.
 pub async fn start(node: &Node) -> Host {
+    let kinds = [DeploymentKind::Function, DeploymentKind::Connector];
+    start_kinds(node, &kinds, Arc::default()).await
+}
+
+/// Runs the deployments of these kinds. The connector stores the number of lines that it was told
+/// to be durable in `confirmed`.
+pub async fn start_kinds(node: &Node, kinds: &[DeploymentKind], confirmed: Arc<AtomicU64>) -> Host {
     let topics = LogTopics {
         quorum: node.quorum.clone(),
         partitions: node.partitions.clone(),
@@ -56,9 +64,9 @@ pub async fn start(node: &Node) -> Host {
         Config::default(),
     );
     host.register(Arc::new(Marks));
-    host.register(Arc::new(Numbered(node.runtime.clock.clone())));
+    host.register(Arc::new(Numbered(node.runtime.clock.clone(), confirmed)));
     host.start();
-    for kind in [DeploymentKind::Function, DeploymentKind::Connector] {
+    for kind in kinds.iter().copied() {
         if host.deployment(&key(kind)).is_none() {
             host.deploy(key(kind), json!({})).await.unwrap();
         }
@@ -110,7 +118,7 @@ impl Operator for Marks {
     }
 }
 
-struct Numbered(Arc<dyn Clock>);
+struct Numbered(Arc<dyn Clock>, Arc<AtomicU64>);
 
 #[async_trait]
 impl Kind for Numbered {
@@ -128,6 +136,7 @@ impl Kind for Numbered {
 
     async fn work(&self, _: &Deployment) -> Result<Work, Error> {
         let clock = self.0.clone();
+        let confirmed = self.1.clone();
         Ok(Work::Source(SourcePlan {
             outputs: vec![LINES.into()],
             partitions: 1,
@@ -135,11 +144,13 @@ impl Kind for Numbered {
             dead_letter_topic: None,
             tasks: vec!["0".into()],
             secrets: Default::default(),
-            worker: Box::new(move |_, position, _| {
+            worker: Box::new(move |_, position, handle| {
                 let next = position.as_ref().and_then(Value::as_u64).unwrap_or(0);
                 Ok(Box::new(Reader {
                     next,
                     clock: clock.clone(),
+                    handle,
+                    confirmed: confirmed.clone(),
                 }))
             }),
         }))
@@ -149,11 +160,21 @@ impl Kind for Numbered {
 struct Reader {
     next: u64,
     clock: Arc<dyn Clock>,
+    handle: SourceHandle,
+    confirmed: Arc<AtomicU64>,
 }
 
 #[async_trait]
 impl SourceWorker for Reader {
     async fn poll(&mut self) -> Result<SourceBatch, OperatorError> {
+        let committed = self
+            .handle
+            .committed()
+            .borrow()
+            .as_ref()
+            .and_then(Value::as_u64);
+        self.confirmed
+            .fetch_max(committed.unwrap_or(0), Ordering::Relaxed);
         self.clock.sleep(BETWEEN_LINES).await;
         let mut records = Columns::default();
         for line in self.next..self.next + LINES_AT_ONCE {
