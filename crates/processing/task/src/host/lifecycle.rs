@@ -363,6 +363,10 @@ impl Host {
         let entry = self.entry(current);
         let mut slot = entry.slot.lock().await;
         self.inner.stop_locked(&mut slot).await;
+        if current.state == DeploymentState::Running {
+            // Until its next run starts, the deployment must not appear to have caught up.
+            entry.board().state(State::Starting);
+        }
         let stored = async {
             change.await?;
             // Read again, because there may have been a concurrent deploy.
