@@ -90,7 +90,10 @@ pub fn snapshot<D: Database>(
     tables: &[String],
 ) -> Result<Value, Error> {
     let mut position = Position::<Value>::parse(&position)?;
-    let schema = D::default_schema(settings);
+    let schema = match D::default_schema(settings) {
+        schema if schema.is_empty() => schema_in(&position, settings).unwrap_or_default(),
+        schema => schema,
+    };
     let selected = settings.table_names(&schema);
     let find = |text: &String| {
         let name = TableName::parse(text, &schema).filter(|name| selected.contains(name));
@@ -111,4 +114,15 @@ pub fn snapshot<D: Database>(
         }
     }
     Ok(serde_json::json!(position))
+}
+
+/// Finds the default schema among the stored names. A URL that refers to a secret does not tell it.
+fn schema_in(position: &Position<Value>, settings: &Settings) -> Option<String> {
+    let written = settings.table_names("");
+    let is_completed = |name: &TableName| {
+        !written.contains(name) && written.contains(&TableName::new("", &name.name))
+    };
+    let stored = position.tables.keys();
+    let mut stored = stored.filter_map(|text| TableName::parse(text, ""));
+    stored.find(is_completed).map(|name| name.schema)
 }

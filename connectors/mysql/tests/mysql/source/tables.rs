@@ -1,6 +1,8 @@
 //! Changes of whole tables and of their definitions (traps 10, 11 and 17).
 
 use super::harness::Shop;
+use millstream_connect::Source;
+use millstream_connector_mysql::MysqlSource;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,4 +73,18 @@ async fn table_without_a_key_is_refused() {
     shop.sql("CREATE TABLE t (a int)");
     shop.deploy(json!({})).await;
     shop.until_failed(&["keyless.t", "no primary key"]).await;
+}
+
+#[test]
+fn snapshot_finds_tables_without_the_url() {
+    let settings = json!({"url": "${env:MILLSTREAM_SECRET_URL}", "tables": "archive.t,t"});
+    let settings = serde_json::from_value(settings).unwrap();
+    let done = json!({"shape": 1, "copied": 2, "stage": "done"});
+    let position = json!({"log": {}, "changes": 0, "tables": {"archive.t": done, "shop.t": done}});
+    for name in ["t", "shop.t"] {
+        let changed = MysqlSource.snapshot(&settings, position.clone(), &[name.to_owned()]);
+        let tables = &changed.unwrap()["tables"];
+        assert_eq!(tables["shop.t"]["stage"], "start");
+        assert_eq!(tables["archive.t"], done);
+    }
 }
