@@ -139,8 +139,9 @@ impl Database for Session {
                     None => continue,
                 }
             }
-            let is_reached =
-                |marker: &mut Place| read.unfinished().is_none() && read.cursor.has_reached(marker);
+            let is_reached = |marker: &mut Place| {
+                read.is_between_transactions() && read.cursor.has_reached(marker)
+            };
             if self.marker.take_if(is_reached).is_some() {
                 return Ok(Some(Event::Marker));
             }

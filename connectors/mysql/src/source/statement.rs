@@ -107,7 +107,15 @@ const INDEX_WORDS: &[&str] = &[
 const CLAUSE_WORDS: &[&str] = &["ADD", "DROP", "COLUMN", "IF", "NOT", "EXISTS"];
 
 /// Words in the definition of a new column that give existing rows a value other than NULL.
-const FILLING_WORDS: &[&str] = &["NOT", "AS", "AUTO_INCREMENT", "SERIAL", "PRIMARY"];
+/// `TIMESTAMP` does so without `explicit_defaults_for_timestamp`.
+const FILLING_WORDS: &[&str] = &[
+    "NOT",
+    "AS",
+    "AUTO_INCREMENT",
+    "SERIAL",
+    "PRIMARY",
+    "TIMESTAMP",
+];
 
 /// Classifies `sql`, which ran with `database` as its default.
 pub(super) fn classify(sql: &str, database: &str, has_backslash_escapes: bool) -> Statement {

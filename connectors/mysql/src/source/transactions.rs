@@ -5,6 +5,7 @@
 //! are passed on (or dropped, for XA), and if that proves wrong their tables are copied again.
 
 use super::events::{Begin, RowsFormat};
+use super::gtid::Gtid;
 use super::position::{Place, Position};
 use super::reader::{Malformed, Reader};
 use super::selection::Selection;
@@ -79,6 +80,8 @@ pub(super) struct Transactions {
     pub position: Position,
     /// The end of the last event.
     pub cursor: Place,
+    /// The GTID of the last transaction that began.
+    pub last_gtid: Option<Gtid>,
     pub ready: VecDeque<Item>,
     open: Option<Open>,
     /// The table and the map of each table id in the open transaction; `None` for other tables.
@@ -93,6 +96,7 @@ impl Transactions {
             selection,
             position,
             cursor: Place::default(),
+            last_gtid: None,
             ready: VecDeque::new(),
             open: None,
             maps: HashMap::new(),
@@ -101,9 +105,8 @@ impl Transactions {
         }
     }
 
-    /// Returns the start of the transaction that has not ended yet.
-    pub fn unfinished(&self) -> Option<&Begin> {
-        self.open.as_ref().map(|open| &open.origin.begin)
+    pub fn is_between_transactions(&self) -> bool {
+        self.open.is_none()
     }
 
     /// Handles the first event of a file. Returns false if the position is in an earlier file of
@@ -135,6 +138,7 @@ impl Transactions {
         if self.open.is_some() {
             return Err(Malformed("the transaction before it is incomplete"));
         }
+        self.last_gtid.clone_from(&begin.gtid);
         let origin = Arc::new(Origin {
             begin,
             file: self.cursor.file.clone(),
@@ -205,10 +209,11 @@ impl Transactions {
                 self.roll_back(0);
                 is_end = true;
             }
+            Statement::Savepoint(name) if open.held.is_empty() => _ = open.savepoints.remove(&name),
             Statement::Savepoint(name) => _ = open.savepoints.insert(name, open.held.len()),
             Statement::RollbackTo(name) => {
                 let kept = open.savepoints.get(&name).copied();
-                // A savepoint before the first change may be missing from the binlog.
+                // An unknown savepoint is before the first held change.
                 self.roll_back(kept.unwrap_or(0));
             }
             Statement::XaEnd(id) => open.xa_id = id,

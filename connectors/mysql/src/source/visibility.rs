@@ -51,14 +51,21 @@ pub(super) async fn end(client: &mut Client) -> Result<(), OperatorError> {
 }
 
 async fn has_committed(client: &mut Client, read: &Transactions) -> Result<bool, OperatorError> {
-    let Some(mut gtids) = read.position.gtids.clone() else {
-        return has_committed_anonymous(client).await;
-    };
-    if let Some(gtid) = read.unfinished().and_then(|begin| begin.gtid.clone()) {
-        gtids.insert(gtid);
+    if read.position.gtids.is_none() && !has_committed_anonymous(client).await? {
+        return Ok(false);
     }
-    let wait = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{gtids}', 0.1)");
-    Ok(client.row(ACTION, &wait).await?.get(0) == "0")
+    // The position lacks an unfinished transaction, and all GTIDs if they were turned on later.
+    let mut gtids = read.position.gtids.clone().unwrap_or_default();
+    if let Some(gtid) = &read.last_gtid {
+        gtids.insert(gtid.clone());
+    }
+    let sql = format!("SELECT GTID_SUBSET('{gtids}', @@GLOBAL.gtid_executed)");
+    for _ in 0..POLLS_MAX {
+        if gtids.is_empty() || client.row(ACTION, &sql).await?.get(0) == "1" {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Without GTIDs, MySQL does not tell which transactions are committed. But it counts those that

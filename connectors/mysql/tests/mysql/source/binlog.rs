@@ -64,20 +64,23 @@ async fn partial_rows_stop_the_connector() {
 async fn logged_changes_that_were_rolled_back_are_not_written() {
     let shop = Shop::new("savepoints").await;
     shop.capture_simple().await;
-    // After a change that it cannot undo, the server logs the rollback instead of dropping events.
-    // MySQL refuses such a change if it has GTIDs.
-    let lasting = if shop.has_gtids() {
-        "DO 0"
-    } else {
-        "INSERT INTO plain VALUES (1)"
+    // After a statement that it cannot undo, MariaDB logs the rollback instead of dropping events.
+    let transaction = |kept: u32, undone: u64| {
+        format!(
+            "BEGIN; INSERT INTO t VALUES ({kept}, 'kept'); SAVEPOINT s;
+             INSERT INTO t SELECT 100 + n, repeat('x', 60000) FROM {};
+             CREATE TEMPORARY TABLE lasting (a int); ROLLBACK TO s;
+             INSERT INTO t VALUES ({kept} + 1, 'kept'); COMMIT",
+            numbers(undone)
+        )
     };
-    shop.sql(&format!(
-        "CREATE TABLE plain (a int) ENGINE = MyISAM;
-         BEGIN; INSERT INTO t VALUES (3, 'kept'); SAVEPOINT s; INSERT INTO t VALUES (4, 'undone');
-         {lasting}; ROLLBACK TO s; INSERT INTO t VALUES (5, 'kept'); COMMIT"
-    ));
+    shop.sql(&transaction(3, 1));
     shop.until_equal("t").await;
     assert_eq!(shop.records("t").len(), 4);
+
+    // These rows are too many to hold, so they are written and then deleted.
+    shop.sql(&transaction(5, 150));
+    shop.until_equal("t").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
