@@ -20,7 +20,7 @@ pub(super) const QUERY_LIMIT: Duration = Duration::from_secs(70);
 const SESSION: &str = "SET statement_timeout = '60s'; SET lock_timeout = '5s'; SET jit = off; \
     SET idle_in_transaction_session_timeout = '60s'; SET row_security = off; \
     SET synchronous_commit = local; SET default_transaction_read_only = off; \
-    SET default_transaction_isolation = 'read committed'";
+    SET default_transaction_isolation = 'read committed'; SET idle_session_timeout = 0";
 
 pub(super) struct Sql {
     pub server: Server,

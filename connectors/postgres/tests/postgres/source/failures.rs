@@ -135,8 +135,13 @@ async fn outages_are_retried_but_another_server_or_a_lost_slot_is_not() {
     pipeline.own_server().restart();
     pipeline.until_streaming().await;
     pipeline.sql("INSERT INTO t VALUES (3)");
+    // The promotion starts a new timeline, which continues the connector's.
+    pipeline.server.write_file("data/standby.signal", "");
     pipeline.own_server().restart();
-    pipeline.sql("INSERT INTO t VALUES (4)");
+    pipeline
+        .until_error(State::Retrying, &["the server is a standby"])
+        .await;
+    pipeline.sql("SELECT pg_promote(); INSERT INTO t VALUES (4)");
     pipeline.until_records("t", 4).await;
     pipeline.own_server().kill();
     let refusal = pipeline
