@@ -89,7 +89,10 @@ fn a_value_above_the_limit_of_its_topic_is_written_after_the_remedy() {
         "--topic=large",
     ];
     let settings = ["--set=format=lines", "--set=row_bytes_max=4000000", &path];
-    let error = node.fails(&[&create[..], &settings].concat());
+    node.ok(&[&create[..], &settings, &["--no-wait"]].concat());
+    let error = eventually("the connector fails", TIMEOUT, || {
+        Some(node.ok(&["connector", "list"])).filter(|listed| listed.contains("rejected it"))
+    });
     let remedy = "topic alter large --config max.message.bytes=4194304";
     assert!(error.contains(&format!("millstream {remedy}")), "{error}");
     node.ok(&remedy.split(' ').collect::<Vec<_>>());
