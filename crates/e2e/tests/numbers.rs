@@ -62,15 +62,13 @@ fn sql(node: &Node, query: &str) -> Vec<Value> {
     rows.lines().map(parse).collect()
 }
 
-/// Returns a cell of a table whose cells up to `column` are single words.
+/// Returns a number of a table. Numbers end where their heading ends.
 fn cell(table: &str, row: &str, column: &str) -> String {
-    let mut heading = table.lines().next().unwrap().split_whitespace();
-    let at = heading.position(|name| name == column).unwrap();
-    let line = table
-        .lines()
-        .find(|line| line.split(' ').next() == Some(row));
+    let end = table.find(&format!(" {column}")).unwrap() + 1 + column.len();
+    let mut lines = table.lines();
+    let line = lines.find(|line| line.split(' ').next() == Some(row));
     let line = line.unwrap_or_else(|| panic!("no {row} in {table}"));
-    line.split_whitespace().nth(at).unwrap().to_owned()
+    line[..end].rsplit(' ').next().unwrap().to_owned()
 }
 
 fn named(rows: &Value, field: &str, name: &str) -> Value {
@@ -252,7 +250,7 @@ fn a_share_group_has_a_lag() {
     let options = ["share.auto.offset.reset=earliest"];
     let member = Interactive::share_member(&node.kafka, "jobs", "workers", "implicit", &options);
     eventually("the records are acknowledged", TIMEOUT, || {
-        (get(&node, "groups/workers")["offsets"][0]["offset"] == 5).then_some(())
+        (get(&node, "groups/workers")["offsets"][0]["lag"] == 0).then_some(())
     });
     member.leave();
     client(&node, "write jobs 1 7");
