@@ -41,7 +41,7 @@ pub fn routes() -> Api {
             .needs(Permission::Login)
             .request::<AlterTopic>(change);
     let option = json!({"name": "retention.ms", "default": "604800000", "description": "Age after which segments are deleted.",
-        "value": "86400000", "source": "node", "set_by": "log.retention.hours"});
+        "value": "604800000", "source": "default", "set_by": null});
     let options_doc = RouteDoc::new(
         "List the options of topics, each with the value of a topic that does not set it.",
     );
