@@ -3,6 +3,7 @@
 //! The analyzer rule [`BoundFunctions`] wraps every function of a plan. A call that could return a
 //! large result is split into calls for fewer rows.
 
+mod centroids;
 mod concat;
 mod function;
 mod joins;
@@ -11,6 +12,7 @@ mod rule;
 mod size;
 mod window;
 
+pub(crate) use centroids::check_centroids;
 pub(crate) use function::bounded;
 pub(crate) use joins::cancellable_joins;
 pub(crate) use rule::BoundFunctions;

@@ -1,6 +1,6 @@
 //! Sets up a DataFusion session with this dialect, and plans statements in it.
 
-use crate::bounded::{BoundFunctions, bounded, cancellable_joins};
+use crate::bounded::{BoundFunctions, bounded, cancellable_joins, check_centroids};
 use crate::column_names::{is_repeated_name, label_expressions, needs_labels, number_columns};
 use crate::{functions, lateral, plan_size, subqueries, syntax};
 use datafusion::common::Result;
@@ -54,5 +54,7 @@ pub async fn logical_plan(state: &SessionState, mut statement: Statement) -> Res
 
 /// Optimizes the plan of a batch query, and makes its joins cancellable.
 pub fn optimize(state: &SessionState, plan: &LogicalPlan) -> Result<LogicalPlan> {
-    cancellable_joins(functions::parse_json_once(state.optimize(plan)?)?)
+    let optimized = state.optimize(plan)?;
+    check_centroids(&optimized)?;
+    cancellable_joins(functions::parse_json_once(optimized)?)
 }

@@ -7,8 +7,12 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::sorts::sort::SortExec;
 use std::collections::HashSet;
 use std::sync::Arc;
+
+/// Largest `LIMIT` with `OFFSET` for which an aggregate keeps only its first groups.
+const TOP_GROUPS_MAX: usize = 1_024;
 
 type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
@@ -23,6 +27,10 @@ pub(crate) fn physical_rules() -> Vec<Rule> {
         "FilterPushdown" | "FilterPushdown(Post)" => Arc::new(ConditionalRule {
             rule,
             skips: repeats_column_name,
+        }),
+        "LimitAggregation" => Arc::new(ConditionalRule {
+            rule,
+            skips: has_large_limit,
         }),
         _ => rule,
     };
@@ -56,6 +64,14 @@ impl PhysicalOptimizerRule for ConditionalRule {
     fn schema_check(&self) -> bool {
         self.rule.schema_check()
     }
+}
+
+/// An aggregate that keeps only its first groups allocates ten times the limit in advance, outside
+/// of the memory pool. A failed allocation aborts the process.
+fn has_large_limit(node: &dyn ExecutionPlan) -> bool {
+    node.downcast_ref::<SortExec>()
+        .and_then(SortExec::fetch)
+        .is_some_and(|rows| rows > TOP_GROUPS_MAX)
 }
 
 /// DataFusion finds the columns of a pushed filter by name. Above a join of tables with equal

@@ -289,3 +289,50 @@ async fn a_client_that_does_not_read_loses_its_slot() {
             .contains("stopped reading")
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_limits_allocate_nothing_in_advance() {
+    let harness = Harness::new();
+    let values = "(VALUES (1), (2)) v(i)";
+    for query in [
+        format!("SELECT DISTINCT i FROM {values} ORDER BY i"),
+        format!("SELECT i FROM {values} GROUP BY i ORDER BY i DESC"),
+        format!("SELECT i, max(i) m FROM {values} GROUP BY i ORDER BY m DESC NULLS LAST"),
+        format!("SELECT i FROM {values} UNION SELECT 1 ORDER BY 1"),
+    ] {
+        for count in [i64::from(i32::MAX), i64::MAX] {
+            let limited = format!("{query} LIMIT {count}");
+            for (sql, rows) in [
+                (format!("{query} LIMIT 1 OFFSET {count}"), 0),
+                (
+                    format!("SELECT 1 WHERE 2 = (SELECT count(*) FROM ({limited}))"),
+                    1,
+                ),
+                (limited, 2),
+            ] {
+                assert_eq!(harness.rows(&sql).await.len(), rows, "{sql}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn centroids_of_percentiles_are_bounded() {
+    let harness = Harness::new();
+    for call in [
+        "approx_percentile_cont(i, 0.5, N)",
+        "approx_percentile_cont(0.5, N) WITHIN GROUP (ORDER BY i)",
+        "approx_percentile_cont(i, 0.5, N) OVER ()",
+        "approx_percentile_cont_with_weight(i, 1, 0.5, N)",
+    ] {
+        let sql = |count: &str| {
+            format!(
+                "SELECT {} FROM (VALUES (1)) v(i)",
+                call.replace(" N)", &format!(" {count})"))
+            )
+        };
+        assert_eq!(harness.rows(&sql("200")).await.len(), 1);
+        let error = harness.fails(&sql("2147483647")).await.to_string();
+        assert!(error.contains("at most 10000 centroids"), "{error}");
+    }
+}
