@@ -12,6 +12,7 @@ mod random;
 mod real_disk;
 mod reserve;
 mod sim_disk;
+mod slots;
 mod tasks;
 mod time_slice;
 
@@ -26,6 +27,7 @@ pub use reserve::{
     release_reserve, restore_reserve,
 };
 pub use sim_disk::{Fault, SimDisk};
+pub use slots::{Claimant, NoSlot, Slot, Slots};
 pub use tasks::{Shutdown, Tasks};
 pub use time_slice::use_short_time_slice;
 
