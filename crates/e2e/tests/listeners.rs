@@ -2,7 +2,9 @@
 //! without valid credentials gets an error, and no other client is affected.
 
 mod addresses;
+mod authors;
 mod http;
+mod isolation;
 mod permissions;
 
 use millstream_e2e::{

@@ -2,6 +2,7 @@
 
 use crate::caller::{Caller, Identity, Proof};
 use crate::passwords::{Passwords, stored_salt};
+use crate::quotas::ByteQuotas;
 use crate::throttle::Throttle;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -37,6 +38,7 @@ pub struct AccessConfig {
     pub authorizer: Authorizer,
     /// Connector types, which report the resources that a connector uses.
     pub connector_types: Arc<ConnectorTypes>,
+    pub quotas: Arc<dyn ByteQuotas>,
     /// Verifier of JWTs (`sasl.oauthbearer.*`).
     pub jwts: Option<Arc<dyn Verifier>>,
     /// Set if the node's options require a login, even without users in the metadata.
@@ -289,6 +291,11 @@ impl Access {
     /// Returns whether the user has a password, in the metadata or in the node's options.
     pub fn has_password(&self, user: &str) -> bool {
         self.passwords.has_user(&self.image(), user)
+    }
+
+    /// Returns whether the user has a password or a role of its own.
+    pub fn has_user(&self, user: &str) -> bool {
+        self.has_password(user) || self.image().access().role(user).is_some()
     }
 
     /// Returns the users in `sasl.users` and `sasl.users.file`.

@@ -4,6 +4,7 @@ use crate::authenticator::{Access, expired};
 use crate::footprint::Footprint;
 use crate::passwords;
 use millstream_metadata::access::{self, Operation, Outcome, Permissions, Resource, ResourceType};
+use millstream_runtime::Claimant;
 use millstream_task::{Deployment, DeploymentKey, Error};
 use millstream_types::ErrorKind;
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,7 @@ pub enum Right<'a> {
 }
 
 impl<'a> Right<'a> {
-    fn in_acls(self, permissions: &Permissions) -> (Operation, Resource<'a>) {
+    pub(crate) fn in_acls(self, permissions: &Permissions) -> (Operation, Resource<'a>) {
         match self {
             Self::Describe(topic) => (Operation::Describe, Resource::topic(topic)),
             Self::Read(topic) => (Operation::Read, Resource::topic(topic)),
@@ -78,14 +79,21 @@ pub enum Proof {
 /// The client of a request or connection.
 #[derive(Clone)]
 pub struct Caller {
-    access: Arc<Access>,
+    pub(crate) access: Arc<Access>,
     identity: Identity,
+    /// Set if the user had a password or a role at the login. A user of a certificate or of an
+    /// identity provider is deleted with its role.
+    was_known: bool,
 }
 
 impl Caller {
     /// Creates the caller for an identity that this node or another one has verified.
-    pub const fn new(access: Arc<Access>, identity: Identity) -> Self {
-        Self { access, identity }
+    pub fn new(access: Arc<Access>, identity: Identity) -> Self {
+        Self {
+            was_known: access.has_user(&identity.user),
+            access,
+            identity,
+        }
     }
 
     #[must_use]
@@ -218,17 +226,72 @@ impl Caller {
     /// `Unauthorized` if the user or token was deleted, the password was changed, or the token has
     /// expired.
     pub fn require_valid_credentials(&self) -> Result<(), Error> {
+        match self.identity.proof {
+            Proof::Jwt { expires_ms } if self.access.now_ms() >= expires_ms => Err(expired()),
+            _ => self.require_not_revoked(),
+        }
+    }
+
+    /// Like [`Self::require_valid_credentials`], for work that may outlast the expiry of a JWT.
+    ///
+    /// # Errors
+    /// `Unauthorized` if the user or token was deleted, or the password was changed.
+    pub fn require_not_revoked(&self) -> Result<(), Error> {
+        if self.was_known
+            && self.identity.proof != Proof::None
+            && !self.access.has_user(self.name())
+        {
+            let message = format!(
+                "user {:?} was deleted; log in again as another user",
+                self.name()
+            );
+            return Err(Error::new(ErrorKind::Unauthorized, message));
+        }
         let is_current = match &self.identity.proof {
-            Proof::None | Proof::Certificate => return self.require_login(),
+            Proof::None | Proof::Certificate | Proof::Jwt { .. } => return self.require_login(),
             Proof::Password { stored_salt } => {
                 let image = self.access.image();
                 self.access.passwords.has_user(&image, self.name())
                     && *stored_salt == passwords::stored_salt(&image, self.name())
             }
-            Proof::Jwt { expires_ms } => self.access.now_ms() < *expires_ms,
             Proof::Token { sha256, .. } => self.access.token(sha256).is_some(),
         };
         is_current.then_some(()).ok_or_else(expired)
+    }
+
+    /// Waits until [`Self::require_not_revoked`] fails, and returns its error.
+    pub async fn revoked(&self) -> Error {
+        self.until_refused(|| self.require_not_revoked()).await
+    }
+
+    /// Returns the result of `read`, unless the caller's login or its right to read the topic ends
+    /// first.
+    ///
+    /// # Errors
+    /// `Unauthorized`.
+    pub async fn while_readable<T>(
+        &self,
+        topic: &str,
+        read: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        let check = || {
+            self.require_not_revoked()
+                .and_then(|()| self.require(Right::Read(topic)))
+        };
+        tokio::select! {
+            biased;
+            error = self.until_refused(check) => Err(error),
+            read = read => check().map(|()| read),
+        }
+    }
+
+    /// Returns the user whose share of a limit the caller uses; `None` without a login.
+    #[must_use]
+    pub fn claimant(&self) -> Option<Claimant> {
+        (self.identity.proof != Proof::None).then(|| Claimant {
+            user: self.name().to_owned(),
+            is_admin: self.may(Right::Admin),
+        })
     }
 
     pub fn may_change(&self, deployment: &Deployment) -> bool {
@@ -260,6 +323,19 @@ impl Caller {
 
     pub fn audit(&self, outcome: Outcome, action: &str, resource: &str) {
         self.permissions().audit(outcome, action, resource);
+    }
+
+    /// Runs `check` now and at each change of the metadata, until it fails.
+    async fn until_refused(&self, check: impl Fn() -> Result<(), Error>) -> Error {
+        let mut images = self.access.config.quorum.watch();
+        loop {
+            if let Err(error) = check() {
+                return error;
+            }
+            if images.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 
     fn footprint(&self, key: &DeploymentKey, spec: &Value) -> Footprint {

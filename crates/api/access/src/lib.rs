@@ -5,12 +5,15 @@
 //! against the roles and ACLs of the `metadata` crate, and writes to the audit log.
 
 mod authenticator;
+mod authors;
 mod caller;
 mod footprint;
 mod passwords;
+mod quotas;
 mod throttle;
 
 pub use authenticator::{
     Access, AccessConfig, NewToken, OIDC_SESSION_PREFIX, random_bytes, random_text,
 };
 pub use caller::{Caller, Identity, Proof, Right};
+pub use quotas::{ByteQuotas, Transfer};

@@ -17,7 +17,7 @@ mod route_doc;
 mod routes;
 
 pub use hosts::Hosts;
-pub use middleware::authentication::Peer;
+pub use middleware::authentication::{ClientConnection, Peer};
 pub use middleware::forwarding::{Connection, Home};
 pub use ports::{Node, Sql};
 pub use routes::demo;
@@ -25,7 +25,7 @@ pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
 pub use routes::traffic::{Traffic, TrafficSources};
 
 use crate::middleware::{
-    authentication, authorization, body_timeout, cross_site, forwarding, metrics,
+    authentication, authorization, body_timeout, cross_site, forwarding, metrics, quotas,
 };
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -44,6 +44,7 @@ pub fn router(node: Arc<Node>) -> Router {
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(from_fn_with_state(policies.clone(), quotas::pace))
         .layer(from_fn_with_state(policies.clone(), authorization::enforce))
         .layer(from_fn_with_state(
             node.clone(),
@@ -69,6 +70,7 @@ pub fn router_for_nodes(node: Arc<Node>) -> Router {
     api.into_router()
         .fallback(console::file_or_error)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
+        .layer(from_fn_with_state(policies.clone(), quotas::pace))
         .layer(from_fn_with_state(policies, authorization::enforce))
         .layer(from_fn_with_state(
             node.clone(),

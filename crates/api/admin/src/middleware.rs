@@ -6,3 +6,4 @@ pub mod body_timeout;
 pub mod cross_site;
 pub mod forwarding;
 pub mod metrics;
+pub mod quotas;

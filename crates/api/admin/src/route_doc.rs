@@ -1,6 +1,7 @@
 //! Descriptions of routes for the OpenAPI document: purpose, parameters, bodies and examples.
 
 use crate::middleware::authorization::{Permission, Policy};
+use millstream_access::Transfer;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::schema::{ArrayBuilder, ArrayItems, ObjectBuilder, SchemaType, Type};
@@ -61,7 +62,10 @@ impl RouteDoc {
 
     /// Sets the permission that the route needs, which is that of an administrator by default.
     pub const fn needs(mut self, permission: Permission) -> Self {
-        self.policy = Policy::of(permission);
+        self.policy = Policy {
+            transfer: self.policy.transfer,
+            ..Policy::of(permission)
+        };
         self
     }
 
@@ -69,6 +73,12 @@ impl RouteDoc {
     /// own, more detailed record.
     pub const fn unaudited(mut self) -> Self {
         self.policy.is_audited = false;
+        self
+    }
+
+    /// Charges the body of the request (produce) or of the response (fetch) to the caller's quota.
+    pub const fn charged(mut self, transfer: Transfer) -> Self {
+        self.policy.transfer = Some(transfer);
         self
     }
 

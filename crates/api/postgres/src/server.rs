@@ -8,8 +8,8 @@ use crate::negotiation::CANCEL_REQUEST;
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::wire::{self, Io, LOGIN_TIME_MAX, MESSAGE_BYTES_MAX, Reader, Writer};
-use millstream_access::Access;
-use millstream_runtime::Runtime;
+use millstream_access::{Access, Caller};
+use millstream_runtime::{Runtime, Slot, Slots};
 use millstream_statements::Statements;
 use parking_lot::Mutex;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
@@ -27,7 +27,7 @@ pub struct Server {
     runtime: Runtime,
     access: Arc<Access>,
     statements: Arc<Statements>,
-    sessions_max: usize,
+    slots: Slots,
     sessions: Mutex<HashMap<Key, (IpAddr, Weak<Notify>)>>,
 }
 
@@ -43,18 +43,24 @@ impl Server {
             runtime,
             access,
             statements,
-            sessions_max,
+            slots: Slots::new(sessions_max, "sessions"),
             sessions: Mutex::default(),
         }
     }
 
     /// Serves a connection from its first packet to its end. `address_max` is the limit of sessions
-    /// for its address.
-    pub async fn serve(&self, stream: Box<dyn Io>, hello: Hello, address_max: usize) {
+    /// for its address. `on_login` is called when the client has a session.
+    pub async fn serve(
+        &self,
+        stream: Box<dyn Io>,
+        hello: Hello,
+        address_max: usize,
+        on_login: impl FnOnce(),
+    ) {
         let (mut reader, mut writer) = wire::split(stream);
         let shutdown = self.runtime.tasks.shutdown();
         let served = tokio::select! {
-            served = self.connection(&mut reader, &mut writer, hello, address_max) => served,
+            served = self.connection((&mut reader, &mut writer), hello, address_max, on_login) => served,
             () = shutdown.requested() => Err(Error::new(code::SHUTDOWN, "the node stops or another one takes over; connect again")),
         };
         if let Err(error) = served {
@@ -64,10 +70,10 @@ impl Server {
 
     async fn connection(
         &self,
-        reader: &mut Reader,
-        writer: &mut Writer,
+        (reader, writer): (&mut Reader, &mut Writer),
         hello: Hello,
         address_max: usize,
+        on_login: impl FnOnce(),
     ) -> Result<(), Error> {
         let mut packet = Fields(hello.packet.clone().into());
         if packet.uint32()? == CANCEL_REQUEST {
@@ -85,26 +91,35 @@ impl Server {
         let client = tokio::time::timeout(LOGIN_TIME_MAX, login)
             .await
             .map_err(std::io::Error::from)??;
-        let ((process, secret), cancelled) = self.register(from, address_max)?;
+        let caller = client.connection.caller();
+        let ((process, secret), cancelled, _slot) = self.register(caller, from, address_max)?;
+        on_login();
         writer.send(&BackendKeyData::new(process, SecretKey::I32(secret)))?;
         let settings = Settings::new(&client, process);
-        let mut session = Session::start(writer, client.connection.clone(), settings).await?;
+        let session = Session::start(writer, client.connection.clone(), settings).await?;
+        tokio::select! {
+            biased;
+            _ = caller.revoked() => Err(login_ended()),
+            ended = self.messages(reader, session, caller, &cancelled) => ended,
+        }
+    }
+
+    /// Handles the messages of a session until it ends.
+    async fn messages(
+        &self,
+        reader: &mut Reader,
+        mut session: Session<'_>,
+        caller: &Caller,
+        cancelled: &Notify,
+    ) -> Result<(), Error> {
         loop {
             let (tag, body) = reader.next(MESSAGE_BYTES_MAX).await?;
             if tag == Message::TERMINATE {
                 return Ok(());
             }
-            let ended = |_| {
-                Error::new(
-                    code::INVALID_AUTHORIZATION,
-                    "the users of the node have changed; log in again",
-                )
-            };
-            client
-                .connection
-                .caller()
+            caller
                 .require_valid_credentials()
-                .map_err(ended)?;
+                .map_err(|_| login_ended())?;
             let timeout = session.statement_timeout();
             let handled = tokio::select! {
                 biased;
@@ -117,35 +132,34 @@ impl Server {
         }
     }
 
-    /// Adds a session, which counts against the session limit until the returned signal is dropped.
-    fn register(&self, from: IpAddr, address_max: usize) -> Result<(Key, Arc<Notify>), Error> {
+    /// Adds a session, which counts against the limits until its signal and its slot are dropped.
+    fn register(
+        &self,
+        caller: &Caller,
+        from: IpAddr,
+        address_max: usize,
+    ) -> Result<(Key, Arc<Notify>, Slot), Error> {
         let key = (
             i32::from_be_bytes(random()?) & i32::MAX,
             i32::from_be_bytes(random()?),
         );
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, (_, signal)| signal.strong_count() > 0);
-        if sessions.len() >= self.sessions_max {
-            let message = format!(
-                "{} sessions are open, which is the limit; close one, or raise postgres.max.connections",
-                self.sessions_max
-            );
-            return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
-        }
-        if sessions
-            .values()
-            .filter(|(address, _)| *address == from)
-            .count()
-            >= address_max
-        {
-            let message = format!(
-                "{address_max} sessions from {from} are open, which is the limit; close one, or raise postgres.max.connections.per.ip"
-            );
-            return Err(Error::new(code::TOO_MANY_CONNECTIONS, message));
-        }
+        let claimant = caller.claimant();
+        let of_address = sessions.values().filter(|(address, _)| *address == from);
+        let slot = if of_address.count() >= address_max {
+            self.slots.take_reserved(claimant.as_ref()).ok_or_else(|| {
+                format!("{address_max} sessions from {from} are open, which is the limit; close one, or raise postgres.max.connections.per.ip")
+            })
+        } else {
+            self.slots.take(claimant.as_ref()).map_err(|refusal| {
+                format!("{refusal}; close one, or raise postgres.max.connections")
+            })
+        };
+        let slot = slot.map_err(|message| Error::new(code::TOO_MANY_CONNECTIONS, message))?;
         let signal = Arc::new(Notify::new());
         sessions.insert(key, (from, Arc::downgrade(&signal)));
-        Ok((key, signal))
+        Ok((key, signal, slot))
     }
 
     fn cancel(&self, key: Key) {
@@ -172,4 +186,11 @@ impl Server {
             ),
         )
     }
+}
+
+fn login_ended() -> Error {
+    Error::new(
+        code::INVALID_AUTHORIZATION,
+        "the users of the node have changed; log in again",
+    )
 }

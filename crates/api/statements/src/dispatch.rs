@@ -3,7 +3,7 @@
 use crate::Ports;
 use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
-use crate::queries::Queries;
+use crate::queries::{Destination, Queries};
 use crate::saved_views::QuorumViews;
 use crate::streams::{Created, Streams};
 use crate::system::System;
@@ -40,6 +40,15 @@ impl Statements {
             ..
         } = &ports;
         let queries = Arc::new(Queries::default());
+        let mut images = ports.quorum.watch();
+        let watched = queries.clone();
+        runtime
+            .tasks
+            .spawn_until_stopped("queries follow the permissions", async move {
+                while images.changed().await.is_ok() {
+                    watched.cancel_revoked();
+                }
+            });
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
         let writes = Arc::new(Writes::new(runtime.clone(), topics.clone(), &limits));
         let streams = Streams {
@@ -103,9 +112,10 @@ impl Statements {
         is_last: bool,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
+            client.caller.require_not_revoked()?;
             match Command::parse(&request.sql)? {
                 Command::Query => self
-                    .rows(client, &request, &request.sql)
+                    .rows(client, &request, &request.sql, Destination::Client)
                     .await
                     .map(Outcome::Rows),
                 Command::Insert(insert) => self.insert(client, &request, &insert).await,
@@ -160,6 +170,7 @@ impl Statements {
         client: &Client,
         request: &Request,
         query: &str,
+        destination: Destination,
     ) -> Result<Rows, Error> {
         let mut measurement = self.query_metrics.start();
         let running_query =
@@ -171,7 +182,7 @@ impl Statements {
         }));
         let query = planned.await.map_err(|error| measurement.fail(error))?;
         measurement.set_stats(query.watch_stats());
-        let rows = running_query.rows(query);
+        let rows = running_query.rows(query, destination);
         Ok(Rows {
             batches: measurement.track(rows.batches),
             ..rows

@@ -39,7 +39,7 @@ impl Streams {
             .lookup
             .latest(&spec.subject())
             .map(|latest| latest.version);
-        let created = self.deploy(spec, checked).await?;
+        let created = self.deploy(caller, spec, checked).await?;
         if let Some(topic) = unused {
             self.delete_topic(&topic).await?;
         }
@@ -147,5 +147,6 @@ pub(crate) fn system_row(
         lag: status.lag.map(|lag| lag.amount),
         lag_estimated: status.lag_estimated,
         last_error: status.last_error.map(|error| error.message),
+        author: deployment.author.clone().map(|author| author.user),
     })
 }

@@ -2,6 +2,7 @@
 
 use crate::streams::stream_key;
 use millstream_access::{Caller, Right};
+use millstream_runtime::Claimant;
 use millstream_sql::{Access, Error, Right as TableRight, Session, StreamSpec, SystemTable};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, Host};
 use serde_json::{Map, Value, json};
@@ -70,6 +71,10 @@ impl Access for CallerAccess {
 
     fn require(&self, right: TableRight, topic: &str) -> Result<(), Error> {
         Ok(self.caller.require(on_topic(right, topic))?)
+    }
+
+    fn claimant(&self) -> Option<Claimant> {
+        self.caller.claimant()
     }
 
     fn visible(

@@ -1,9 +1,10 @@
-//! The running queries, for `SHOW QUERIES` and `CANCEL QUERY`.
+//! The running queries, for `SHOW QUERIES` and `CANCEL QUERY`. A query ends when its user
+//! loses the rights that it needs.
 
-use futures::{StreamExt, stream};
-use millstream_access::{Caller, Right};
+use futures::{FutureExt, StreamExt, stream};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_sql::system_rows::QueryRow;
-use millstream_sql::{Error, QueryStream, Rows};
+use millstream_sql::{Error, QueryStream, Rows, batch_bytes};
 use millstream_types::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// Maximum length of a statement's text in the list of queries.
 const TEXT_CHARS_MAX: usize = 1_000;
@@ -22,10 +23,19 @@ pub(crate) struct Queries {
     running: Mutex<BTreeMap<u64, Weak<RunningQuery>>>,
 }
 
+/// Receiver of the rows of a query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    Client,
+    Topic,
+}
+
 /// A query that is listed until this is dropped.
 pub(crate) struct RunningQuery {
     row: QueryRow,
-    cancelled: Notify,
+    caller: Caller,
+    /// Reason of a cancellation.
+    cancelled: watch::Sender<Option<Error>>,
     /// A cancellation drops the query here, so that its memory is freed even if its client does not
     /// read.
     query: Mutex<Option<QueryStream>>,
@@ -51,7 +61,8 @@ impl Queries {
         };
         let running_query = Arc::new(RunningQuery {
             row,
-            cancelled: Notify::new(),
+            caller: caller.clone(),
+            cancelled: watch::Sender::new(None),
             query: Mutex::default(),
         });
         let mut running = self.running.lock();
@@ -61,24 +72,11 @@ impl Queries {
     }
 
     pub(crate) fn rows(&self) -> Vec<QueryRow> {
-        let running: Vec<Arc<RunningQuery>> = self
-            .running
-            .lock()
-            .values()
-            .filter_map(Weak::upgrade)
-            .collect();
-        let row = |running_query: &Arc<RunningQuery>| {
-            let rows_read = running_query
-                .query
-                .lock()
-                .as_ref()
-                .map_or(0, |query| query.stats().rows_read);
-            QueryRow {
-                rows_read,
-                ..running_query.row.clone()
-            }
+        let row = |running_query: &Arc<RunningQuery>| QueryRow {
+            rows_read: running_query.rows_read(),
+            ..running_query.row.clone()
         };
-        running.iter().map(row).collect()
+        self.all().iter().map(row).collect()
     }
 
     /// Cancels a query of the caller, or any query for an administrator.
@@ -99,10 +97,31 @@ impl Queries {
                 &format!("user:{}", running_query.row.user_name),
             );
         }
-        self.running.lock().remove(&id);
-        running_query.cancelled.notify_one();
-        running_query.query.lock().take();
+        self.end(&running_query, Error::Cancelled { id });
         Ok(())
+    }
+
+    /// Cancels the queries whose user was deleted, or may not read their topics any more.
+    pub(crate) fn cancel_revoked(&self) {
+        for running_query in self.all() {
+            if let Err(error) = running_query.require_rights() {
+                self.end(&running_query, error);
+            }
+        }
+    }
+
+    fn end(&self, running_query: &RunningQuery, reason: Error) {
+        self.running.lock().remove(&running_query.row.id);
+        running_query.cancelled.send_replace(Some(reason));
+        running_query.query.lock().take();
+    }
+
+    fn all(&self) -> Vec<Arc<RunningQuery>> {
+        self.running
+            .lock()
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect()
     }
 }
 
@@ -111,25 +130,37 @@ impl RunningQuery {
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
+        let mut cancelled = self.cancelled.subscribe();
+        let reason = async { cancelled.wait_for(Option::is_some).await.ok()?.clone() };
         tokio::select! {
             biased;
-            () = self.cancelled.notified() => Err(Error::Cancelled { id: self.row.id }),
+            Some(reason) = reason => Err(reason),
             result = work => result,
         }
     }
 
-    pub(crate) fn rows(self: Arc<Self>, query: QueryStream) -> Rows {
+    /// Returns the rows of the query. If they go to the client and come from a topic, they count
+    /// against its fetch quota.
+    pub(crate) fn rows(self: Arc<Self>, query: QueryStream, destination: Destination) -> Rows {
         let schema = query.schema();
         let left_out = Box::new(query.watch_left_out());
         *self.query.lock() = Some(query);
-        let batches = stream::try_unfold(self, |running_query| async move {
+        let batches = stream::try_unfold(self, move |running_query| async move {
             let next = poll_fn(|task| match running_query.query.lock().as_mut() {
                 Some(query) => query.poll_next_unpin(task).map(Option::transpose),
-                None => Poll::Ready(Err(Error::Cancelled {
-                    id: running_query.row.id,
-                })),
+                // The cancellation wakes this task.
+                None => Poll::Pending,
             });
             let batch = running_query.until_cancelled(next).await?;
+            if let Some(batch) = &batch
+                && destination == Destination::Client
+                && running_query.rows_read() > 0
+            {
+                let paced = running_query
+                    .caller
+                    .pace(Transfer::Fetch, batch_bytes(batch));
+                running_query.until_cancelled(paced.map(Ok)).await?;
+            }
             Ok(batch.map(|batch| (batch, running_query)))
         });
         Rows {
@@ -137,5 +168,20 @@ impl RunningQuery {
             batches: batches.boxed(),
             left_out,
         }
+    }
+
+    fn rows_read(&self) -> u64 {
+        self.query
+            .lock()
+            .as_ref()
+            .map_or(0, |query| query.stats().rows_read)
+    }
+
+    fn require_rights(&self) -> Result<(), Error> {
+        self.caller.require_not_revoked()?;
+        self.query
+            .lock()
+            .as_ref()
+            .map_or(Ok(()), QueryStream::require_readable)
     }
 }

@@ -167,10 +167,11 @@ impl Statements {
         let caller = caller.clone();
         let topic = follower.topic().to_owned();
         // The response is endless, so it must stop when the caller loses the permission.
-        let checked = follower.lines().map(move |lines| {
+        let state = (follower.lines().boxed(), caller, topic);
+        let checked = futures::stream::try_unfold(state, |(mut lines, caller, topic)| async move {
+            let next = caller.while_readable(&topic, lines.try_next()).await??;
             caller.require_valid_credentials()?;
-            caller.require(Right::Read(&topic))?;
-            Ok(lines?)
+            Ok(next.map(|next| (next, (lines, caller, topic))))
         });
         Ok(checked.boxed())
     }

@@ -123,7 +123,7 @@ impl Streams {
             return Ok(self.unchanged(&spec));
         };
         self.check(&spec, existing_names.stream.as_ref()).await?;
-        self.deploy(*spec, checked).await
+        self.deploy(&client.caller, *spec, checked).await
     }
 
     /// Runs one `DROP STREAM` or `DROP MATERIALIZED VIEW` statement, and returns its answer.
@@ -220,6 +220,7 @@ impl Streams {
     /// spec is based on.
     pub(crate) async fn deploy(
         &self,
+        caller: &Caller,
         mut spec: StreamSpec,
         checked: Option<i32>,
     ) -> Result<Created, TaskError> {
@@ -257,7 +258,7 @@ impl Streams {
         }
         let generation = self
             .host
-            .deploy(stream_key(&spec.name), json!(spec))
+            .deploy_as(stream_key(&spec.name), json!(spec), caller.author())
             .await?
             .generation;
         Ok(Created {

@@ -125,13 +125,13 @@ impl System {
 
     #[expect(clippy::too_many_lines, reason = "a table with one row type per kind")]
     fn deployment(&self, status: DeploymentStatus) -> Row {
-        let spec = self
-            .ports
-            .host
-            .deployment(&status.key)
-            .map_or(Value::Null, |stored| {
-                self.ports.host.masked_spec(stored.key.kind, &stored.spec)
-            });
+        let stored = self.ports.host.deployment(&status.key);
+        let author = stored
+            .as_ref()
+            .and_then(|stored| Some(stored.author.as_ref()?.user.clone()));
+        let spec = stored.map_or(Value::Null, |stored| {
+            self.ports.host.masked_spec(stored.key.kind, &stored.spec)
+        });
         let text = |pointer| {
             spec.pointer(pointer)
                 .and_then(Value::as_str)
@@ -169,6 +169,7 @@ impl System {
                 lag,
                 lag_estimated,
                 last_error,
+                author,
             }
             .into(),
             DeploymentKind::Stream => {
@@ -186,6 +187,7 @@ impl System {
                     lag,
                     lag_estimated,
                     last_error,
+                    author,
                 }
                 .into()
             }
@@ -207,6 +209,7 @@ impl System {
                     lag,
                     lag_estimated,
                     last_error,
+                    author,
                 }
                 .into()
             }
@@ -229,6 +232,7 @@ impl System {
                     lag,
                     lag_estimated,
                     last_error,
+                    author,
                 }
                 .into()
             }

@@ -3,6 +3,7 @@
 use crate::Statements;
 use crate::dispatch::done;
 use crate::permissions::Client;
+use crate::queries::Destination;
 use crate::streams::schemas_error;
 use millstream_access::Right;
 use millstream_metadata::schemas::Register;
@@ -23,11 +24,18 @@ impl Statements {
         client.caller.require(Right::Write(&insert.topic))?;
         let topic = self.writable_topic(&insert.topic)?;
         let query = client.session.insert_query(insert)?;
-        let mut rows = self.rows(client, request, &query).await?;
+        let mut rows = self
+            .rows(client, request, &query, Destination::Topic)
+            .await?;
         let writer = RecordWriter::new(insert, &rows.schema, self.streams.lookup.as_ref())?;
         let records = self
             .writes
-            .collect(&mut rows, writer, topic.partitions, &topic.configs)
+            .collect(
+                &client.caller,
+                &mut rows,
+                writer,
+                (topic.partitions, &topic.configs),
+            )
             .await?;
         let count = self.writes.commit(&topic, records).await?;
         let message = format!("{}: {count} records appended", topic.name);
@@ -59,7 +67,9 @@ impl Statements {
                 .then(|| done(CREATE_TABLE, format!("topic {name} already exists")))
                 .ok_or(Error::AlreadyExists { reason });
         }
-        let mut rows = self.rows(client, request, &table.query).await?;
+        let mut rows = self
+            .rows(client, request, &table.query, Destination::Topic)
+            .await?;
         let schema = table_schema(name, &rows.schema)?;
         let schemas = MemorySchemas::new();
         if let Some(text) = &schema {
@@ -77,7 +87,12 @@ impl Statements {
         let writer = RecordWriter::new(&insert, &rows.schema, &schemas)?;
         let records = self
             .writes
-            .collect(&mut rows, writer, table.partitions, &table.configs)
+            .collect(
+                &client.caller,
+                &mut rows,
+                writer,
+                (table.partitions, &table.configs),
+            )
             .await?;
         let topic = self.create_topic(client, table, schema).await?;
         let count = self

@@ -2,6 +2,7 @@
 //! query does not keep a transaction open, which would hold back the topic's readers.
 
 use futures::TryStreamExt;
+use millstream_access::{Caller, Transfer};
 use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_sql::{Error, Limits, RecordWriter, Rows};
@@ -18,6 +19,9 @@ const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Upper bound for the bytes that a record or header needs besides its content.
 const OVERHEAD_BYTES: usize = 32;
+/// Every statement may collect this much whatever the others use, so that large ones do not stop
+/// small ones.
+const GUARANTEED_BYTES: usize = 1 << 20;
 
 pub(crate) struct Writes {
     runtime: Runtime,
@@ -59,13 +63,14 @@ impl Writes {
         }
     }
 
-    /// Converts all rows to batches for a topic with these partitions and options.
+    /// Converts all rows to batches for a topic with these partitions and options, as fast as the
+    /// caller's produce quota allows.
     pub(crate) async fn collect(
         &self,
+        caller: &Caller,
         rows: &mut Rows,
         writer: RecordWriter,
-        partitions: i32,
-        configs: &BTreeMap<String, String>,
+        (partitions, configs): (i32, &BTreeMap<String, String>),
     ) -> Result<Records, Error> {
         let topic_max = configs
             .get("max.message.bytes")
@@ -80,6 +85,7 @@ impl Writes {
         let writer = Arc::new(writer);
         let now = self.runtime.clock.now();
         let mut records = Records::default();
+        let mut total_bytes = 0;
         while let Some(batch) = rows.batches.try_next().await? {
             let writer = writer.clone();
             let added = self.runtime.compute.run(async move {
@@ -91,7 +97,11 @@ impl Writes {
             (bytes, records) = added.await.map_err(|error| Error::Aborted {
                 reason: error.to_string(),
             })??;
-            records.memory.push(self.reserve(bytes)?);
+            total_bytes += bytes;
+            if total_bytes > GUARANTEED_BYTES {
+                records.memory.push(self.reserve(bytes)?);
+            }
+            caller.pace(Transfer::Produce, bytes).await;
         }
         Ok(records)
     }

@@ -11,6 +11,7 @@ pub mod groups;
 pub mod log_tables;
 pub mod nodes;
 pub mod producer;
+pub mod quotas;
 pub mod readiness;
 pub mod schemas;
 pub mod tiering;

@@ -2,11 +2,13 @@
 //! reverse.
 
 mod address_quota;
+mod admission;
 pub(crate) mod advertised;
 mod copied_folders;
 mod core;
 mod dynamic_options;
 pub(crate) mod http;
+mod http_client;
 mod http_listeners;
 #[cfg(feature = "sql")]
 mod postgres;
@@ -95,7 +97,7 @@ impl Node {
         let links = Links::open(&runtime, &settings).await?;
         settings.set_node_id(links.node);
         let core = Core::start(&runtime, &metrics, &settings, (&addresses, &links)).await?;
-        let broker = core.broker(&runtime, &metrics, &settings, &dynamic)?;
+        let broker = Arc::new(core.broker(&runtime, &metrics, &settings, &dynamic)?);
         serve_kafka_to_nodes(&runtime, &metrics, &settings, &links, broker.clone())?;
         let reconfigurer = Reconfigurer {
             runtime: runtime.clone(),
@@ -111,11 +113,11 @@ impl Node {
         let serving = listeners.into_iter().map(serve).collect();
         let finder = home_finder(&runtime, &core, &links);
         #[cfg(feature = "sql")]
-        let sessions = postgres::Sessions::new(&core, &settings, finder.clone())?;
+        let sessions = postgres::Sessions::new(&core, &settings, &broker, finder.clone())?;
         let parts = Parts {
             #[cfg(feature = "sql")]
             postgres: sessions.clone(),
-            access: core.access("http", &runtime, &settings)?,
+            access: core.access("http", &runtime, &settings, &broker)?,
             core: core.clone(),
             settings,
             metrics,

@@ -46,6 +46,8 @@ const REFUSED: u8 = 1;
 const TLS_REQUIRED: u8 = 2;
 const ITSELF: u8 = 3;
 const JOINING: u8 = 4;
+/// This status is not sent: the connection is closed, and the client tries again.
+const UNDECIDED: u8 = u8::MAX;
 
 impl Channel {
     const fn code(self) -> u8 {
@@ -193,8 +195,8 @@ impl Session {
 #[derive(Debug, Clone, Copy)]
 pub struct Requirements {
     pub needs_tls: bool,
-    /// Set if clients on loopback need the token too.
-    pub needs_token: bool,
+    /// Set if clients on loopback need the token too; `None` while that is not known.
+    pub needs_token: Option<bool>,
 }
 
 /// Reason why a listener has not accepted a connection.
@@ -205,13 +207,13 @@ pub enum Declined {
     Refused(String),
 }
 
-/// Reads the greeting of a client and responds. Returns the channel, or the reason for declining
-/// the connection.
+/// Reads the greeting of a client and responds. Returns the channel and the node id that the
+/// client claims, or the reason for declining the connection.
 pub async fn receive(
     stream: &mut Stream,
     identity: &Identity,
     requirements: Requirements,
-) -> io::Result<Result<Channel, Declined>> {
+) -> io::Result<Result<(Channel, BrokerId), Declined>> {
     let mut greeting = [0; GREETING_BYTES];
     // Kafka and HTTP clients send less than a greeting and wait, so the first bytes are checked
     // alone.
@@ -234,10 +236,11 @@ pub async fn receive(
         signed: greeting[..SIGNED_BYTES].to_vec(),
     };
     match check(&greeting, &session, stream, identity, requirements) {
-        Ok((channel, content)) => {
+        Ok((channel, node, content)) => {
             respond(stream, ACCEPTED, &content).await?;
-            Ok(Ok(channel))
+            Ok(Ok((channel, node)))
         }
+        Err((UNDECIDED, reason)) => Ok(Err(Declined::Expected(reason))),
         Err((status, reason)) => {
             respond(
                 stream,
@@ -265,15 +268,15 @@ async fn respond(stream: &mut Stream, status: u8, content: &[u8]) -> io::Result<
     stream.flush().await
 }
 
-/// Checks a greeting and returns its channel and the content of the response, or the status and the
-/// reason of a refusal.
+/// Checks a greeting and returns its channel, its node and the content of the response, or the
+/// status and the reason of a refusal.
 fn check(
     greeting: &[u8; GREETING_BYTES],
     session: &Session,
     stream: &Stream,
     identity: &Identity,
     requirements: Requirements,
-) -> Result<(Channel, Vec<u8>), (u8, String)> {
+) -> Result<(Channel, BrokerId, Vec<u8>), (u8, String)> {
     let mut fields = &greeting[MAGIC.len()..];
     let version = fields.get_u8();
     let channel = fields.get_u8();
@@ -297,7 +300,9 @@ fn check(
         return Err((JOINING, "this node has not joined a cluster yet".to_owned()));
     };
     let credential = if cluster == ClusterId::ZERO {
-        secret_for_new_node(&own, stream, requirements).map_err(refused)?
+        let undecided = || (UNDECIDED, "this node has not read its users yet".to_owned());
+        let needs_token = requirements.needs_token.ok_or_else(undecided)?;
+        secret_for_new_node(&own, stream, needs_token).map_err(refused)?
     } else if cluster != own.cluster {
         return Err(refused(wrong_cluster_message(own.cluster, node, cluster)));
     } else if own.secret.verify(&session.message(b"client"), fields) {
@@ -312,7 +317,7 @@ fn check(
     content.put_u128(own.cluster.0.as_u128());
     content.put_i32(identity.node().0);
     content.put_slice(&credential);
-    Ok((channel, content))
+    Ok((channel, node, content))
 }
 
 fn wrong_cluster_message(own: ClusterId, node: BrokerId, cluster: ClusterId) -> String {
@@ -328,10 +333,10 @@ fn wrong_cluster_message(own: ClusterId, node: BrokerId, cluster: ClusterId) -> 
 fn secret_for_new_node(
     own: &Token,
     stream: &Stream,
-    requirements: Requirements,
+    needs_token: bool,
 ) -> Result<[u8; SECRET_BYTES], String> {
     match stream {
-        Stream::Plain(_) if requirements.needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
+        Stream::Plain(_) if needs_token => Err("it has users, so a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
         Stream::Plain(_) => Ok(*own.secret.bytes()),
         Stream::Tls(_) => Err("beyond localhost a node needs a token to join: run `millstream cluster join-token --data-dir FOLDER` on a member, and start this node with --join-token".to_owned()),
     }

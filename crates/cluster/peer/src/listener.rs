@@ -5,6 +5,7 @@ use crate::{Channel, Identity, Stream, greeting, serving, socket, tls};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_types::BrokerId;
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
@@ -40,6 +41,15 @@ pub trait Services: Send + Sync + 'static {
     /// Serves PostgreSQL's protocol on `stream`. Must not block. A node without SQL closes the
     /// stream.
     fn postgres(&self, _stream: Stream) {}
+
+    /// Returns whether a new node needs the token even on loopback, or `None` if that is not known
+    /// yet. Such a node is then disconnected, and tries again.
+    fn needs_token(&self) -> Option<bool> {
+        Some(false)
+    }
+
+    /// Reports a connection that was refused, or accepted from a node that is not a member yet.
+    fn audit_join(&self, _from: SocketAddr, _is_accepted: bool) {}
 }
 
 /// A bound listener that does not accept connections yet.
@@ -47,7 +57,6 @@ pub trait Services: Send + Sync + 'static {
 pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
-    needs_token: bool,
 }
 
 impl Listener {
@@ -61,16 +70,7 @@ impl Listener {
         if address.ip().is_loopback() {
             socket::disable_pacing(&socket);
         }
-        Ok(Self {
-            address,
-            socket,
-            needs_token: false,
-        })
-    }
-
-    /// Refuses nodes without a token also on loopback.
-    pub const fn require_token(&mut self) {
-        self.needs_token = true;
+        Ok(Self { address, socket })
     }
 
     #[must_use]
@@ -93,10 +93,6 @@ impl Listener {
         } else {
             Some(tls::acceptor()?)
         };
-        let requirements = greeting::Requirements {
-            needs_tls: tls.is_some(),
-            needs_token: self.needs_token,
-        };
         let tasks = runtime.tasks.clone();
         let clock = runtime.clock.clone();
         let socket = self.socket;
@@ -104,7 +100,6 @@ impl Listener {
             identity,
             services,
             tls,
-            requirements,
             tasks,
             clock,
             warned: Mutex::default(),
@@ -122,7 +117,6 @@ struct Acceptor {
     identity: Identity,
     services: Arc<dyn Services>,
     tls: Option<TlsAcceptor>,
-    requirements: greeting::Requirements,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
     /// Reasons of the refusals that were logged within the last interval, with their times.
@@ -140,7 +134,7 @@ impl Acceptor {
                 Ok((stream, from)) => {
                     let host = self.clone();
                     self.tasks.spawn_until_stopped("connection of a node", async move {
-                        let greeted = tokio::time::timeout(GREETING_TIMEOUT, host.greet(stream)).await;
+                        let greeted = tokio::time::timeout(GREETING_TIMEOUT, host.greet(stream, from)).await;
                         drop(permit);
                         match greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                             Ok(Ok((channel, stream))) => host.serve(channel, stream, from).await,
@@ -173,7 +167,11 @@ impl Acceptor {
         }
     }
 
-    async fn greet(&self, stream: TcpStream) -> io::Result<Result<(Channel, Stream), Declined>> {
+    async fn greet(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+    ) -> io::Result<Result<(Channel, Stream), Declined>> {
         socket::configure(&stream);
         let mut stream = match &self.tls {
             Some(tls) if is_tls(&stream).await? => {
@@ -181,8 +179,17 @@ impl Acceptor {
             }
             _ => Stream::Plain(stream),
         };
-        let channel = greeting::receive(&mut stream, &self.identity, self.requirements).await?;
-        Ok(channel.map(|channel| (channel, stream)))
+        let requirements = greeting::Requirements {
+            needs_tls: self.tls.is_some(),
+            needs_token: self.services.needs_token(),
+        };
+        let greeted = greeting::receive(&mut stream, &self.identity, requirements).await?;
+        match &greeted {
+            Ok((_, BrokerId::NONE)) => self.services.audit_join(from, true),
+            Err(Declined::Refused(_)) => self.services.audit_join(from, false),
+            Ok(_) | Err(Declined::Expected(_)) => {}
+        }
+        Ok(greeted.map(|(channel, _)| (channel, stream)))
     }
 
     async fn serve(&self, channel: Channel, stream: Stream, from: SocketAddr) {

@@ -6,13 +6,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n";
+pub const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n";
 const STARTUP: &[u8] = b"\0\0\0\x10\0\x03\0\0user\0a\0\0";
 const READY_FOR_QUERY: &str = "Z\0\0\0\x05I";
 
 /// Sends a request on a new connection, and reads until the response has `end` or the connection is
 /// closed.
-fn ask(address: &str, request: &[u8], end: &str) -> (TcpStream, String) {
+pub fn ask(address: &str, request: &[u8], end: &str) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     let mut response = String::new();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();

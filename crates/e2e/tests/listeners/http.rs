@@ -9,11 +9,11 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const USERS: &str = "sasl.users=root:root-password";
+pub const USERS: &str = "sasl.users=root:root-password";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// curl with a node's URL and fixed options.
-struct Curl(String, Vec<String>);
+pub struct Curl(String, Vec<String>);
 
 impl Curl {
     fn new(node: &Node, options: &[&str]) -> Self {
@@ -23,12 +23,12 @@ impl Curl {
         )
     }
 
-    fn user(node: &Node, name: &str) -> Self {
+    pub fn user(node: &Node, name: &str) -> Self {
         Self::new(node, &["-u", &format!("{name}:{name}-password")])
     }
 
     /// `request` is the method, the path and optionally a JSON body, separated by spaces.
-    fn command(&self, request: &str) -> Command {
+    pub fn command(&self, request: &str) -> Command {
         let words: Vec<&str> = request.splitn(3, ' ').collect();
         let mut command = Command::new("curl");
         command.args([
@@ -52,25 +52,25 @@ impl Curl {
         command
     }
 
-    fn send(&self, request: &str) -> (u16, String) {
+    pub fn send(&self, request: &str) -> (u16, String) {
         let output = run_program(&mut self.command(request), "");
         let (body, status) = output.trim_end().rsplit_once('\n').unwrap();
         (status.parse().unwrap(), body.to_owned())
     }
 
     #[track_caller]
-    fn expect(&self, expected: u16, request: &str) -> String {
+    pub fn expect(&self, expected: u16, request: &str) -> String {
         let (status, body) = self.send(request);
         assert_eq!(status, expected, "{request}: {body}");
         body
     }
 
     #[track_caller]
-    fn json(&self, expected: u16, request: &str) -> Value {
+    pub fn json(&self, expected: u16, request: &str) -> Value {
         serde_json::from_str(&self.expect(expected, request)).unwrap()
     }
 
-    fn create_user(&self, name: &str, role: &str) {
+    pub fn create_user(&self, name: &str, role: &str) {
         self.expect(
             201,
             &format!(

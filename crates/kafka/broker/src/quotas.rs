@@ -126,6 +126,33 @@ impl Quotas {
         }
     }
 
+    /// Charges as many bytes as may pass now, and returns their number: none above the quota, and
+    /// otherwise at most those of one second. This serves clients that would evade a muted
+    /// connection with a new one, such as those of HTTP.
+    #[expect(
+        clippy::cast_precision_loss,
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "byte rates are positive whole numbers, and sizes are far below 2^52"
+    )]
+    pub(crate) fn admit(
+        &self,
+        image: &Image,
+        client: Client<'_>,
+        (quota_type, bytes): (QuotaType, usize),
+        now: Duration,
+    ) -> (usize, Charge) {
+        let Some(limit) = client.limit(image, quota_type) else {
+            return (bytes, Charge::None);
+        };
+        let charge = |bytes: usize| self.charge(image, client, (quota_type, bytes as f64), now);
+        if matches!(charge(0), Charge::Throttle(time) if !time.is_zero()) {
+            return (0, Charge::None);
+        }
+        let admitted = bytes.min(limit.value.ceil() as usize);
+        (admitted, charge(admitted))
+    }
+
     /// Delays the connection's next request until this time.
     pub(crate) fn mute(&self, connection: u64, until: Duration) {
         let mut muted = self.muted.lock();
@@ -264,6 +291,28 @@ mod tests {
             );
             assert_eq!(seconds(charge), 0.0, "at {second}");
         }
+    }
+
+    #[test]
+    fn admitted_bytes_follow_the_rate_however_often_a_client_asks() {
+        let image = image(&[(&[("user", None)], PRODUCER_BYTE_RATE, 1_000.0)]);
+        let quotas = Quotas::default();
+        let admit = |tick: u64| {
+            let now = Duration::from_millis(10 * tick);
+            quotas
+                .admit(
+                    &image,
+                    client("u", "http"),
+                    (QuotaType::Produced, 5_000_000),
+                    now,
+                )
+                .0
+        };
+        let in_100_seconds: usize = (0..10_000).map(admit).sum();
+        assert!(
+            (95_000..=115_000).contains(&in_100_seconds),
+            "{in_100_seconds}"
+        );
     }
 
     #[test]

@@ -198,6 +198,46 @@ impl Service {
     }
 }
 
+impl Service {
+    /// Charges bytes that a user produces through another listener to the quota of its Kafka
+    /// clients. Returns the number of bytes that may pass now, which is 0 above the quota.
+    #[must_use]
+    pub fn admit_produced(&self, user: &str, client_id: &str, bytes: usize) -> usize {
+        self.admit_bytes(
+            Client {
+                user,
+                id: client_id,
+            },
+            QuotaType::Produced,
+            bytes,
+        )
+    }
+
+    /// Like [`Self::admit_produced`], for fetched bytes.
+    #[must_use]
+    pub fn admit_fetched(&self, user: &str, client_id: &str, bytes: usize) -> usize {
+        self.admit_bytes(
+            Client {
+                user,
+                id: client_id,
+            },
+            QuotaType::Fetched,
+            bytes,
+        )
+    }
+
+    fn admit_bytes(&self, client: Client<'_>, quota_type: QuotaType, bytes: usize) -> usize {
+        let broker = &*self.0;
+        let now = broker.runtime.clock.elapsed();
+        let (admitted, charge) =
+            broker
+                .quotas
+                .admit(&broker.image(), client, (quota_type, bytes), now);
+        charge.record_metrics(&broker.metrics, quota_type);
+        admitted
+    }
+}
+
 #[async_trait]
 impl Handler for Service {
     async fn handle(&self, connection: &ConnectionContext, frame: Frame) -> Answer {

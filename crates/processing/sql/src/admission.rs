@@ -1,7 +1,9 @@
-//! Admission of queries: limits their number, and evicts queries whose client has stopped reading.
+//! Admission of queries: limits their number and the share of each user, and evicts queries whose
+//! client has stopped reading.
 
 use crate::Error;
-use millstream_runtime::Clock;
+use millstream_runtime::{Claimant, Clock, NoSlot, Slot, Slots};
+use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use tokio::sync::watch;
 /// Running queries of an engine.
 pub(crate) struct Admission {
     clock: Arc<dyn Clock>,
-    queries_max: usize,
+    slots: Slots,
     idle_max: Duration,
     running: Mutex<Vec<Weak<Permit>>>,
 }
@@ -21,45 +23,53 @@ pub(crate) struct Permit {
     /// Time of the last rows that the client got, or `None` while the client waits for rows.
     idle_since: Mutex<Option<Duration>>,
     is_evicted: watch::Sender<bool>,
+    user: Option<String>,
+    /// `None` after an eviction.
+    slot: Mutex<Option<Slot>>,
 }
 
 impl Admission {
     pub(crate) fn new(clock: Arc<dyn Clock>, queries_max: usize, idle_max: Duration) -> Self {
         Self {
             clock,
-            queries_max,
+            slots: Slots::new(queries_max, "running queries"),
             idle_max,
             running: Mutex::default(),
         }
     }
 
-    /// Admits a query. If all slots are in use, it takes the slot of the query that has been idle
-    /// for longest.
-    pub(crate) fn admit(&self) -> Result<Arc<Permit>, Error> {
+    /// Admits a query. If it gets no slot, it takes that of the query that has been idle for
+    /// longest. A user who has a query running can evict only its own.
+    pub(crate) fn admit(&self, claimant: Option<&Claimant>) -> Result<Arc<Permit>, Error> {
+        let user = claimant.map(|claimant| claimant.user.clone());
         let mut running = self.running.lock();
         running.retain(|permit| {
             permit
                 .upgrade()
                 .is_some_and(|permit| !*permit.is_evicted.borrow())
         });
-        if running.len() >= self.queries_max {
-            let idlest = running
+        let slot = self.slots.take(claimant).or_else(|refusal| {
+            let (own, others): (Vec<_>, Vec<_>) = running
                 .iter()
                 .filter_map(Weak::upgrade)
+                .partition(|permit| permit.user == user);
+            let candidates = if own.is_empty() { others } else { own };
+            let idlest = candidates
+                .into_iter()
                 .max_by_key(|permit| permit.idle_time());
-            let evicted = idlest.filter(|permit| permit.idle_time() >= Some(self.idle_max));
-            evicted
-                .ok_or(Error::TooManyQueries {
-                    limit: self.queries_max,
-                })?
-                .is_evicted
-                .send_replace(true);
-        }
-        let is_evicted = watch::Sender::new(false);
+            let evicted = idlest
+                .filter(|permit| permit.idle_time() >= Some(self.idle_max))
+                .ok_or(refusal)?;
+            evicted.is_evicted.send_replace(true);
+            evicted.slot.lock().take();
+            self.slots.take(claimant)
+        });
         let permit = Arc::new(Permit {
             clock: self.clock.clone(),
             idle_since: Mutex::default(),
-            is_evicted,
+            is_evicted: watch::Sender::new(false),
+            user,
+            slot: Mutex::new(Some(slot.map_err(too_many)?)),
         });
         running.push(Arc::downgrade(&permit));
         Ok(permit)
@@ -89,5 +99,15 @@ impl Permit {
         self.idle_since
             .lock()
             .map(|since| self.clock.elapsed().saturating_sub(since))
+    }
+}
+
+fn too_many(refusal: NoSlot) -> Error {
+    match refusal {
+        NoSlot::Full { limit, .. } => Error::TooManyQueries { limit },
+        share @ NoSlot::Share { .. } => Error::Service {
+            kind: ErrorKind::Throttled,
+            message: format!("{share}; wait for one to end, or raise sql.concurrency"),
+        },
     }
 }

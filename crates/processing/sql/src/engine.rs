@@ -6,7 +6,7 @@ use crate::catalog::{CATALOG, Catalog, PUBLIC};
 use crate::counters::Counters;
 use crate::limits::{BATCH_ROWS_MAX, CONSTANTS_BYTES_MAX, SMALL_BATCH_ROWS_MAX, THREADS_MAX};
 use crate::log::{Log, SharedSystem};
-use crate::memory_pool::QueryPool;
+use crate::memory_pool::{QueryPool, SharedMemory};
 use crate::operator_guard::{TWO_ENDED_BATCH_ROWS, guard_operators, is_two_ended};
 use crate::query::{Context, QueryStream, Threads};
 use crate::stream::{StreamSpec, compile};
@@ -38,7 +38,6 @@ use millstream_task::{Deployment, Topics};
 use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 /// Services and limits of an engine.
 pub struct EngineConfig {
@@ -58,8 +57,7 @@ pub struct Engine {
     /// Functions, rules and options that all queries share.
     base: SessionState,
     admission: Admission,
-    /// Reserved memory of all queries.
-    memory_bytes: Arc<AtomicUsize>,
+    memory: SharedMemory,
 }
 
 impl Engine {
@@ -83,7 +81,7 @@ impl Engine {
             materialized,
             base,
             admission,
-            memory_bytes: Arc::default(),
+            memory: SharedMemory::default(),
         })
     }
 
@@ -108,7 +106,7 @@ impl Engine {
         context: Arc<Context>,
         plan: impl Future<Output = Result<SendableRecordBatchStream, Error>> + Send + 'static,
     ) -> Result<QueryStream, Error> {
-        let permit = self.admission.admit()?;
+        let permit = self.admission.admit(context.log.claimant().as_ref())?;
         let mut end = self.interruption().boxed();
         let threads = Threads::new(
             &self.config.runtime.compute,
@@ -249,7 +247,8 @@ impl Engine {
         };
         let memory = Arc::new(QueryPool::new(
             &self.config.limits,
-            self.memory_bytes.clone(),
+            &self.memory,
+            context.log.claimant().map(|claimant| claimant.user),
         ));
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let env = RuntimeEnvBuilder::new()

@@ -35,7 +35,7 @@ pub use engine::{Engine, EngineConfig};
 pub use limits::Limits;
 pub use millstream_sql_dialect::{Error, split_statements};
 pub use output::{Format, encode};
-pub use query::QueryStream;
+pub use query::{QueryStream, batch_bytes};
 pub use session::{
     Access, Command, CreateTable, CreateView, Frontend, Insert, OnExisting, Outcome, Parameter,
     RecordWriter, Relation, RelationKind, Relations, Request, Right, Rows, SavedViews, Session,

@@ -2,7 +2,7 @@
 
 use crate::{Access, Error, Right, SystemTable, SystemTables};
 use async_trait::async_trait;
-use millstream_runtime::Compute;
+use millstream_runtime::{Claimant, Compute};
 use millstream_task::{Bounds, Error as TaskError, Fetched, TopicView, Topics};
 use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
 use serde_json::{Map, Value};
@@ -23,6 +23,8 @@ pub(crate) struct Log {
     access: Option<Arc<dyn Access>>,
     /// Topics that were found by name. Every kind of table over a topic begins with that lookup.
     referenced: Arc<parking_lot::Mutex<BTreeSet<String>>>,
+    /// Topics that the caller was allowed to read when the query was planned.
+    readable: Arc<parking_lot::Mutex<BTreeSet<String>>>,
 }
 
 impl Log {
@@ -33,6 +35,7 @@ impl Log {
             bounds: Arc::default(),
             access: None,
             referenced: Arc::default(),
+            readable: Arc::default(),
         }
     }
 
@@ -46,10 +49,29 @@ impl Log {
         let Some(access) = &self.access else {
             return Ok(());
         };
-        self.referenced
+        let referenced = self.referenced.lock().clone();
+        referenced
+            .iter()
+            .try_for_each(|topic| access.require(right, topic))?;
+        if right == Right::Read {
+            self.readable.lock().extend(referenced);
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller may still read the topics of the plan.
+    pub(crate) fn require_readable(&self) -> Result<(), Error> {
+        let Some(access) = &self.access else {
+            return Ok(());
+        };
+        self.readable
             .lock()
             .iter()
-            .try_for_each(|topic| access.require(right, topic))
+            .try_for_each(|topic| access.require(Right::Read, topic))
+    }
+
+    pub(crate) fn claimant(&self) -> Option<Claimant> {
+        self.access.as_ref()?.claimant()
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<TopicView> {

@@ -163,6 +163,14 @@ impl QueryStream {
         move || context.counters.left_out()
     }
 
+    /// Checks that the caller may still read the topics of the query.
+    ///
+    /// # Errors
+    /// The caller has lost a right.
+    pub fn require_readable(&self) -> Result<(), Error> {
+        self.context.log.require_readable()
+    }
+
     /// Collects all rows. Use this only for small results.
     ///
     /// # Errors
@@ -234,7 +242,9 @@ fn split_batch(
     Ok(all)
 }
 
-fn batch_bytes(batch: &RecordBatch) -> usize {
+/// Returns the size of the values in a batch.
+#[must_use]
+pub fn batch_bytes(batch: &RecordBatch) -> usize {
     batch
         .columns()
         .iter()

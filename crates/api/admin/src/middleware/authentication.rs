@@ -24,12 +24,22 @@ pub const SESSION_COOKIE: &str = "millstream_session";
 const IDENTITY_HEADER: HeaderName = HeaderName::from_static("millstream-identity");
 
 /// The other end of a client's connection. The server adds it to the extensions of each request.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Peer {
     pub address: IpAddr,
     pub has_tls: bool,
     /// Principal of a verified client certificate.
     pub principal: Option<String>,
+    pub connection: Arc<dyn ClientConnection>,
+}
+
+/// A client's connection, which counts against the share of the user of its last request.
+pub trait ClientConnection: Send + Sync + 'static {
+    /// Makes the caller the user of the connection.
+    ///
+    /// # Errors
+    /// `Throttled` if the user has its share of the connections.
+    fn assign(&self, caller: &Caller) -> Result<(), Error>;
 }
 
 /// Authenticates the request of a client. Public routes ignore wrong credentials, such as an
@@ -41,13 +51,20 @@ pub async fn authenticate_client(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
+    let is_public = matches!(policies.of(&parts).permission, Permission::Public);
     let caller = match identify(&node.access, &peer, &parts).await {
         Ok(caller) => caller,
-        Err(_) if matches!(policies.of(&parts).permission, Permission::Public) => {
-            node.access.anonymous(peer.address)
-        }
+        Err(_) if is_public => node.access.anonymous(peer.address),
         Err(error) => return challenge(parts.uri.path(), error),
     };
+    // Health checks and logins do not count against a share.
+    if !is_public && let Err(error) = peer.connection.assign(&caller) {
+        let mut response = error_response(parts.uri.path(), error);
+        response
+            .headers_mut()
+            .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        return response;
+    }
     parts.extensions.insert(caller);
     next.run(Request::from_parts(parts, body)).await
 }

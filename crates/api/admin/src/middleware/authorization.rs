@@ -11,7 +11,7 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
 use std::collections::BTreeMap;
@@ -37,6 +37,8 @@ pub struct Policy {
     pub permission: Permission,
     /// Set if successful requests, except GET and HEAD, are written to the audit log.
     pub is_audited: bool,
+    /// Set if the request or the response has records, which count against a byte quota.
+    pub transfer: Option<Transfer>,
 }
 
 impl Policy {
@@ -46,6 +48,7 @@ impl Policy {
         Self {
             permission,
             is_audited: matches!(permission, Permission::Right(_) | Permission::OnResource(_)),
+            transfer: None,
         }
     }
 }
@@ -99,6 +102,7 @@ pub async fn enforce(
     let Policy {
         permission,
         is_audited,
+        ..
     } = policies.of(&parts);
     match check(&caller, permission, &mut parts).await {
         Ok(()) => {}

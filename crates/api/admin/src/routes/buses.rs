@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::NewTopic;
 use millstream_task::DeploymentKind;
 use serde::Deserialize;
@@ -23,7 +23,7 @@ pub fn routes() -> Api {
     let event = json!({"specversion": "1.0", "id": "1", "source": "/shop", "type": "order", "data": {"amount": 500}});
     let put_doc = RouteDoc::new(
         "Send CloudEvents to a bus in structured, binary or batched mode. Events with a known id are dropped as duplicates.",
-    ).needs(Permission::Login);
+    ).needs(Permission::Login).charged(Transfer::Produce);
     let create_doc = RouteDoc::new("Create a bus.")
         .needs(Permission::Login)
         .request::<Create>(json!({"name": "shop", "partitions": 3}))

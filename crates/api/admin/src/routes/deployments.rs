@@ -13,10 +13,12 @@ use crate::route_doc::RouteDoc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use millstream_access::Caller;
+use millstream_access::{Caller, Right};
 use millstream_connect::Direction;
 use millstream_operations::TopicPosition;
-use millstream_task::{DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError};
+use millstream_task::{
+    Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, Error, LoggedError,
+};
 use millstream_types::{ErrorKind, TimestampMs};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -105,7 +107,8 @@ struct KindDocs {
 impl KindDocs {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
-            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null})
+            "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null,
+            "author": null, "pause_reason": null})
     }
 
     fn list(&self) -> RouteDoc {
@@ -122,6 +125,7 @@ impl KindDocs {
         described["group"] = json!(format!("millstream-{}-large", self.kind));
         described["last_error"] = json!({"time": "2026-01-31T12:00:00.000Z", "kind": "unavailable", "message": "the receiver responded with 503"});
         described["may_change"] = json!(true);
+        described["may_take_over"] = json!(false);
         described["warning"] = Value::Null;
         described["status"] = json!({});
         described["history"] = json!([]);
@@ -158,7 +162,7 @@ impl KindDocs {
 
     fn run_action(&self) -> RouteDoc {
         RouteDoc::new(format!(
-            "Pause, resume, restart, roll back or reset a {}. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
+            "Pause, resume, restart, roll back, reset or take over a {}. `take-over` makes the caller, an administrator, its author. A rollback can name a `generation`; a reset needs a position in `to`, and moves only one partition with `partition` (such as `orders:2`), where `skip` passes the next record. `restart-failed` restarts only the failed tasks and lists them in `restarted`. `snapshot` makes a database source copy its `tables` again, or all of them.",
             self.kind
         ))
         .untyped_request("application/json", json!({"to": "earliest"}))
@@ -218,6 +222,10 @@ async fn run_action(
         "pause" => drop(node.host.pause(&key).await?),
         "resume" => drop(node.host.resume(&key).await?),
         "restart" => drop(node.host.restart(&key).await?),
+        "take-over" => {
+            caller.require(Right::Admin)?;
+            result["author"] = json!(author(&node.host.take_over(&key, caller.author()).await?));
+        }
         "restart-failed" => {
             let tasks = node.host.restart_failed(&key).await?;
             result["restarted"] = json!(tasks);
@@ -244,13 +252,17 @@ async fn run_action(
             {
                 caller.require_deployment(&key, spec)?;
             }
-            drop(node.host.rollback(&key, rollback.generation, None).await?);
+            drop(
+                node.host
+                    .rollback(&key, rollback.generation, caller.author())
+                    .await?,
+            );
         }
         "reset" => reset(node, &key, &parse(body)?).await?,
         "snapshot" if key.kind == DeploymentKind::Connector => snapshot(node, &key, body).await?,
         other => {
             return Err(not_found(format!(
-                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback or reset"
+                "unknown action {other:?}: expected pause, resume, restart, restart-failed, rollback, reset or take-over"
             )));
         }
     }
@@ -320,12 +332,16 @@ async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> 
     let mut rows = Vec::new();
     for one in visible {
         let status = node.host.counted_status_of(&one.key).await;
-        rows.extend(status.as_ref().map(row));
+        rows.extend(status.map(|status| row(&one, &status)));
     }
     rows
 }
 
-fn row(status: &DeploymentStatus) -> Value {
+fn author(stored: &Deployment) -> Option<&str> {
+    Some(&stored.author.as_ref()?.user)
+}
+
+fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
     json!({
         "name": status.key.name, "state": status.state, "generation": status.generation, "tasks": status.tasks.len(),
         "inputs": status.inputs, "outputs": status.outputs, "dead_letter_topic": status.dead_letter_topic,
@@ -333,6 +349,7 @@ fn row(status: &DeploymentStatus) -> Value {
         "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
         "error": status.error.as_ref().map(|error| &error.message),
         "progress": status.progress,
+        "author": author(stored), "pause_reason": stored.pause_reason,
     })
 }
 
@@ -355,13 +372,16 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .await
         .zip(stored)
         .ok_or_else(missing)?;
-    let mut described = row(&status);
+    let mut described = row(&stored, &status);
     described["spec"] = node.host.masked_spec(key.kind, &stored.spec);
     described["last_error"] = json!(status.last_error.as_ref().map(
         |last| json!({"time": format_time(last.at), "kind": last.kind, "message": last.message})
     ));
     described["group"] = json!(key.group());
     described["may_change"] = json!(caller.may_change(&stored));
+    let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
+    described["may_take_over"] =
+        json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
     described["warning"] = json!(cycle_warning(node, caller, &status));
     described["status"] = json!(status);
     described["history"] = json!(
@@ -470,7 +490,10 @@ pub async fn deploy(
         );
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
-    let stored = node.host.deploy(key, deploy.spec).await?;
+    let stored = node
+        .host
+        .deploy_as(key, deploy.spec, caller.author())
+        .await?;
     audit(caller, "deploy", &stored.key);
     Ok((
         StatusCode::CREATED,

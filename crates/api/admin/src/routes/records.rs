@@ -14,9 +14,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
 use futures::StreamExt;
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::{Appended, Consume, Produce, Reader};
-use millstream_task::Error;
 use millstream_types::Offset;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,7 +32,7 @@ pub fn routes() -> Api {
     let line = "{\"partition\":2,\"offset\":41,\"timestamp\":1700000000000,\"key\":\"ada\",\"value\":\"...\",\"headers\":[[\"source\",\"web\"]]}\n";
     let produce_doc = RouteDoc::new(
         "Append records. A key or value is a string, {\"base64\": \"...\"} for bytes that are not text, null, or other JSON, which is written as JSON text.",
-    ).needs(Permission::OnResource(|name| Right::Write(name))).unaudited();
+    ).needs(Permission::OnResource(|name| Right::Write(name))).unaudited().charged(Transfer::Produce);
     let empty_doc = RouteDoc::new(
         "Delete all records of a topic. Its options and the offsets of its groups stay.",
     )
@@ -63,6 +62,7 @@ fn consume_doc() -> RouteDoc {
     RouteDoc::new(
         "Read committed records as JSON lines. Partitions are merged by time. Bytes that are not text are written as {\"base64\": \"...\"}.",
     ).needs(Permission::OnResource(|name| Right::Read(name)))
+    .charged(Transfer::Fetch)
     .query(
         "from",
         "Start position: earliest (default), latest, an offset, -N for N records before the end of each partition, or a time such as 2026-01-31T12:00:00Z.",
@@ -139,29 +139,22 @@ async fn consume(
     if query.dead_letters {
         reader.describe_dead_letters(node.resends.sent(&records, &topic).await?);
     }
-    // A reader that follows a topic gets no more records after its session or its right has ended.
-    let check = move || {
-        if query.follow {
-            caller
-                .require_valid_credentials()
-                .and_then(|()| caller.require(Right::Read(&name)))
-        } else {
-            Ok(())
-        }
-    };
-    Ok(lines(reader, check))
+    Ok(lines(reader, caller, name, query.follow))
 }
 
-/// Returns the records as a response. An error is its last line. `check` runs before each chunk is
-/// sent.
-fn lines(reader: Reader, check: impl Fn() -> Result<(), Error> + Send + 'static) -> Response {
-    let lines = futures::stream::unfold(Some((reader, check)), |state| async {
-        let (mut reader, check) = state?;
-        let next = reader.next().await;
-        match check().and(next) {
+/// Returns the records as a response. An error is its last line. The response ends when the
+/// caller's login or its right does.
+fn lines(reader: Reader, caller: Caller, topic: String, is_endless: bool) -> Response {
+    let lines = futures::stream::unfold(Some((reader, caller, topic)), move |state| async move {
+        let (mut reader, caller, topic) = state?;
+        let mut next = caller.while_readable(&topic, reader.next()).await.flatten();
+        if is_endless {
+            next = caller.require_valid_credentials().and(next);
+        }
+        match next {
             Ok(Some(lines)) => Some((
                 Ok::<_, std::convert::Infallible>(lines),
-                Some((reader, check)),
+                Some((reader, caller, topic)),
             )),
             Ok(None) => None,
             Err(error) => {

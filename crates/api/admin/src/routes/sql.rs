@@ -21,7 +21,7 @@ use futures::future::{Either, select};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use http_body::Frame;
 use http_body_util::StreamBody;
-use millstream_access::Caller;
+use millstream_access::{Caller, Transfer};
 use millstream_operations::{Format, QueryResult, SkippedRecords};
 use millstream_runtime::Clock;
 use millstream_task::Error;
@@ -54,6 +54,7 @@ pub fn routes() -> Api {
         "Stream the rows of a query over one view or topic, and then their changes, as JSON lines.",
     )
     .needs(Permission::Login)
+    .charged(Transfer::Fetch)
     .request::<Follow>(json!({"query": "SELECT * FROM totals WHERE amount > 100"}))
     .text_response(
         "application/x-ndjson",

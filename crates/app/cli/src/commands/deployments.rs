@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::io::Write;
 
 /// Columns of `list` in a table.
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 10] = [
     "name",
     "state",
     "generation",
@@ -21,6 +21,7 @@ const COLUMNS: [&str; 9] = [
     "records_out",
     "records_failed",
     "lag",
+    "author",
     "error",
 ];
 
@@ -40,6 +41,8 @@ pub enum Verb<D: Deletion = NameArgument> {
     Rollback(Rollback),
     /// Move the progress to the earliest or latest record, an offset, or a time.
     Reset(Reset),
+    /// Become the author, whose rights it needs to run. For administrators.
+    TakeOver(NameArgument),
     /// Print the latest log lines.
     Logs(NameArgument),
     /// Stop and delete the deployment. Its topics remain.
@@ -113,6 +116,9 @@ pub async fn run(node: &Node, path: &str, verb: Verb<impl Deletion>) -> Result<(
         }
         Verb::Resume(named) => {
             post_action(&client, node, &named.name, &at(&named.name), "resume").await
+        }
+        Verb::TakeOver(named) => {
+            post_action(&client, node, &named.name, &at(&named.name), "take-over").await
         }
         Verb::Restart(Restart { name, failed }) => {
             post_action(

@@ -38,14 +38,10 @@ impl Links {
     pub async fn open(runtime: &Runtime, settings: &Settings) -> Result<Self, Error> {
         let disk = &*runtime.disk;
         let stored = Credentials::read(disk, &settings.data_dir).await?;
-        let mut listener = bind(&settings.cluster, stored.listener).await?;
-        if settings.http_security.authenticates() {
-            // A member has all rights.
-            listener.require_token();
-        }
+        let listener = bind(&settings.cluster, stored.listener).await?;
         let bound = listener.address();
         let advertised = advertised(runtime, &settings.cluster, bound).await;
-        let services = Arc::new(NodeServices::default());
+        let services = Arc::new(NodeServices::new(settings.http_security.authenticates()));
         let found = folder_identity(disk, &settings.data_dir).await;
         let joins = found.is_none() && !settings.cluster.join.is_empty();
         let mut credentials = Credentials {

@@ -3,9 +3,10 @@
 use crate::audit::{APPEND_CALL, AuditTopic};
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_metadata::access::{ANONYMOUS, AuditEvent, AuditLog, Caller, Outcome, Resource};
 use millstream_net::ExternalConnections;
 use millstream_peer::{Services, Stream};
-use millstream_quorum::{EarlyCalls, Inbound};
+use millstream_quorum::{EarlyCalls, Handle as Quorum, Inbound};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -18,6 +19,11 @@ pub type StreamService = Box<dyn Fn(Stream) + Send + Sync>;
 #[derive(Default)]
 pub struct NodeServices {
     pub early_calls: EarlyCalls,
+    /// Set if the node's options require a login.
+    requires_login: bool,
+    /// Metadata, once it has caught up with the cluster.
+    metadata: OnceLock<Quorum>,
+    audit_log: OnceLock<Arc<dyn AuditLog>>,
     quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
     kafka: OnceLock<ExternalConnections>,
@@ -26,11 +32,24 @@ pub struct NodeServices {
 }
 
 impl NodeServices {
+    pub fn new(requires_login: bool) -> Self {
+        Self {
+            requires_login,
+            ..Self::default()
+        }
+    }
+
+    /// Decides by the users in this metadata whether a new node needs the token.
+    pub fn read_users_from(&self, metadata: Quorum) {
+        self.metadata.get_or_init(|| metadata);
+    }
+
     pub fn serve_quorum(&self, quorum: Inbound) {
         self.quorum.get_or_init(|| quorum);
     }
 
-    pub fn serve_audit(&self, topic: Arc<AuditTopic>) {
+    pub fn serve_audit(&self, topic: Arc<AuditTopic>, log: Arc<dyn AuditLog>) {
+        self.audit_log.get_or_init(|| log);
         self.audit.get_or_init(|| topic);
     }
 
@@ -63,6 +82,39 @@ impl Services for NodeServices {
             return Err("the node is still starting".to_owned());
         };
         quorum.handle(api, body).await
+    }
+
+    /// A member has all rights, so any user, role or ACL makes the token necessary.
+    fn needs_token(&self) -> Option<bool> {
+        if self.requires_login {
+            return Some(true);
+        }
+        Some(self.metadata.get()?.image().has_users())
+    }
+
+    fn audit_join(&self, from: SocketAddr, is_accepted: bool) {
+        let Some(log) = self
+            .audit_log
+            .get()
+            .filter(|_| self.needs_token() == Some(true))
+        else {
+            return;
+        };
+        let caller = Caller {
+            user: ANONYMOUS.to_owned(),
+            host: from.ip().to_canonical(),
+            protocol: "cluster",
+        };
+        log.record(AuditEvent {
+            caller: &caller,
+            outcome: if is_accepted {
+                Outcome::Changed
+            } else {
+                Outcome::Denied
+            },
+            action: "join",
+            resource: &Resource::CLUSTER.to_string(),
+        });
     }
 
     fn kafka(&self, stream: Stream, from: SocketAddr) {

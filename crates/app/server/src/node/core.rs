@@ -4,6 +4,7 @@
 use crate::adapters::bearer_tokens::BearerTokens;
 use crate::adapters::cluster_view::ClusterView;
 use crate::adapters::controller::{QuorumController, track_leadership};
+use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
@@ -13,6 +14,7 @@ use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
 use crate::{Error, Settings};
 use millstream_access::{Access, AccessConfig};
+use millstream_broker::Service as Broker;
 use millstream_connect::ConnectorTypes;
 use millstream_coordinator::group::{ConsumerConfig, ShareConfig};
 use millstream_coordinator::{
@@ -21,7 +23,6 @@ use millstream_coordinator::{
 };
 use millstream_metadata::Listener as Advertised;
 use millstream_metadata::access::{AuditLog, Authorizer};
-use millstream_net::Handler;
 use millstream_offload::ColdStorage;
 use millstream_partition::{
     CleanerConfig, Config as PartitionConfig, Deps as PartitionDeps, FolderStatus, Folders, Layout,
@@ -83,6 +84,7 @@ impl Core {
         }
         let tokens = BearerTokens::start(runtime, settings.access.provider.as_ref()).await?;
         let quorum = start_quorum(runtime, settings, listeners, links).await?;
+        links.services.read_users_from(quorum.clone());
         let tier = open_tier(runtime, metrics, settings)?;
         let cold = ColdStorage::new(runtime, tier.clone(), settings.tier_interval);
         cold.load(&quorum.image()).await;
@@ -151,9 +153,9 @@ impl Core {
             client: links.client.separate(),
             retention,
         });
-        links.services.serve_audit(topic.clone());
-        let audit = Audit::start(runtime, topic);
+        let audit = Audit::start(runtime, topic.clone());
         let log: Arc<dyn AuditLog> = audit.clone();
+        links.services.serve_audit(topic, log.clone());
         Self {
             authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)),
             audit: Some(audit),
@@ -185,7 +187,7 @@ impl Core {
         metrics: &Metrics,
         settings: &Settings,
         dynamic_listeners: &[DynamicListener],
-    ) -> Result<Arc<dyn Handler>, Error> {
+    ) -> Result<Broker, Error> {
         let rules = settings
             .listeners
             .iter()
@@ -218,7 +220,7 @@ impl Core {
             partitions: self.partitions.clone(),
             coordinator: self.coordinator.clone(),
         };
-        Ok(Arc::new(millstream_broker::Service::new(config, deps)?))
+        Ok(Broker::new(config, deps)?)
     }
 
     /// Creates the authentication for the listener of `protocol`, which is not Kafka's.
@@ -227,12 +229,14 @@ impl Core {
         protocol: &'static str,
         runtime: &Runtime,
         settings: &Settings,
+        broker: &Broker,
     ) -> Result<Arc<Access>, Error> {
         let config = AccessConfig {
             runtime: runtime.clone(),
             quorum: self.quorum.clone(),
             authorizer: self.authorizer.clone(),
             connector_types: self.connector_types.clone(),
+            quotas: Arc::new(BrokerQuotas(broker.clone())),
             jwts: self.tokens.clone(),
             requires_login: settings.http_security.authenticates(),
             session_lifetime: settings.http_security.session_lifetime,

@@ -1,6 +1,8 @@
 //! The HTTP server of a node.
 
 use super::address_quota::{AddressLimit, AddressQuota};
+use super::admission::{Admission, Ticket};
+use super::http_client::HttpClient;
 use super::http_listeners::HttpListeners;
 use crate::Settings;
 use arc_swap::ArcSwap;
@@ -15,19 +17,22 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millstream_admin::{Hosts, Node as Api, Peer};
 use millstream_net::Tls;
-use millstream_runtime::{Clock, Runtime, Tasks};
+use millstream_runtime::{Clock, Runtime, Slots, Tasks};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
 /// Time for unfinished responses when the node stops. A response that follows a topic never ends by
 /// itself.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// Time for the unfinished response of a revoked login. It may be that to the request which has
+/// changed the password.
+const REVOKED_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Longest wait for the headers of the next request. It also closes idle connections.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of open connections, if the process may open enough files.
@@ -163,7 +168,7 @@ impl HttpServing {
         move |stream| {
             tasks.spawn(
                 "http connection of a node",
-                server.connection(stream, service.clone()),
+                server.connection(stream, service.clone(), std::future::pending()),
             )
         }
     }
@@ -224,43 +229,53 @@ fn serve_router(
     let server = Arc::new(Server {
         service,
         tls,
-        permits: Arc::new(Semaphore::new(connections_max)),
+        // The last quarter is for the reserve of administrators, logins and health checks.
+        slots: Slots::new(
+            connections_max - connections_max / 4,
+            "HTTP connections of users",
+        ),
         addresses: AddressQuota::new("http.max.connections.per.ip", limit, runtime.clock.clone()),
         tasks: tasks.clone(),
         clock: runtime.clock.clone(),
     });
     let running = server.clone();
-    tasks.spawn_until_stopped("http", async move { running.run(&listener).await });
+    let admission = Admission::new(connections_max, runtime.clock.clone());
+    tasks.spawn_until_stopped(
+        "http",
+        async move { running.run(&listener, admission).await },
+    );
     HttpServing { tasks, server }
 }
 
 struct Server {
     service: SwappableRouter,
     tls: Option<Arc<Tls>>,
-    permits: Arc<Semaphore>,
+    slots: Slots,
     addresses: AddressQuota,
     tasks: Tasks,
     clock: Arc<dyn Clock>,
 }
 
 impl Server {
-    async fn run(self: Arc<Self>, listener: &TcpListener) {
+    async fn run(self: Arc<Self>, listener: &TcpListener, mut admission: Admission) {
         loop {
-            if self.permits.available_permits() == 0 {
-                tracing::warn!("the limit of HTTP connections is reached; new connections wait");
-            }
-            let Ok(permit) = self.permits.clone().acquire_owned().await else {
-                return;
-            };
             match listener.accept().await {
                 Ok((stream, from)) => {
                     let Some(address_permit) = self.addresses.take(from.ip()) else {
                         continue;
                     };
-                    let connection = self.clone().client_connection(stream, from.ip());
+                    if admission.is_full() {
+                        tracing::warn!(
+                            "the limit of HTTP connections is reached; new connections wait"
+                        );
+                    }
+                    let ticket = admission.admit().await;
+                    let connection =
+                        self.clone()
+                            .client_connection(stream, from.ip(), ticket.clone());
                     self.tasks.spawn("http connection", async move {
-                        connection.await;
-                        drop((permit, address_permit));
+                        ticket.serve(connection).await;
+                        drop(address_permit);
                     });
                 }
                 Err(error) => {
@@ -271,10 +286,16 @@ impl Server {
         }
     }
 
-    async fn client_connection(self: Arc<Self>, stream: TcpStream, address: IpAddr) {
+    async fn client_connection(
+        self: Arc<Self>,
+        stream: TcpStream,
+        address: IpAddr,
+        ticket: Arc<Ticket>,
+    ) {
         // Send small responses immediately. If setting the option fails, the connection is already
         // closed, and the first read reports it.
         let _ = stream.set_nodelay(true);
+        let client = Arc::new(HttpClient::new(ticket, self.slots.clone()));
         let service = |principal| {
             SwappableRouter(
                 self.service.0.clone(),
@@ -282,11 +303,14 @@ impl Server {
                     address,
                     has_tls: self.tls.is_some(),
                     principal,
+                    connection: client.clone(),
                 }),
             )
         };
         let Some(tls) = &self.tls else {
-            return self.connection(stream, service(None)).await;
+            return self
+                .connection(stream, service(None), client.revoked())
+                .await;
         };
         let shutdown = self.tasks.shutdown();
         let tls_stream = tokio::select! {
@@ -297,7 +321,8 @@ impl Server {
         match tls_stream {
             Ok(stream) => {
                 let principal = millstream_net::principal(stream.get_ref().1.peer_certificates());
-                self.connection(stream, service(principal)).await;
+                self.connection(stream, service(principal), client.revoked())
+                    .await;
             }
             Err(error) => {
                 tracing::debug!(%address, %error, "the TLS handshake of an HTTP connection failed")
@@ -305,13 +330,15 @@ impl Server {
         }
     }
 
-    fn connection<S>(
+    fn connection<S, R>(
         &self,
         stream: S,
         service: SwappableRouter,
-    ) -> impl Future<Output = ()> + Send + use<S>
+        revoked: R,
+    ) -> impl Future<Output = ()> + Send + use<S, R>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        R: Future<Output = ()> + Send,
     {
         let mut protocol = http1::Builder::new();
         protocol
@@ -322,13 +349,15 @@ impl Server {
         let clock = self.clock.clone();
         async move {
             let mut connection = pin!(connection);
-            tokio::select! {
+            let grace_period = tokio::select! {
                 outcome = connection.as_mut() => return log_outcome(outcome),
-                () = shutdown.requested() => connection.as_mut().graceful_shutdown(),
-            }
+                () = shutdown.requested() => STOP_GRACE_PERIOD,
+                () = revoked => REVOKED_GRACE_PERIOD,
+            };
+            connection.as_mut().graceful_shutdown();
             tokio::select! {
                 outcome = connection => log_outcome(outcome),
-                () = clock.sleep(STOP_GRACE_PERIOD) => {}
+                () = clock.sleep(grace_period) => {}
             }
         }
     }

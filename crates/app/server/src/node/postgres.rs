@@ -2,12 +2,14 @@
 //! connection, depending on which node is the home.
 
 use super::address_quota::{AddressLimit, AddressQuota};
+use super::admission::{Admission, Ticket};
 use super::core::Core;
 use crate::cluster::{HomeFinder, Links};
 use crate::{Error, Settings};
 use arc_swap::ArcSwapOption;
 use millstream_access::Access;
 use millstream_admin::Home;
+use millstream_broker::Service as Broker;
 use millstream_net::Tls;
 use millstream_peer::{Channel, Stream};
 use millstream_postgres::{Hello, Io, Negotiated, Server, negotiate, refuse};
@@ -19,7 +21,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 
 /// Connections beyond the limit of sessions, for logins and cancel requests. Further ones wait in
 /// the kernel's queue.
@@ -113,8 +114,13 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    pub fn new(core: &Core, settings: &Settings, home: HomeFinder) -> Result<Arc<Self>, Error> {
-        let access = core.access("postgres", &home.runtime, settings)?;
+    pub fn new(
+        core: &Core,
+        settings: &Settings,
+        broker: &Broker,
+        home: HomeFinder,
+    ) -> Result<Arc<Self>, Error> {
+        let access = core.access("postgres", &home.runtime, settings, broker)?;
         let sessions_max = settings.postgres.connections_max;
         let per_address = sessions_per_address(settings);
         Ok(Arc::new(Self {
@@ -151,26 +157,30 @@ impl Sessions {
     }
 
     async fn accept(self: Arc<Self>, listener: Listener) {
-        let permits = Arc::new(Semaphore::new(listener.connections_max));
         let runtime = &self.home.runtime;
-        while let Ok(permit) = permits.clone().acquire_owned().await {
+        let mut admission = Admission::new(listener.connections_max, runtime.clock.clone());
+        loop {
             match listener.socket.accept().await {
                 Ok((stream, from)) => {
                     let Some(address_permit) = listener.addresses.take(from.ip()) else {
                         continue;
                     };
+                    let ticket = admission.admit().await;
                     let sessions = self.clone();
                     let tls = listener.tls.clone();
                     runtime
                         .tasks
                         .spawn_until_stopped("postgres connection", async move {
-                            if let Err(error) = sessions
-                                .connection(stream, from.ip().to_canonical(), tls)
-                                .await
-                            {
-                                tracing::debug!(%error, "a PostgreSQL connection ended early");
-                            }
-                            drop((permit, address_permit));
+                            let connection = async {
+                                let from = from.ip().to_canonical();
+                                if let Err(error) =
+                                    sessions.connection(stream, from, tls, &ticket).await
+                                {
+                                    tracing::debug!(%error, "a PostgreSQL connection ended early");
+                                }
+                            };
+                            ticket.serve(connection).await;
+                            drop(address_permit);
                         });
                 }
                 Err(error) => {
@@ -186,6 +196,7 @@ impl Sessions {
         stream: TcpStream,
         from: IpAddr,
         tls: Option<Arc<Tls>>,
+        ticket: &Ticket,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         // Sessions have no idle limit, so the kernel must notice clients that have vanished.
@@ -207,8 +218,13 @@ impl Sessions {
             needs_login: self.access.needs_login(),
         };
         match self.home.open(Channel::Postgres).await {
-            Ok(None) => self.serve_locally(stream, hello).await,
+            Ok(None) => {
+                self.serve_locally(stream, hello, || ticket.logged_in())
+                    .await
+            }
             Ok(Some((node, mut home))) => {
+                // This node does not see the login. The home node limits its time.
+                ticket.logged_in();
                 hello.write(&mut home).await?;
                 self.relay(stream, home, node).await?;
             }
@@ -233,16 +249,18 @@ impl Sessions {
 
     async fn serve_relayed(self: Arc<Self>, mut stream: Stream) {
         match Hello::read(&mut stream).await {
-            Ok(hello) => self.serve_locally(Box::new(stream), hello).await,
+            Ok(hello) => self.serve_locally(Box::new(stream), hello, || ()).await,
             Err(error) => tracing::debug!(%error, "a relayed PostgreSQL connection ended early"),
         }
     }
 
-    async fn serve_locally(&self, stream: Box<dyn Io>, hello: Hello) {
+    async fn serve_locally(&self, stream: Box<dyn Io>, hello: Hello, on_login: impl FnOnce()) {
         match self.server.load_full().filter(|_| self.home.is_here()) {
             Some(server) => {
                 let address_sessions_max = self.per_address.of(hello.from);
-                server.serve(stream, hello, address_sessions_max).await;
+                server
+                    .serve(stream, hello, address_sessions_max, on_login)
+                    .await;
             }
             None => refuse(stream, "another node is taking over; connect again").await,
         }

@@ -59,6 +59,10 @@ impl Parts {
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
+        runtime.tasks.spawn_until_stopped(
+            "authors of deployments",
+            self.access.watch_authors(host.clone()),
+        );
         let connectors = Arc::new(self.connector_host(runtime, topics));
         host.register(connectors.clone());
         (host, connectors)

@@ -47,7 +47,7 @@ impl Authorizer {
         self.policy.is_explicit() || image.access().is_enforced
     }
 
-    /// Returns whether the node accepts roles and ACLs, and writes the audit log.
+    /// Returns whether the node accepts roles and ACLs.
     #[must_use]
     pub fn is_available(&self, image: &Image) -> bool {
         self.is_enforced(image) || !self.policy.initial_users.is_empty()
@@ -90,7 +90,7 @@ impl Authorizer {
             authorizer: self.clone(),
             state: image.access().clone(),
             is_unlimited: self.is_unlimited(image, &caller.user),
-            is_audited: self.is_available(image),
+            is_audited: self.is_available(image) || image.has_users(),
             role: self.role(image, &caller.user),
             caller,
         }
@@ -98,6 +98,14 @@ impl Authorizer {
 
     fn is_unlimited(&self, image: &Image, user: &str) -> bool {
         !self.is_enforced(image) || self.policy.super_users.contains(user)
+    }
+}
+
+impl Image {
+    /// Returns whether the metadata has a password, or has ever had a role or an ACL.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.access().is_enforced || !self.scram_credentials().is_empty()
     }
 }
 

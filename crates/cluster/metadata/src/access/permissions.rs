@@ -13,7 +13,7 @@ pub struct Caller {
     /// User name without the prefix `User:`.
     pub user: String,
     pub host: IpAddr,
-    /// `kafka`, `http` or `postgres`.
+    /// `kafka`, `http`, `postgres` or `cluster`.
     pub protocol: &'static str,
 }
 

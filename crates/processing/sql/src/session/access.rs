@@ -2,6 +2,7 @@
 
 use crate::{Error, SystemTable, SystemTables};
 use async_trait::async_trait;
+use millstream_runtime::Claimant;
 use millstream_task::Error as TaskError;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -25,6 +26,9 @@ pub trait Access: Send + Sync + 'static {
     /// # Errors
     /// The caller does not have it.
     fn require(&self, right: Right, topic: &str) -> Result<(), Error>;
+
+    /// Returns the user to whose share of the limits the queries count; `None` without a login.
+    fn claimant(&self) -> Option<Claimant>;
 
     /// Returns the part of a row of a system table that the caller may see.
     fn visible(&self, table: SystemTable, row: Map<String, Value>) -> Option<Map<String, Value>>;

@@ -230,6 +230,8 @@ system_tables! {
         lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
+        /// User whose rights it needs to run. NULL if it was deployed without users.
+        author: Option<String>,
     }
     /// Deployed connectors.
     Connectors "connectors" ConnectorRow {
@@ -256,6 +258,8 @@ system_tables! {
         lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
+        /// User whose rights it needs to run. NULL if it was deployed without users.
+        author: Option<String>,
     }
     /// Consumer groups. Each partition that is assigned or has a committed offset is one row.
     Groups "groups" GroupRow {
@@ -306,6 +310,8 @@ system_tables! {
         lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
+        /// User whose rights it needs to run. NULL if it was deployed without users.
+        author: Option<String>,
     }
     /// Materialized views. They are also rows of `system.streams`, which has their counters.
     MaterializedViews "materialized_views" MaterializedViewRow {
@@ -329,6 +335,8 @@ system_tables! {
         lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
+        /// User whose rights it needs to run. NULL if it was deployed without users.
+        author: Option<String>,
     }
     /// Views of `CREATE VIEW`.
     Views "views" ViewRow {
@@ -376,6 +384,8 @@ system_tables! {
         lag_estimated: bool,
         /// Message of the last error, which may be resolved.
         last_error: Option<String>,
+        /// User whose rights it needs to run. NULL if it was deployed without users.
+        author: Option<String>,
     }
 }
 

@@ -8,7 +8,7 @@
 //! ```
 
 use super::encoding::{RowEncoder, encoding_error};
-use super::index::{Entry, FOLLOWERS_MAX, Snapshot, decode, next_records};
+use super::index::{Entry, Snapshot, decode, next_records};
 use crate::query::Context;
 use crate::stream::compile::Program;
 use crate::topic::rows::RowBuilder;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::future::select_all;
 use futures::{Stream, stream};
 use millstream_record::{BinaryColumn, Columns};
-use millstream_runtime::Runtime;
+use millstream_runtime::{Runtime, Slot};
 use millstream_schema::{Decoder, SchemaType};
 use millstream_sql_dialect::unsupported;
 use millstream_task::{Output, TopicView, Topics};
@@ -25,7 +25,6 @@ use millstream_types::{ErrorKind, Offset, TopicId, TopicPartition};
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Interval at which a waiting follower looks for new partitions.
 const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +44,7 @@ pub struct Follower {
     current: std::vec::IntoIter<Entry>,
     /// Next offset of each partition. The partition that was read last is at the back.
     positions: VecDeque<(TopicPartition, Offset)>,
-    _permit: OwnedSemaphorePermit,
+    _slot: Slot,
 }
 
 impl Engine {
@@ -63,10 +62,15 @@ impl Engine {
         context: Arc<Context>,
         query: &str,
     ) -> Result<Follower, Error> {
-        let permit = context.materialized.followers.clone().try_acquire_owned().map_err(|_| Error::Service {
-            kind: ErrorKind::Throttled,
-            message: format!("{FOLLOWERS_MAX} clients follow changes, which is the limit; consume the topic instead"),
-        })?;
+        let claimant = context.log.claimant();
+        let slot = context
+            .materialized
+            .followers
+            .take(claimant.as_ref())
+            .map_err(|refusal| Error::Service {
+                kind: ErrorKind::Throttled,
+                message: format!("{refusal}; consume the topic instead"),
+            })?;
         let program =
             self.compile_in(context.clone(), query)
                 .await
@@ -91,7 +95,7 @@ impl Engine {
             positions: VecDeque::new(),
             context,
             program,
-            _permit: permit,
+            _slot: slot,
         })
     }
 }

@@ -6,7 +6,7 @@
 use crate::query::Context;
 use crate::{Error, StreamSpec};
 use millstream_record::{Columns, Limits, split};
-use millstream_runtime::Clock;
+use millstream_runtime::{Clock, Slots};
 use millstream_task::{Deployment, Fetched, Host, TopicView};
 use millstream_types::{ErrorKind, Offset, TopicId};
 use parking_lot::Mutex;
@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
 /// An index that no query has used for this time is dropped.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3600);
 /// Estimated memory of an entry without its key and value.
 const ENTRY_BYTES: usize = 96;
 /// Maximum number of clients that follow changes.
-pub(super) const FOLLOWERS_MAX: usize = 64;
+const FOLLOWERS_MAX: usize = 64;
 
 /// Key and value of a record.
 pub(super) type Entry = (Arc<[u8]>, Arc<[u8]>);
@@ -31,7 +31,7 @@ pub(crate) struct MaterializedViews {
     pub(crate) deployments: OnceLock<watch::Receiver<Vec<Deployment>>>,
     /// Source of the status of the views.
     pub(crate) host: OnceLock<Host>,
-    pub(super) followers: Arc<Semaphore>,
+    pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
     clock: Arc<dyn Clock>,
 }
@@ -51,7 +51,7 @@ pub(super) struct Snapshot {
 
 impl MaterializedViews {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let followers = Arc::new(Semaphore::new(FOLLOWERS_MAX));
+        let followers = Slots::new(FOLLOWERS_MAX, "clients that follow changes");
         Self {
             deployments: OnceLock::new(),
             host: OnceLock::new(),

@@ -8,7 +8,7 @@ use crate::route_doc::RouteDoc;
 use crate::routes::functions::components;
 use axum::extract::State;
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::{Decode, Decoder};
 use millstream_record::Outcome;
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error};
@@ -36,6 +36,7 @@ pub fn routes(spec: &Value) -> Api {
         "Run a function that is not deployed over the newest records of a topic. Returns the outputs or the error of each record, and writes nothing. `untried` counts the records that were left after 5 seconds of CPU time or 16 MiB of outputs.",
     )
     .needs(Permission::Login)
+    .charged(Transfer::Fetch)
     .request::<FunctionTest>(json!({"name": "discount", "spec": spec, "topic": "orders", "last": RECORDS_DEFAULT}))
     .response_like(json!({"records": [record], "untried": 0, "log": []}));
     Api::default().post("/v1/components/test", test, doc)

@@ -85,10 +85,6 @@ fn row(access: &Access, name: &str) -> Value {
         "has_password": access.has_password(name), "in_options": access.is_configured(name)})
 }
 
-fn exists(access: &Access, name: &str) -> bool {
-    access.has_password(name) || access.image().access().role(name).is_some()
-}
-
 fn no_such_user(name: &str) -> ApiError {
     not_found(format!(
         "user {name:?} does not exist; `millstream user list` shows all users"
@@ -121,7 +117,7 @@ async fn create(
 ) -> ApiResult<(StatusCode, Json<Value>)> {
     let access = &node.access;
     access.require_authorizer()?;
-    if exists(access, &name) {
+    if access.has_user(&name) {
         let message = format!("user {name:?} already exists; `millstream user alter` changes it");
         return Err(Error::new(ErrorKind::Conflict, message).into());
     }
@@ -151,7 +147,7 @@ async fn alter(
     Path(name): Path<String>,
     JsonBody(change): JsonBody<Change>,
 ) -> ApiResult<Json<Value>> {
-    if !exists(&node.access, &name) {
+    if !node.access.has_user(&name) {
         return Err(no_such_user(&name));
     }
     apply(&node.access, &caller, &name, change).await?;

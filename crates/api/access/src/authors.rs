@@ -1,0 +1,65 @@
+//! Authors of deployments, whose rights must last as long as the deployment runs.
+
+use crate::footprint::Footprint;
+use crate::{Access, Caller, Proof};
+use millstream_metadata::access;
+use millstream_task::{Author, AuthorRights, Deployment, Host};
+use std::sync::Arc;
+
+impl Caller {
+    /// Returns the caller as the author of a deployment. A node without users and permissions has
+    /// no authors, so that its deployments keep running when it gets its first user.
+    #[must_use]
+    pub fn author(&self) -> Option<Author> {
+        let identity = self.identity();
+        (identity.proof != Proof::None || self.access.is_enforced()).then(|| Author {
+            user: identity.user.clone(),
+            host: identity.host,
+            has_password: self.access.has_password(&identity.user),
+        })
+    }
+}
+
+impl Access {
+    /// Makes `host` check the authors of its deployments. The returned future repeats the check at
+    /// each change of the metadata.
+    pub fn watch_authors(self: &Arc<Self>, host: Host) -> impl Future<Output = ()> + Send + use<> {
+        host.set_author_rights(self.clone());
+        let mut images = self.config.quorum.watch();
+        async move {
+            while images.changed().await.is_ok() {
+                host.check_authors();
+            }
+        }
+    }
+}
+
+impl AuthorRights for Access {
+    fn missing(&self, author: &Author, deployment: &Deployment) -> Option<String> {
+        // The ACLs of a deleted user remain, and the role of `*` would apply to it.
+        if author.has_password && !self.has_password(&author.user) {
+            return Some("was deleted".to_owned());
+        }
+        let caller = access::Caller {
+            user: author.user.clone(),
+            host: author.host,
+            protocol: self.protocol,
+        };
+        let permissions = self.config.authorizer.permissions(&self.image(), caller);
+        let footprint = Footprint::of(
+            &deployment.key,
+            &deployment.spec,
+            &self.config.connector_types,
+        );
+        // The right to create the outputs is needed only to deploy.
+        let rights = footprint.to_run(|_| true);
+        let (operation, resource) = rights
+            .into_iter()
+            .map(|right| right.in_acls(&permissions))
+            .find(|(operation, resource)| !permissions.allows(*operation, *resource))?;
+        Some(format!(
+            "lacks the permission {operation} on {} {:?}",
+            resource.kind, resource.name
+        ))
+    }
+}
