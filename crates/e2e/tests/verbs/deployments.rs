@@ -22,6 +22,7 @@ fn shared_verbs(shell: &Shell<'_>, kind: &str, name: &str) {
             .ok(&[kind, "describe", name])
             .contains("\"generation\": 1")
     );
+    shell.ok(&[kind, "take-over", name]);
     shell.ok(&[kind, "pause", name]);
     shell.wait_until_caught_up(kind, name, "paused");
     assert!(
