@@ -201,11 +201,14 @@ fn byte_quotas_apply_to_http_and_sql() {
         &event.to_string(),
     ]);
     let of_bob = || drop(bob.expect(200, &sql(insert)));
+    of_bob();
+    let resend = r#"POST /v1/topics/t/resend {"records": [{"partition": 0, "offset": 0}]}"#;
 
     node.ok(&["quota", "set", "producer_byte_rate", "100", "--user", "ann"]);
     let writes = vec![
         spawn(ann.command(&produce)),
         spawn(put),
+        spawn(ann.command(resend)),
         spawn(ann.command(&sql(insert))),
         psql(&node, "ann", insert),
     ];

@@ -5,9 +5,10 @@ use crate::middleware::authorization::Permission;
 use crate::ports::Node;
 use crate::response::{ApiResult, JsonBody};
 use crate::route_doc::RouteDoc;
+use async_trait::async_trait;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use millstream_access::{Caller, Right};
+use millstream_access::{Caller, Right, Transfer};
 use millstream_operations::{Resend, ResendOutcome, Sender};
 use millstream_task::Error;
 use millstream_types::ErrorKind;
@@ -50,6 +51,7 @@ async fn resend(
 
 struct User(Caller);
 
+#[async_trait]
 impl Sender for User {
     fn name(&self) -> &str {
         self.0.name()
@@ -65,6 +67,14 @@ impl Sender for User {
 
     fn require_write(&self, topic: &str) -> Result<(), Error> {
         self.0.require(Right::Write(topic))
+    }
+
+    async fn pace(&self, bytes: usize) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            error = self.0.revoked() => Err(error),
+            () = self.0.pace(Transfer::Produce, bytes) => Ok(()),
+        }
     }
 
     fn audit(&self, from: &str, to: &str, records: usize) {

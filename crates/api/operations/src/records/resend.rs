@@ -15,6 +15,7 @@ use self::plan::{Planned, Planner};
 use super::dead_letter::DeadLetter;
 use super::select::{Selection, Source};
 use super::{READ_BYTES, Records, partition};
+use async_trait::async_trait;
 use millstream_record::Columns;
 use millstream_task::{Error, TopicView};
 use millstream_types::{ErrorKind, Offset, TopicPartition};
@@ -104,6 +105,7 @@ struct ResendFailure {
 }
 
 /// The user who sends records again.
+#[async_trait]
 pub trait Sender: Send + Sync {
     fn name(&self) -> &str;
     fn may_read(&self, topic: &str) -> bool;
@@ -112,6 +114,10 @@ pub trait Sender: Send + Sync {
     fn require_write(&self, topic: &str) -> Result<(), Error>;
     /// Audits committed records.
     fn audit(&self, from: &str, to: &str, records: usize);
+    /// Waits until the user's quota admits records of this size. Fails if its login ends.
+    async fn pace(&self, _bytes: usize) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// Reason why one record is not sent.
@@ -316,6 +322,8 @@ impl Job<'_> {
                 .for_each(|one| self.outcome.add_sent(one, None));
             return Ok(());
         }
+        let bytes = planned.iter().map(|one| one.content.bytes()).sum();
+        self.sender.pace(bytes).await?;
         let user = self.sender.name();
         let results = self
             .history
