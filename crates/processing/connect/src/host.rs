@@ -89,6 +89,13 @@ impl Kind for ConnectorHost {
             .claim(&Value::Object(spec.settings))
     }
 
+    fn is_local(&self, deployment: &Deployment) -> bool {
+        let spec = &deployment.spec;
+        let known = self.types.get(spec["type"].as_str().unwrap_or_default());
+        let paths = known.and_then(|known| known.local_paths(&spec["settings"]));
+        paths.is_ok_and(|paths| !paths.is_empty()) || self.claim(deployment).is_some()
+    }
+
     fn secret_fields(&self, spec: &Value) -> &'static [&'static str] {
         self.types.secret_fields(spec)
     }

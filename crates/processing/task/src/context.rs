@@ -6,6 +6,7 @@ use millstream_telemetry::Metrics;
 use std::sync::Arc;
 
 /// Ports and limits of a host.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub runtime: Runtime,
     pub topics: Arc<dyn Topics>,

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use async_trait::async_trait;
+use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use tokio::sync::watch;
@@ -84,6 +85,10 @@ pub struct Deployment {
     /// Set while the host has paused the deployment because its author's rights have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_reason: Option<String>,
+    /// Node on which it was created, if it uses files or ports of that machine. It runs elsewhere
+    /// only while that node is down. The controller reads this field by its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preferred_node: Option<BrokerId>,
 }
 
 /// The user who last deployed, rolled back or took over a deployment.

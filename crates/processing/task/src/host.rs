@@ -2,6 +2,7 @@
 //! operations.
 
 mod authors;
+mod cluster;
 mod entry;
 mod lag;
 mod lifecycle;
@@ -14,7 +15,7 @@ use crate::positions::Positions;
 use crate::status::StatusBoard;
 use crate::{
     Config, Deployment, DeploymentKey, DeploymentKind, DeploymentStatus, DeploymentStore, Kind,
-    LoggedError, State, Topics, instruments,
+    LoggedError, Owners, State, Topics, instruments,
 };
 use entry::Entry;
 use futures::StreamExt;
@@ -46,7 +47,7 @@ pub struct Ports {
     pub metrics: Metrics,
 }
 
-/// Runs every stored deployment whose kind is registered. Clones share their state.
+/// Runs the stored deployments that its node owns. Clones share their state.
 #[derive(Clone)]
 pub struct Host {
     inner: Arc<Inner>,
@@ -59,6 +60,7 @@ struct Inner {
     kinds: Mutex<BTreeMap<DeploymentKind, Arc<dyn Kind>>>,
     entries: Mutex<BTreeMap<DeploymentKey, Arc<Entry>>>,
     author_rights: OnceLock<Arc<dyn AuthorRights>>,
+    owners: OnceLock<Arc<dyn Owners>>,
     /// Triggers a reconciliation.
     reconcile_needed: Notify,
     tasks: Tasks,
@@ -89,6 +91,7 @@ impl Host {
             kinds: Mutex::default(),
             entries: Mutex::default(),
             author_rights: OnceLock::new(),
+owners: OnceLock::new(),
             reconcile_needed: Notify::new(),
             tasks,
         };
@@ -147,20 +150,20 @@ impl Host {
             .cloned()
     }
 
-    /// Returns the status of every stored deployment, sorted by key.
+    /// Returns the status of every deployment that this node owns, sorted by key.
     #[must_use]
     pub fn status(&self) -> Vec<DeploymentStatus> {
         self.deployments()
             .iter()
-            .map(|deployment| self.status_of(deployment))
+            .filter_map(|deployment| self.status_of(deployment))
             .collect()
     }
 
-    /// Returns the status of a deployment.
+    /// Returns the status of a deployment if this node owns it.
     #[must_use]
     pub fn deployment_status(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
         self.deployment(key)
-            .map(|deployment| self.status_of(&deployment))
+            .and_then(|deployment| self.status_of(&deployment))
     }
 
     /// Returns the last errors of a deployment, oldest first. They are held in memory and survive
@@ -175,9 +178,10 @@ impl Host {
             .unwrap_or_default()
     }
 
-    fn status_of(&self, deployment: &Deployment) -> DeploymentStatus {
+    fn status_of(&self, deployment: &Deployment) -> Option<DeploymentStatus> {
+        let owner = self.inner.ownership(&deployment.key)?;
         let entry = self.inner.entries.lock().get(&deployment.key).cloned();
-        let board = entry.map_or_else(
+        let board = entry.filter(|entry| entry.owner == owner).map_or_else(
             || {
                 Arc::new(StatusBoard::new(
                     deployment,
@@ -187,7 +191,7 @@ impl Host {
             },
             |entry| entry.board(),
         );
-        board.status()
+Some(board.status())
     }
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one
@@ -244,12 +248,12 @@ impl Host {
         let context = &self.inner.context;
         loop {
             context.runtime.clock.sleep(GAUGES_INTERVAL).await;
-            for status in self.counted_status().await {
-                if self.deployment(&status.key).is_some() {
-                    instruments::update_gauges(&context.metrics, &status);
-                }
-                let entry = self.inner.entries.lock().get(&status.key).cloned();
-                if let Some(entry) = entry {
+let mut own = self.status();
+self.count_lags(&mut own).await;
+for status in own {
+let entry = self.inner.entries.lock().get(&status.key).cloned();
+if let Some(entry) = entry {
+instruments::update_gauges(&context.metrics, &status);
                     let mut gauges = entry.source_gauges.lock();
                     gauges.update(&context.metrics, &status.key.name, status.progress.as_ref());
                 }
@@ -260,11 +264,9 @@ impl Host {
     /// Starts, stops or removes a deployment to match the store, and returns its key.
     async fn reconcile(&self, key: DeploymentKey) -> DeploymentKey {
         let known = self.inner.entries.lock().get(&key).cloned();
-        match (self.inner.stored(&key), known) {
-            (Some(deployment), _) => self.inner.reconcile(&self.entry(&deployment)).await,
-            (None, Some(entry)) => self.inner.remove_deleted(&entry).await,
-            (None, None) => {}
-        }
+if let Some(entry) = known { self.inner.remove_if_gone(&entry).await; }
+if let Some(Ok(entry)) = self.inner.stored(&key).map(|stored| self.entry(&stored)) {
+self.inner.reconcile(&entry).await; }
         key
     }
 }

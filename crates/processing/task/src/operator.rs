@@ -219,6 +219,11 @@ pub trait Kind: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether the deployment uses files or ports of the machine that it runs on.
+    fn is_local(&self, deployment: &Deployment) -> bool {
+        self.claim(deployment).is_some()
+    }
+
     /// Returns the names of the settings in `spec` whose values are secret, in addition to those
     /// that [`secret`](crate::secret) recognizes by itself.
     fn secret_fields(&self, spec: &serde_json::Value) -> &'static [&'static str] {

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, MutexGuard};
 /// JSON `null` before the task's first commit, or a tombstone after a reset.
 pub const SOURCE_POSITIONS_TOPIC: &str = "__millstream_source_positions";
 
-/// Options of the topic. A new home node reads all of it before a source starts, and each commit
+/// Options of the topic. A node reads all of it before a source starts, and each commit
 /// adds a record and a marker, so compaction must remove them early.
 const CONFIGS: [(&str, &str); 3] = [
     ("cleanup.policy", "compact"),
@@ -28,7 +28,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// Cache of the stored positions, with the next offset of the topic to read.
 pub(crate) struct Positions {
     topics: Arc<dyn Topics>,
-    cache: Mutex<PositionCache>,
+    cache: Arc<Mutex<PositionCache>>,
 }
 
 #[derive(Default)]
@@ -42,8 +42,13 @@ impl Positions {
     pub fn new(topics: Arc<dyn Topics>) -> Self {
         Self {
             topics,
-            cache: Mutex::default(),
+            cache: Arc::default(),
         }
+    }
+
+    /// Returns positions that share this cache, and reach the log through another port.
+    pub fn with_topics(&self, topics: Arc<dyn Topics>) -> Self {
+        Self { topics, cache: self.cache.clone() }
     }
 
     /// Returns the stored position of a task, after reading all new records of the topic.
@@ -232,6 +237,12 @@ impl Positions {
 
     async fn catch_up(&self, cache: &mut PositionCache) -> Result<(), Error> {
         let partition = self.partition(cache).await?;
+        // Compaction may have removed tombstones that other nodes have written since the last read.
+        let compaction = self.topics.compaction(partition).await?;
+        if compaction.is_some_and(|compaction| compaction.cleaned_to > cache.read_to) {
+            cache.positions.clear();
+            cache.read_to = Offset(0);
+        }
         let start = self.topics.bounds(partition).await?.log_start;
         cache.read_to = cache.read_to.max(start);
         loop {

@@ -31,6 +31,9 @@ use tokio::sync::Notify;
 /// Additional time for a task to stop, on top of its grace period.
 const STOP_SLACK: Duration = Duration::from_secs(1);
 
+/// Limit of a transaction timeout that grows.
+const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(320);
+
 /// One run of a generation of a deployment.
 pub(crate) struct Runner {
     pub context: Arc<Context>,
@@ -204,9 +207,12 @@ impl Runner {
     ) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         let mut is_first = true;
+let clock = &self.context.runtime.clock;
+let mut timeout = self.context.config.transaction_timeout;
         loop {
             let running_tasks = TaskGroup::new();
-            let transaction = self.transaction(plan, job, &running_tasks).await?;
+            let transaction = self.transaction(plan, job, &running_tasks, timeout).await?;
+let began = clock.elapsed();
             let operation = OperatorRun {
                 job: job.clone(),
                 plan,
@@ -221,7 +227,10 @@ impl Runner {
                 transaction.finish().await;
                 if transaction.commits() > 0 {
                     backoff.reset();
-                }
+                } else if clock.elapsed().saturating_sub(began) >= timeout {
+// A slow follower can make every transaction take longer than its timeout.
+timeout = (timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
+}
             }
             // If several tasks ended together, the error of a failed one takes precedence.
             let error = match (ended, self.failed()) {
@@ -245,14 +254,14 @@ impl Runner {
         &self,
         plan: &Plan,
         job: &Job,
-        running_tasks: &TaskGroup,
+        running_tasks: &TaskGroup, timeout: Duration,
     ) -> Result<Option<Arc<Transaction>>, Halt> {
         if !plan.is_transactional() {
             self.retry(|| async { self.context.topics.abort(&job.key.group()).await })
                 .await?;
             return Ok(None);
         }
-        let begin = || Transaction::begin(job, running_tasks.ended.clone(), Duration::ZERO);
+        let begin = || Transaction::begin(job, running_tasks.ended.clone(), timeout);
         Ok(Some(Arc::new(self.retry(begin).await?)))
     }
 

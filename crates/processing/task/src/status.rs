@@ -2,15 +2,15 @@
 
 use crate::error_log::ErrorLog;
 use crate::{Deployment, DeploymentKey, Error, Lag, RecordCount, SourceProgress};
-use millstream_types::{ErrorKind, Offset, TimestampMs};
+use millstream_types::{BrokerId, ErrorKind, Offset, TimestampMs};
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// State of a deployment or a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
     /// The deployment is being prepared.
@@ -53,7 +53,7 @@ impl State {
 }
 
 /// An error with its time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastError {
     /// Time of the error.
     pub at: TimestampMs,
@@ -65,7 +65,7 @@ pub struct LastError {
 
 /// External event that no error policy covers, such as a log file that was truncated before it was
 /// read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     /// Time of the notice.
     pub at: TimestampMs,
@@ -77,7 +77,7 @@ pub struct Notice {
 const NOTICES_MAX: usize = 10;
 
 /// Counters since the start of the tasks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Records read.
     pub records_in: u64,
@@ -105,7 +105,7 @@ impl Counts {
 }
 
 /// Status of one task.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskStatus {
     /// Name of the task: its input partition ("flights-0"), or a name that the source chooses.
     pub task: String,
@@ -114,7 +114,7 @@ pub struct TaskStatus {
     /// Error that currently blocks the task, or `None` once it continues.
     pub error: Option<LastError>,
     /// Last notices, oldest first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
     /// Counters of the task.
     #[serde(flatten)]
@@ -170,11 +170,13 @@ impl TaskStatus {
 }
 
 /// Status of one deployment.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DeploymentStatus {
     /// Unique key.
     #[serde(flatten)]
     pub key: DeploymentKey,
+    /// Node that owns the deployment. Only a status of the cluster has it; otherwise it is `NONE`.
+    pub node: BrokerId,
     /// Running generation.
     pub generation: u32,
     /// The most severe state of any task.
@@ -336,6 +338,7 @@ impl StatusBoard {
     pub fn new(deployment: &Deployment, state: State, errors: Arc<ErrorLog>) -> Self {
         let head = DeploymentStatus {
             key: deployment.key.clone(),
+node: BrokerId::NONE,
             generation: deployment.generation,
             state,
             error: None,

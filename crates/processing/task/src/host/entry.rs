@@ -1,12 +1,15 @@
 //! A deployment on this node: its current run, and how it follows the store.
 
-use super::Inner;
+use super::{Inner, cluster};
+use crate::context::Context;
+use crate::positions::Positions;
+use tokio::sync::MutexGuard;
 use crate::error_log::ErrorLog;
 use crate::runner::Runner;
 use crate::source_gauges::SourceGauges;
 use crate::stateful::changelog;
 use crate::status::StatusBoard;
-use crate::{Deployment, DeploymentKey, DeploymentState, Error, State, instruments, latest};
+use crate::{Deployment, DeploymentKey, DeploymentState, Error, Owner, State, instruments, latest};
 use millstream_runtime::Tasks;
 use millstream_types::ErrorKind;
 use parking_lot::Mutex;
@@ -19,6 +22,10 @@ const STOP_SLACK: Duration = Duration::from_secs(3);
 /// A deployment on this node. Starting, stopping or resetting it requires the lock on its slot.
 pub(super) struct Entry {
     pub key: DeploymentKey,
+    /// An entry lasts for one owner epoch, which all writes of `context` and `positions` carry.
+    pub owner: Owner,
+    pub context: Arc<Context>,
+    pub positions: Arc<Positions>,
     pub slot: tokio::sync::Mutex<Option<Run>>,
     board: Mutex<Arc<StatusBoard>>,
     /// Survives runs, so that errors are still available after a restart.
@@ -34,7 +41,9 @@ pub(super) struct Run {
 }
 
 impl Entry {
-    pub fn new(deployment: &Deployment) -> Self {
+    pub fn new(host: &Inner, deployment: &Deployment, owner: Owner) -> Self {
+let mut context = Context::clone(&host.context);
+if let Some(owners) = host.owners.get() { context.topics = owners.topics(&deployment.key, owner); }
         let errors = Arc::new(ErrorLog::default());
         let board = Arc::new(StatusBoard::new(
             deployment,
@@ -43,7 +52,8 @@ impl Entry {
         ));
         Self {
             key: deployment.key.clone(),
-            slot: tokio::sync::Mutex::new(None),
+owner, positions: Arc::new(host.positions.with_topics(context.topics.clone())), context: Arc::new(context),
+ slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),
             source_gauges: Mutex::default(),
             errors,
@@ -73,7 +83,7 @@ impl Inner {
 
     /// Starts, stops or restarts a deployment to match the store.
     pub(super) async fn reconcile(&self, entry: &Entry) {
-        let mut slot = entry.slot.lock().await;
+        let Ok(mut slot) = self.lock_owned(entry).await else { return; };
         if self.pause_if_unauthorized(entry, &mut slot).await {
             return;
         }
@@ -85,19 +95,33 @@ impl Inner {
         let runs = slot.as_ref().is_some_and(|run| {
             run.generation == deployment.generation && run.restarts == deployment.restarts
         });
-        match deployment.state {
-            DeploymentState::Running if runs => {}
-            DeploymentState::Running => {
+match (deployment.state, self.check_membership()) {
+(DeploymentState::Running, Err(error)) => {
+if slot.is_some() {
+self.stop_run(slot.take()).await;
+entry.board().error(State::Retrying, &error, self.context.runtime.clock.now());
+} }
+(DeploymentState::Running, Ok(())) if runs => {}
+(DeploymentState::Running, Ok(())) => {
                 self.stop_run(slot.take()).await;
                 if !self.tasks.shutdown().is_requested() {
                     *slot = self.start_run(entry, deployment);
                 }
             }
-            DeploymentState::Paused => {
+            (DeploymentState::Paused, _) => {
                 self.stop_run(slot.take()).await;
                 self.show_paused(entry, &deployment);
             }
         }
+    }
+
+    /// Locks the slot, and fails if the deployment has moved to another node meanwhile.
+    pub(super) async fn lock_owned<'a>(&self, entry: &'a Entry) -> Result<MutexGuard<'a, Option<Run>>, Error> {
+        let slot = entry.slot.lock().await;
+        if self.ownership(&entry.key) != Some(entry.owner) {
+            return Err(cluster::moved(&entry.key));
+        }
+        Ok(slot)
     }
 
     fn start_run(&self, entry: &Entry, deployment: Deployment) -> Option<Run> {
@@ -126,8 +150,8 @@ impl Inner {
             tasks: tasks.clone(),
         };
         let runner = Runner {
-            context: self.context.clone(),
-            positions: self.positions.clone(),
+            context: entry.context.clone(),
+            positions: entry.positions.clone(),
             kind,
             deployment,
             board,
@@ -155,14 +179,13 @@ impl Inner {
         self.stop_run(slot.take()).await;
     }
 
-    /// Removes a deployment that is no longer stored.
-    pub(super) async fn remove_deleted(&self, entry: &Entry) {
-        let mut slot = entry.slot.lock().await;
-        if self.stored(&entry.key).is_some() {
-            return;
-        }
-        self.stop_run(slot.take()).await;
-        if let Err(error) = self.forget_progress(&entry.key).await {
+    /// Removes a deployment that is no longer stored, or has another owner.
+pub(super) async fn remove_if_gone(&self, entry: &Entry) {
+let mut slot = entry.slot.lock().await;
+let is_owned = self.ownership(&entry.key) == Some(entry.owner);
+if is_owned && self.stored(&entry.key).is_some() { return; }
+self.stop_run(slot.take()).await;
+if is_owned && let Err(error) = self.forget_progress(entry).await {
             tracing::warn!(name = %entry.key.name, %error, "the progress of a deleted deployment could not be deleted");
         }
         instruments::forget(&self.context.metrics, &entry.board().status());
@@ -176,23 +199,25 @@ impl Inner {
 
     /// Deletes the group's offsets and the sources' positions. An open transaction is aborted
     /// first: otherwise its offsets could be committed after the deletion.
-    pub(super) async fn forget_progress(&self, key: &DeploymentKey) -> Result<(), Error> {
-        self.context.topics.abort(&key.group()).await?;
-        self.context.topics.delete_group(&key.group()).await?;
+    pub(super) async fn forget_progress(&self, entry: &Entry) -> Result<(), Error> {
+let key = &entry.key;
+        entry.context.topics.abort(&key.group()).await?;
+        entry.context.topics.delete_group(&key.group()).await?;
         if key.kind == crate::DeploymentKind::Connector {
-            self.positions
+            entry.positions
                 .forget(key, self.context.runtime.clock.now())
                 .await?;
         }
         // After the positions, because it would wait for an open transaction of the source.
-        let ports = (self.context.topics.as_ref(), self.positions.as_ref());
+        let ports = (entry.context.topics.as_ref(), entry.positions.as_ref());
         latest::forget(ports, key, self.context.runtime.clock.now()).await?;
-        self.forget_state(key).await
+        self.forget_state(entry).await
     }
 
     /// Deletes the changelog of a deployment, and the progress that its kind stores itself.
-    pub(super) async fn forget_state(&self, key: &DeploymentKey) -> Result<(), Error> {
-        changelog::delete(self.context.topics.as_ref(), key).await?;
+    pub(super) async fn forget_state(&self, entry: &Entry) -> Result<(), Error> {
+let key = &entry.key;
+        changelog::delete(entry.context.topics.as_ref(), key).await?;
         let kind = self.kinds.lock().get(&key.kind).cloned();
         match kind {
             Some(kind) => kind.forget(key).await,

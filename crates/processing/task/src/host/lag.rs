@@ -4,22 +4,24 @@
 use super::Host;
 use crate::{DeploymentKey, DeploymentStatus, Lag, RecordCount, State, TaskStatus};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
+use std::time::Duration;
+
+/// Time after which the remaining lags stay estimates, for example during a failover.
+const COUNT_TIME_MAX: Duration = Duration::from_secs(3);
 
 impl Host {
-    /// Returns [`Self::status`] with lags that are counted now, for display.
-    pub async fn counted_status(&self) -> Vec<DeploymentStatus> {
-        let mut all = self.status();
-        for status in &mut all {
-            self.count_lag(status).await;
+    /// Replaces the lags by ones that are counted now.
+    pub(super) async fn count_lags(&self, all: &mut [DeploymentStatus]) {
+        let counted = async {
+            for status in all {
+                self.count_lag(status).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = counted => {}
+            () = self.inner.context.runtime.clock.sleep(COUNT_TIME_MAX) => {}
         }
-        all
-    }
-
-    /// Returns [`Self::deployment_status`] with a lag that is counted now, for display.
-    pub async fn counted_status_of(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
-        let mut status = self.deployment_status(key)?;
-        self.count_lag(&mut status).await;
-        Some(status)
     }
 
     async fn count_lag(&self, status: &mut DeploymentStatus) {

@@ -1,23 +1,17 @@
 //! Lifecycle operations: each validates, decides without I/O, and stores the result. The running
-//! deployments then follow the store.
+//! deployments then follow the store. Any node can deploy and delete; the other operations belong on
+//! the owner.
 
-use super::Host;
+use super::{Host, cluster};
 use super::entry::Entry;
 use crate::pattern::Subscription;
 use crate::{
-    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, ResetTo,
+    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest, ResetTo,
     State, StatefulMode, TopicView, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
 use std::sync::Arc;
-
-/// Treatment of what a deleted deployment keeps in external systems.
-#[derive(Clone, Copy)]
-enum Release {
-    Required,
-    Skipped,
-}
 
 impl Host {
     /// Returns a spec with `***` in place of each secret.
@@ -61,8 +55,7 @@ impl Host {
         let current = self.deployment(&key);
         let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
         let next = lifecycle::deploy(current.as_ref(), key, spec);
-        self.check(&next).await?;
-        self.put(lifecycle::with_author(next, author)).await
+self.put_generation(next, author).await
     }
 
     /// Stores the spec of generation `to`, or of the previous generation, as the next one.
@@ -76,8 +69,7 @@ impl Host {
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
         let next = lifecycle::rollback(&self.existing(key)?, to)?;
-        self.check(&next).await?;
-        self.put(lifecycle::with_author(next, author)).await
+self.put_generation(next, author).await
     }
 
     /// Replaces the author. A deployment that was paused for the previous author's rights runs
@@ -90,7 +82,7 @@ impl Host {
         key: &DeploymentKey,
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
-        let entry = self.entry(&self.existing(key)?);
+        let entry = self.entry(&self.existing(key)?)?;
         // A pause that is being stored would restore the previous author.
         let _slot = entry.slot.lock().await;
         self.put(lifecycle::with_author(self.existing(key)?, author))
@@ -142,7 +134,7 @@ impl Host {
     /// # Errors
     /// `NotFound`, `Conflict` if nothing has failed, or an error of the store.
     pub async fn restart_failed(&self, key: &DeploymentKey) -> Result<Vec<String>, Error> {
-        let board = self.entry(&self.existing(key)?).board();
+        let board = self.entry(&self.existing(key)?)?.board();
         let status = board.status();
         if status.state != State::Failed {
             let kind = key.kind.as_str();
@@ -174,7 +166,8 @@ impl Host {
         to: Option<ResetTo>,
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
-        let topics = self.inner.context.topics.as_ref();
+        let entry = self.entry(&current)?;
+let topics = entry.context.topics.as_ref();
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
         let Work::Operator(plan) = self.kind(key.kind)?.work(&current).await? else {
             let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
@@ -223,7 +216,8 @@ impl Host {
     /// position.
     pub async fn reset(&self, key: &DeploymentKey, to: ResetTo) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
-        let topics = self.inner.context.topics.as_ref();
+        let entry = self.entry(&current)?;
+let topics = entry.context.topics.as_ref();
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
                 let inputs =
@@ -256,12 +250,12 @@ impl Host {
             let Some(offsets) = offsets else {
                 kind.release(&current).await?;
                 let now = self.inner.context.runtime.clock.now();
-                return self.inner.positions.forget(key, now).await;
+                return entry.positions.forget(key, now).await;
             };
             // An open transaction is aborted first: otherwise its offsets could be committed after
             // the reset.
             topics.abort(&key.group()).await?;
-            self.inner.forget_state(key).await?;
+            self.inner.forget_state(&entry).await?;
             topics.commit(&key.group(), &offsets).await?;
             // Offsets in a sink's target have priority, so the reset takes effect with this call.
             kind.release(&current).await
@@ -279,8 +273,9 @@ impl Host {
         key: &DeploymentKey,
         edit: impl Fn(Value) -> Result<Value, Error>,
     ) -> Result<Deployment, Error> {
-        let positions = &self.inner.positions;
-        self.restart_after(&self.existing(key)?, async {
+        let current = self.existing(key)?;
+        let positions = self.entry(&current)?.positions.clone();
+        self.restart_after(&current, async {
             let stored = positions.fence(key).await?;
             if stored.is_empty() {
                 let name = &key.name;
@@ -305,7 +300,7 @@ impl Host {
     /// `NotFound`, or an error of an external system, the log or the store. After an error, the
     /// deployment still exists.
     pub async fn delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        self.remove(key, Release::Required).await
+        self.delete_on_owner(key.clone(), false).await
     }
 
     /// Like [`Self::delete`], but leaves what the deployment keeps in external systems.
@@ -313,7 +308,7 @@ impl Host {
     /// # Errors
     /// `NotFound`, or an error of the log or the store.
     pub async fn force_delete(&self, key: &DeploymentKey) -> Result<(), Error> {
-        self.remove(key, Release::Skipped).await
+        self.delete_on_owner(key.clone(), true).await
     }
 
     /// Returns `spec` with the stored secrets of the deployment `key` in place of each `***`.
@@ -324,13 +319,18 @@ impl Host {
         self.restore_secrets(key.kind, spec, self.deployment(key).as_ref())
     }
 
-    async fn remove(&self, key: &DeploymentKey, release: Release) -> Result<(), Error> {
+    async fn delete_on_owner(&self, key: DeploymentKey, is_forced: bool) -> Result<(), Error> {
+        let node = self.inner.node_of(&key);
+        self.ask(node, OwnerRequest::Delete { key, is_forced }).await.map(drop)
+    }
+
+    pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let current = self.existing(key)?;
-        let entry = self.entry(&current);
-        let mut slot = entry.slot.lock().await;
+        let entry = self.entry(&current)?;
+        let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;
         let deleted = async {
-            if let (Release::Required, Ok(kind)) = (release, self.kind(key.kind)) {
+            if !is_forced && let Ok(kind) = self.kind(key.kind) {
                 kind.release(&current).await.map_err(|error| {
                     let kind = key.kind.as_str();
                     let name = &key.name;
@@ -341,10 +341,10 @@ impl Host {
                 })?;
             }
             // A new deployment with this name can take over the entry, and must not appear to have
-            // caught up. Its owner may lack the right to read the records that the errors quote.
+            // caught up. Its author may lack the right to read the records that the errors quote.
             entry.board().state(State::Starting);
             entry.errors.clear();
-            self.inner.forget_progress(key).await?;
+            self.inner.forget_progress(&entry).await?;
             self.inner.store.delete(key).await
         }
         .await;
@@ -360,8 +360,8 @@ impl Host {
         current: &Deployment,
         change: impl Future<Output = Result<(), Error>>,
     ) -> Result<Deployment, Error> {
-        let entry = self.entry(current);
-        let mut slot = entry.slot.lock().await;
+        let entry = self.entry(current)?;
+        let mut slot = self.inner.lock_owned(&entry).await?;
         self.inner.stop_locked(&mut slot).await;
         if current.state == DeploymentState::Running {
             // Until its next run starts, the deployment must not appear to have caught up.
@@ -432,6 +432,13 @@ impl Host {
         }
     }
 
+    async fn put_generation(&self, mut next: Deployment, author: Option<Author>) -> Result<Deployment, Error> {
+        self.check(&next).await?;
+        let here = self.inner.owners.get().map(|owners| owners.node());
+        next.preferred_node = next.preferred_node.or(here).filter(|_| self.is_local(&next));
+        self.put(lifecycle::with_author(next, author)).await
+    }
+
     async fn put(&self, deployment: Deployment) -> Result<Deployment, Error> {
         self.inner.store.put(deployment.clone()).await?;
         Ok(deployment)
@@ -451,7 +458,7 @@ impl Host {
         self.deployment(key).ok_or_else(missing)
     }
 
-    fn kind(&self, kind: DeploymentKind) -> Result<Arc<dyn Kind>, Error> {
+    pub(super) fn kind(&self, kind: DeploymentKind) -> Result<Arc<dyn Kind>, Error> {
         let missing = || {
             Error::new(
                 ErrorKind::Unavailable,
@@ -469,11 +476,12 @@ impl Host {
             .ok_or_else(missing)
     }
 
-    pub(super) fn entry(&self, deployment: &Deployment) -> Arc<Entry> {
+    /// Returns the entry of a deployment that this node owns.
+    pub(super) fn entry(&self, deployment: &Deployment) -> Result<Arc<Entry>, Error> {
+        let key = &deployment.key;
+        let owner = self.inner.ownership(key).ok_or_else(|| cluster::moved(key))?;
+        let new = || Arc::new(Entry::new(&self.inner, deployment, owner));
         let mut entries = self.inner.entries.lock();
-        entries
-            .entry(deployment.key.clone())
-            .or_insert_with(|| Arc::new(Entry::new(deployment)))
-            .clone()
+        Ok(entries.entry(key.clone()).or_insert_with(new).clone())
     }
 }

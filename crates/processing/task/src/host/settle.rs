@@ -15,7 +15,7 @@ impl Host {
     /// wrote a record can then read the results from `topic`.
     pub async fn settle(&self, topic: &str, limit: Duration) {
         let settled = async {
-            for status in self.upstream(topic) {
+            for status in self.upstream(topic).await {
                 self.settle_one(&status).await;
             }
         };
@@ -28,8 +28,8 @@ impl Host {
 
     /// Returns the running deployments that write to a topic, directly or indirectly, in upstream
     /// order.
-    fn upstream(&self, topic: &str) -> Vec<DeploymentStatus> {
-        let mut left = self.status();
+    async fn upstream(&self, topic: &str) -> Vec<DeploymentStatus> {
+        let mut left = self.cluster_status().await;
         left.retain(|status| status.state == State::Running && !status.inputs.is_empty());
         let mut wanted = BTreeSet::from([topic.to_owned()]);
         let mut found = Vec::new();
@@ -68,7 +68,7 @@ impl Host {
         }
         loop {
             let Some(now) = self
-                .deployment_status(&status.key)
+                .cluster_status_of(&status.key).await
                 .filter(|now| now.state == State::Running)
             else {
                 return;

@@ -1,0 +1,169 @@
+//! A host as one of several: it runs the deployments that its node owns, and asks the other hosts
+//! about theirs.
+
+use super::{Host, Inner};
+use crate::status::StatusBoard;
+use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, State};
+use futures::future::join_all;
+use millstream_types::{BrokerId, ErrorKind};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Owner of all deployments of a host without a cluster.
+const SOLE_OWNER: Owner = Owner {
+    node: BrokerId::NONE,
+    epoch: 0,
+};
+
+impl Host {
+    /// Makes the host run only the deployments that its node owns. Call it before [`Self::start`].
+    pub fn set_owners(&self, owners: Arc<dyn Owners>) {
+        self.inner.owners.get_or_init(|| owners);
+    }
+
+    /// Starts and stops deployments after their owners or the node's membership have changed.
+    pub fn check_owners(&self) {
+        self.inner.reconcile_needed.notify_one();
+    }
+
+    /// Returns the status of every deployment from its owner, sorted by key.
+    pub async fn cluster_status(&self) -> Vec<DeploymentStatus> {
+        self.ask_owners(self.deployments(), false).await
+    }
+
+    /// Returns the status of a deployment from its owner.
+    pub async fn cluster_status_of(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
+        self.ask_owners(vec![self.deployment(key)?], false).await.pop()
+    }
+
+    /// Returns [`Self::cluster_status`] with lags that are counted now, for display.
+    pub async fn counted_status(&self) -> Vec<DeploymentStatus> {
+        self.counted_status_of(self.deployments()).await
+    }
+
+    /// Like [`Self::counted_status`] for some deployments: one status for each, sorted by key.
+    pub async fn counted_status_of(&self, deployments: Vec<Deployment>) -> Vec<DeploymentStatus> {
+        self.ask_owners(deployments, true).await
+    }
+
+    /// Answers the request of another host.
+    ///
+    /// # Errors
+    /// As for [`Self::delete`].
+    pub async fn answer(&self, request: OwnerRequest) -> Result<Vec<DeploymentStatus>, Error> {
+        match request {
+            OwnerRequest::Status { keys, counts_lag } => {
+                let own = keys.iter().filter_map(|key| self.deployment_status(key));
+                let mut all: Vec<_> = own.collect();
+                if counts_lag {
+                    self.count_lags(&mut all).await;
+                }
+                Ok(all)
+            }
+            OwnerRequest::Delete { key, is_forced } => {
+                self.remove(&key, is_forced).await.map(|()| Vec::new())
+            }
+        }
+    }
+
+    /// Returns whether a deployment of this node can move for balance: it runs without errors, has
+    /// no state to restore, and uses nothing of this machine.
+    #[must_use]
+    pub fn is_movable(&self, deployment: &Deployment) -> bool {
+        self.status_of(deployment).is_some_and(|status| {
+            status.state == State::Running && status.state_bytes.is_none()
+        }) && !self.is_local(deployment)
+    }
+
+    /// Lets the tasks of a deployment commit and stop, and then runs `release`, which gives it to
+    /// another node. The tasks start again if this node is still the owner afterwards.
+    pub async fn hand_over(&self, key: &DeploymentKey, release: impl Future<Output = ()>) {
+        let Some(entry) = self.inner.entries.lock().get(key).cloned() else {
+            return;
+        };
+        let mut slot = entry.slot.lock().await;
+        self.inner.stop_locked(&mut slot).await;
+        release.await;
+        self.check_owners();
+    }
+
+    pub(super) fn is_local(&self, deployment: &Deployment) -> bool {
+        let kind = self.kind(deployment.key.kind);
+        kind.is_ok_and(|kind| kind.is_local(deployment))
+    }
+
+    /// Has a node answer a request. That may be this node.
+    pub(super) async fn ask(
+        &self,
+        node: BrokerId,
+        request: OwnerRequest,
+    ) -> Result<Vec<DeploymentStatus>, Error> {
+        match self.inner.owners.get() {
+            Some(owners) if owners.node() != node => owners.call(node, request).await,
+            _ => self.answer(request).await,
+        }
+    }
+
+    async fn ask_owners(&self, deployments: Vec<Deployment>, counts_lag: bool) -> Vec<DeploymentStatus> {
+        let mut by_node: BTreeMap<BrokerId, Vec<Deployment>> = BTreeMap::new();
+        for deployment in deployments {
+            let node = self.inner.node_of(&deployment.key);
+            by_node.entry(node).or_default().push(deployment);
+        }
+        let calls = by_node
+            .into_iter()
+            .map(|(node, owned)| self.ask_owner(node, owned, counts_lag));
+        let mut all: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        all.sort_by(|a, b| a.key.cmp(&b.key));
+        all
+    }
+
+    /// Returns one status for each deployment. If the node does not answer, that is their error.
+    async fn ask_owner(&self, node: BrokerId, owned: Vec<Deployment>, counts_lag: bool) -> Vec<DeploymentStatus> {
+        let keys = owned.iter().map(|one| one.key.clone()).collect();
+        let answer = self.ask(node, OwnerRequest::Status { keys, counts_lag }).await;
+        let failure = answer.as_ref().err().cloned();
+        let known = answer.unwrap_or_default().into_iter();
+        let mut known: BTreeMap<_, _> = known.map(|one| (one.key.clone(), one)).collect();
+        let unknown = |deployment: &Deployment| {
+            let board = StatusBoard::new(deployment, State::Starting, Arc::default());
+            if let Some(error) = &failure {
+                board.error(State::Retrying, error, self.inner.context.runtime.clock.now());
+            }
+            board.status()
+        };
+        let status = |one: &Deployment| DeploymentStatus {
+            node,
+            ..known.remove(&one.key).unwrap_or_else(|| unknown(one))
+        };
+        owned.iter().map(status).collect()
+    }
+}
+
+impl Inner {
+    /// Returns the owner of a deployment if it is this node.
+    pub(super) fn ownership(&self, key: &DeploymentKey) -> Option<Owner> {
+        match self.owners.get() {
+            Some(owners) => owners.owner(key).filter(|owner| owner.node == owners.node()),
+            None => Some(SOLE_OWNER),
+        }
+    }
+
+    /// Returns the node that answers for a deployment: its owner, or this node if it has none.
+    pub(super) fn node_of(&self, key: &DeploymentKey) -> BrokerId {
+        self.owners.get().map_or(SOLE_OWNER.node, |owners| {
+            owners.owner(key).map_or(owners.node(), |owner| owner.node)
+        })
+    }
+
+    pub(super) fn check_membership(&self) -> Result<(), Error> {
+        self.owners.get().map_or(Ok(()), |owners| owners.check_membership())
+    }
+}
+
+/// Returns the error of an operation that only the owner can perform.
+pub(super) fn moved(key: &DeploymentKey) -> Error {
+    let kind = key.kind.as_str();
+    let message = format!("{kind} {:?} is moving to another node: try again", key.name);
+    Error::new(ErrorKind::Unavailable, message)
+}

@@ -1,0 +1,61 @@
+//! Port to the cluster, in which each deployment runs on one node: its owner.
+
+use crate::{DeploymentKey, DeploymentStatus, Error, Topics};
+use async_trait::async_trait;
+use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The node that runs a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Owner {
+    /// Id of the node.
+    pub node: BrokerId,
+    /// Owner epoch, which grows with each move of the deployment.
+    pub epoch: u64,
+}
+
+/// Request of one host to the host of another node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum OwnerRequest {
+    /// Asks for the status of those deployments that the node owns.
+    Status {
+        /// The deployments.
+        keys: Vec<DeploymentKey>,
+        /// Set if the lags are counted now, for display.
+        counts_lag: bool,
+    },
+    /// Deletes a deployment.
+    Delete {
+        /// The deployment.
+        key: DeploymentKey,
+        /// Set to skip the cleanup in external systems.
+        is_forced: bool,
+    },
+}
+
+/// Port to the owners of deployments.
+#[async_trait]
+pub trait Owners: Send + Sync + 'static {
+    /// Returns the id of this node.
+    fn node(&self) -> BrokerId;
+
+    /// Returns the owner of a deployment as this node knows it.
+    fn owner(&self, key: &DeploymentKey) -> Option<Owner>;
+
+    /// Checks that this node may run tasks.
+    ///
+    /// # Errors
+    /// The node is fenced or cut off, so its deployments may have other owners by now.
+    fn check_membership(&self) -> Result<(), Error>;
+
+    /// Returns a port to the log whose writes fail with `Fenced` once `owner` is replaced.
+    fn topics(&self, key: &DeploymentKey, owner: Owner) -> Arc<dyn Topics>;
+
+    /// Has [`Host::answer`](crate::Host::answer) run on another node.
+    async fn call(
+        &self,
+        node: BrokerId,
+        request: OwnerRequest,
+    ) -> Result<Vec<DeploymentStatus>, Error>;
+}
