@@ -3,15 +3,12 @@
 use crate::election::RecordLoss;
 use crate::leaders::with_partition_changes;
 use crate::record::{BrokerRecord, Listener};
-use crate::{Broker, Decision, Error, Image, Record, Topic, join, log_reports, replication};
+use crate::{Broker, Decision, Error, Image, Record, Topic, features, log_reports, replication};
 use millstream_types::{BrokerEpoch, BrokerId, ClusterId, DirectoryId, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// Feature level of a new cluster.
-pub const FEATURE_LEVEL: i16 = 1;
 
 /// Registration request of a starting broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +32,9 @@ pub struct Register {
     /// before they counted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub synced_topics: BTreeSet<TopicId>,
+    /// Highest feature level that the broker supports.
+    #[serde(default)]
+    pub feature_level: i16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +60,14 @@ pub struct Fence {
     pub epoch: BrokerEpoch,
 }
 
+/// Request of a stopping broker to get no more leaders and deployments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    pub broker: BrokerId,
+    /// Epoch from the registration.
+    pub epoch: BrokerEpoch,
+}
+
 /// Request to remove the registration of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unregister {
@@ -76,7 +84,7 @@ pub fn form_cluster(image: &Image, cluster_id: ClusterId) -> Result<Decision<Clu
         None => Ok(Decision::new(
             vec![Record::Cluster {
                 cluster_id,
-                feature_level: FEATURE_LEVEL,
+                feature_level: features::LEVEL_SINGLE_NODE,
             }],
             cluster_id,
         )),
@@ -92,6 +100,7 @@ pub fn form_cluster(image: &Image, cluster_id: ClusterId) -> Result<Decision<Clu
 /// [`Error::DuplicateBroker`], [`Error::DirectoryChanged`], [`Error::InvalidRequest`].
 pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoch>, Error> {
     check_listeners(request)?;
+    features::check_supported(image, request.broker, request.feature_level)?;
     let previous = image.broker(request.broker);
     if let Some(previous) = previous {
         if previous.directory != request.directory && !previous.fenced {
@@ -113,7 +122,7 @@ pub fn register(image: &Image, request: &Register) -> Result<Decision<BrokerEpoc
     let epoch = BrokerEpoch(image.last_broker_epoch().0.max(0)).next();
     let is_second = previous.is_none() && image.brokers().next().is_some();
     let mut records = if is_second {
-        join::begin_several_nodes(image)
+        features::begin_several_nodes(image)
     } else {
         Vec::new()
     };
@@ -177,6 +186,21 @@ pub fn fence(image: &Image, broker: BrokerId, epoch: BrokerEpoch) -> Result<Deci
         .chain(log_reports::forget(image, broker));
     Ok(Decision::new(
         with_partition_changes(image, records.collect(), |_| RecordLoss::None)?,
+        (),
+    ))
+}
+
+/// Marks a broker as draining until its next registration.
+///
+/// # Errors
+/// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`].
+pub fn drain(image: &Image, request: &Drain) -> Result<Decision<()>, Error> {
+    let Drain { broker, epoch } = *request;
+    if check_epoch(image, broker, epoch)?.draining || !image.is_spread() {
+        return Ok(Decision::unchanged(()));
+    }
+    Ok(Decision::new(
+        vec![Record::DrainBroker { broker, epoch }],
         (),
     ))
 }
@@ -285,6 +309,7 @@ pub(crate) mod tests {
             }],
             rack,
             predecessor_alive: false,
+            feature_level: features::LEVEL_SUPPORTED,
             lost_writes: false,
             synced_topics: BTreeSet::new(),
         }

@@ -5,8 +5,8 @@
 //! are never stored.
 
 use crate::{
-    Decision, Error, Image, access, brokers, client_metrics, configs, deployments, isr, join,
-    leaders, partitions, producer_ids, quotas, replication, schemas, scram, topics,
+    Decision, Error, Image, access, balancer, brokers, client_metrics, configs, deployments, isr,
+    join, leaders, partitions, producer_ids, quotas, replication, schemas, scram, topics,
 };
 use millstream_types::{BrokerEpoch, ClusterId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -94,6 +94,7 @@ commands! {
     Register: brokers::Register => BrokerEpoch = brokers::register;
     Heartbeat: brokers::Heartbeat => bool = |image, it| brokers::heartbeat(image, *it);
     Fence: brokers::Fence => () = |image, it| brokers::fence(image, it.broker, it.epoch);
+    Drain: brokers::Drain => () = brokers::drain;
     Unregister: brokers::Unregister => () = |image, it| brokers::unregister(image, it.broker);
     CreateTopic: topics::Create => topics::Created = topics::create;
     EnsureTopic: topics::Ensure => topics::Created = |image, it| topics::ensure(image, &it.0);
@@ -106,6 +107,7 @@ commands! {
     ReportLogs: crate::ReportLogs => bool = crate::log_reports::report_logs;
     ReportOffline: crate::ReportOffline => () = crate::offline_replicas::report_offline;
     GrowReplicas: replication::GrowReplicas => usize = |image, _| replication::grow_replicas(image);
+    MoveLeaders: balancer::MoveLeaders => () = |image, it| Ok(balancer::move_leaders(image, it));
     ElectLeader: leaders::Elect => () = |image, it| leaders::elect(image, *it);
     AlterConfigs: configs::IncrementalAlter => () = |image, it| {
         configs::incremental_alter(image, &it.resource, &it.changes, it.validate_only)

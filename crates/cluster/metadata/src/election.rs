@@ -1,9 +1,8 @@
 //! Next state of one partition: in-sync replicas, eligible leader replicas and leader.
 //!
 //! The rules are those of Kafka's `PartitionChangeBuilder` with eligible leader replicas (KIP-966),
-//! with these differences: the home broker is preferred as leader, and the last in-sync replica
-//! stays in the list while it is fenced, so that the list is empty only after that replica has lost
-//! records.
+//! with one difference: the last in-sync replica stays in the list while it is fenced, so that the
+//! list is empty only after that replica has lost records.
 //!
 //! A replica that leaves the in-sync replicas has all committed records at that moment. It stays
 //! eligible as long as the high watermark does not move, which is while fewer replicas than
@@ -43,18 +42,18 @@ impl RecordLoss {
 pub(crate) struct Election<'a> {
     /// Image with the new states of the brokers.
     pub image: &'a Image,
-    /// Broker that leads if it is in sync.
-    pub home: BrokerId,
+    /// Broker that replaces even a running leader if it is in sync.
+    pub candidate: Option<BrokerId>,
     pub lost: RecordLoss,
     /// Allows a leader that may not have all committed records, even if the topic does not.
     pub unclean: bool,
 }
 
 impl<'a> Election<'a> {
-    pub(crate) const fn new(image: &'a Image, home: BrokerId) -> Self {
+    pub(crate) fn new(image: &'a Image) -> Self {
         Self {
             image,
-            home,
+            candidate: image.legacy_home(),
             lost: RecordLoss::None,
             unclean: false,
         }
@@ -146,7 +145,9 @@ impl<'a> Election<'a> {
     /// Elects an in-sync replica, or else an eligible one. If the topic allows unclean elections,
     /// any running replica is the last resort.
     fn elect(&self, topic: &Topic, next: &mut Partition) {
-        let mut by_preference = [&[self.home, next.leader], &next.replicas[..]].concat();
+        let mut others = next.replicas.clone();
+        others.sort_by_key(|one| !self.image.takes_work(*one));
+        let mut by_preference = [self.candidate.as_slice(), &[next.leader], &others[..]].concat();
         by_preference.sort_by_key(|one| next.offline.contains(one));
         let first = |pool: &[BrokerId]| {
             by_preference

@@ -7,7 +7,7 @@ mod snapshot;
 use crate::access::AccessState;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
-use crate::{Error, Map, Pages};
+use crate::{Error, Map, Pages, features};
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
     BrokerEpoch, BrokerId, ClusterId, ConfigDef, ControllerEpoch, DirectoryId, LeaderEpoch,
@@ -26,7 +26,7 @@ pub struct Image {
     controller_epoch: ControllerEpoch,
     broker_epoch: BrokerEpoch,
     brokers: Map<BrokerId, Arc<Broker>>,
-    /// Stored home broker, or [`BrokerId::NONE`].
+    /// [`Image::legacy_home`], or [`BrokerId::NONE`].
     home: BrokerId,
     nodes: Map<BrokerId, DirectoryId>,
     /// Options by broker. The key `None` holds the options of all brokers.
@@ -103,6 +103,8 @@ pub struct Broker {
     pub rack: Option<String>,
     /// A fenced broker must not lead partitions or serve reads.
     pub fenced: bool,
+    /// Set if the broker is about to stop, and gives its work to the others.
+    pub draining: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -114,6 +116,8 @@ pub struct Topic {
     pub partitions: Pages<Partition>,
     /// Set if the topic keeps its replication factor when brokers are added.
     pub fixed_replication: bool,
+    /// Set if a client has assigned the replicas, so that the balancer keeps their order.
+    pub manual_assignment: bool,
     /// Options that are set for this topic, as text.
     pub overrides: BTreeMap<String, String>,
     /// Effective options. In order of precedence: topic, this broker, all brokers, startup options
@@ -281,15 +285,24 @@ impl Image {
         self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Broker that leads every partition that it is in sync for, and that runs coordinators, tasks
-    /// and SQL. The only broker of a cluster is its home. [`BrokerId::NONE`] before the first
-    /// registration.
+    /// Returns whether the broker can get more leaders and deployments.
     #[must_use]
-    pub fn home(&self) -> BrokerId {
-        match self.brokers.keys().next() {
-            Some(only) if self.home == BrokerId::NONE && self.brokers.len() == 1 => *only,
-            _ => self.home,
-        }
+    pub fn takes_work(&self, id: BrokerId) -> bool {
+        self.broker(id)
+            .is_some_and(|broker| !broker.fenced && !broker.draining)
+    }
+
+    /// Returns whether all nodes may lead partitions and own deployments.
+    #[must_use]
+    pub fn is_spread(&self) -> bool {
+        self.feature_level() >= features::LEVEL_SPREAD
+    }
+
+    /// Node that leads all partitions and runs all deployments until the upgrade from
+    /// [`features::LEVEL_HOME`] is complete.
+    #[must_use]
+    pub fn legacy_home(&self) -> Option<BrokerId> {
+        (self.feature_level() == features::LEVEL_HOME).then_some(self.home)
     }
 
     /// Node ids that the cluster has assigned, with the directory id of each node's data folder.
@@ -559,6 +572,7 @@ impl From<BrokerRecord> for Broker {
             listeners: record.listeners,
             rack: record.rack,
             fenced: record.fenced,
+            draining: false,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Changes of in-sync replicas that a leader asks for (Kafka's AlterPartition with KIP-841 and
 //! KIP-903).
 
-use crate::election::{Election, RecordLoss, changes};
-use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers, leaders};
+use crate::election::{Election, changes};
+use crate::{Decision, Error, Image, Partition, PartitionChange, Record, brokers};
 use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -59,8 +59,8 @@ pub enum IsrRefused {
 /// Result for one partition.
 pub type Outcome = (TopicPartition, Result<(), IsrRefused>);
 
-/// Changes the in-sync replicas of several partitions. The home broker becomes leader when it gets
-/// in sync. Returns one result per partition, in the order of the request.
+/// Changes the in-sync replicas of several partitions. Returns one result per partition, in the
+/// order of the request.
 ///
 /// # Errors
 /// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`] for the sender. Other errors are part of
@@ -84,10 +84,6 @@ pub fn alter_isr(image: &Image, request: &AlterIsr) -> Result<Decision<Vec<Outco
             change.partition,
             outcome.map(|change| records.extend(change)),
         ));
-    }
-    // A broker that gets in sync may be a better home.
-    if !leaders::has_complete_home(image) {
-        records = leaders::with_partition_changes(image, records, |_| RecordLoss::None)?;
     }
     Ok(Decision::new(records, outcomes))
 }
@@ -115,8 +111,7 @@ fn next(image: &Image, sender: BrokerId, change: &IsrChange) -> Result<Vec<Recor
         .ok_or(IsrRefused::UnknownPartition)?;
     check(image, current, sender, change)?;
     let isr: Vec<BrokerId> = change.isr.iter().map(|(broker, _)| *broker).collect();
-    let next =
-        Election::new(image, image.home()).next(topic, current, current.replicas.clone(), isr);
+    let next = Election::new(image).next(topic, current, current.replicas.clone(), isr);
     Ok(changes(topic, change.partition.partition, current, next))
 }
 

@@ -1,13 +1,10 @@
 //! Node ids: a joining node gets its id from the cluster.
 
+use crate::features::begin_several_nodes;
 use crate::record::CLUSTER_LISTENER;
 use crate::{Broker, Decision, Error, Image, Record};
 use millstream_types::{BrokerId, ClusterId, DirectoryId};
 use serde::{Deserialize, Serialize};
-
-/// Feature level of a cluster with several nodes. Versions that know only level 1 cannot read its
-/// records.
-pub const FEATURE_LEVEL_SEVERAL_NODES: i16 = 2;
 
 /// Request of a node without an id to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,25 +68,6 @@ pub fn join(image: &Image, request: &Join) -> Result<Decision<Joined>, Error> {
         directory: request.directory,
     });
     Ok(Decision::new(records, joined(node)))
-}
-
-/// Records to write before the first record about a second node: they raise the feature level and
-/// store the home broker. Until then, the log stays readable for versions that know only single
-/// nodes.
-pub(crate) fn begin_several_nodes(image: &Image) -> Vec<Record> {
-    match image.cluster_id() {
-        Some(cluster_id) if image.feature_level() < FEATURE_LEVEL_SEVERAL_NODES => {
-            let level = Record::Cluster {
-                cluster_id,
-                feature_level: FEATURE_LEVEL_SEVERAL_NODES,
-            };
-            let home = (image.home() != BrokerId::NONE).then(|| Record::Home {
-                broker: image.home(),
-            });
-            std::iter::once(level).chain(home).collect()
-        }
-        _ => Vec::new(),
-    }
 }
 
 /// Returns the requested id, or the one after the highest. Ids of removed nodes are not assigned

@@ -1,14 +1,11 @@
 //! Leader changes when brokers leave and return, and elections on request.
 //!
-//! The *home* broker leads every partition that it is in sync for. Coordinators, tasks and SQL run
-//! on it. When it fails or lacks an online replica of some partition, the running broker that can
-//! lead most partitions becomes the new home.
+//! An election keeps a running leader. Planned moves are in `balancer.rs`.
 
 use crate::election::{Election, RecordLoss, changes};
-use crate::{Decision, Error, Image, Partition, Record, Topic};
+use crate::{Decision, Error, Image, Partition, Record, Topic, features};
 use millstream_types::{BrokerId, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 
 /// Request to elect the leader of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,14 +29,15 @@ pub(crate) fn with_partition_changes(
     Ok(records)
 }
 
-/// Changes of the home broker and of partitions that follow from the brokers' states in `image`.
+/// Changes of partitions that follow from the brokers' states in `image`.
 pub(crate) fn partition_changes(image: &Image, lost: impl Fn(&Topic) -> RecordLoss) -> Vec<Record> {
-    let home = next_home(image);
-    let moved = (home != image.home()).then_some(Record::Home { broker: home });
+    let next_home = features::next_home(image);
+    let moved = next_home.map(|broker| Record::Home { broker });
     let partitions = image.topics().flat_map(|topic| {
         let election = Election {
             lost: lost(topic),
-            ..Election::new(image, home)
+            candidate: next_home.or(image.legacy_home()),
+            ..Election::new(image)
         };
         topic.partitions().flat_map(move |(index, current)| {
             let replicas = election.lost.replicas(current);
@@ -58,38 +56,6 @@ pub(crate) fn partition_changes(image: &Image, lost: impl Fn(&Topic) -> RecordLo
         })
     });
     moved.into_iter().chain(partitions).collect()
-}
-
-/// Returns whether the home broker has an online replica of every partition.
-pub(crate) fn has_complete_home(image: &Image) -> bool {
-    let home = image.home();
-    let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
-    partitions.all(|one| one.replicas.contains(&home) && !one.offline.contains(&home))
-}
-
-/// Keeps a complete home broker while it is running. Otherwise returns the running broker that can
-/// lead most replicated partitions, and then most partitions. Tasks and queries reach only the
-/// partitions that the home broker leads.
-fn next_home(image: &Image) -> BrokerId {
-    let home = image.home();
-    if home == BrokerId::NONE || image.is_alive(home) && has_complete_home(image) {
-        return home;
-    }
-    let rank = |broker: &BrokerId| {
-        let partitions = image.topics().flat_map(|topic| &topic.partitions);
-        let usable =
-            partitions.filter(|one| one.is_eligible(*broker) && !one.offline.contains(broker));
-        let (replicated, all) = usable.fold((0, 0), |sum, one| {
-            (sum.0 + usize::from(one.replicas.len() > 1), sum.1 + 1)
-        });
-        (replicated, all, *broker == home, Reverse(*broker))
-    };
-    image
-        .brokers()
-        .filter(|broker| !broker.fenced)
-        .map(|broker| broker.id)
-        .max_by_key(rank)
-        .unwrap_or(home)
 }
 
 /// Elects the leader of a partition on request. Nothing changes if the preferred replica leads
@@ -119,7 +85,8 @@ pub fn elect(image: &Image, request: Elect) -> Result<Decision<()>, Error> {
     }
     let election = Election {
         unclean: request.unclean,
-        ..Election::new(image, preferred)
+        candidate: Some(preferred).filter(|one| image.takes_work(*one)),
+        ..Election::new(image)
     };
     let next = election.next(
         topic,
@@ -143,20 +110,13 @@ pub fn elect(image: &Image, request: Elect) -> Result<Decision<()>, Error> {
     ))
 }
 
-/// Preferred leader of a partition: the home broker if it has a replica, otherwise the first
-/// replica.
+/// Preferred leader of a partition: its first replica, except during an upgrade.
 #[must_use]
 pub fn preferred(image: &Image, partition: &Partition) -> BrokerId {
-    let is_home = partition.replicas.contains(&image.home());
-    if is_home {
-        image.home()
-    } else {
-        partition
-            .replicas
-            .first()
-            .copied()
-            .unwrap_or(BrokerId::NONE)
-    }
+    let home = image.legacy_home();
+    home.filter(|home| partition.replicas.contains(home))
+        .or(partition.replicas.first().copied())
+        .unwrap_or(BrokerId::NONE)
 }
 
 fn no_leader(
@@ -171,7 +131,7 @@ fn no_leader(
             topic.name
         ),
         false => format!(
-            "broker {preferred} is preferred for {}-{partition} but is fenced, not in sync or has a disk fault; see `millstream cluster status`",
+            "broker {preferred} is preferred for {}-{partition} but is fenced, stopping, not in sync or has a disk fault; see `millstream cluster status`",
             topic.name
         ),
     }

@@ -8,6 +8,7 @@
 //! the random start of replica placement are arguments.
 
 pub mod access;
+pub mod balancer;
 pub mod brokers;
 pub mod client_metrics;
 mod command;
@@ -16,6 +17,7 @@ mod decision;
 pub mod deployments;
 mod election;
 mod error;
+pub mod features;
 mod image;
 mod isr;
 mod join;

@@ -96,7 +96,7 @@ pub fn report_logs(image: &Image, request: &ReportLogs) -> Result<Decision<bool>
 
 fn next(image: &Image, topic: &Topic, current: &Partition, report: LogReport) -> Partition {
     let broker = report.broker;
-    let election = Election::new(image, image.home());
+    let election = Election::new(image);
     let leaves = report.has_lost_records && current.is_eligible(broker);
     if !leaves && !current.needs_log_reports() {
         return current.clone();

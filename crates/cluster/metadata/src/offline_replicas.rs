@@ -47,7 +47,7 @@ pub struct ReportOffline {
     pub replicas: Vec<(TopicPartition, ReplicaHealth)>,
 }
 
-/// Marks replicas as offline or online, and moves leaders and the home broker accordingly.
+/// Marks replicas as offline or online, and moves leaders accordingly.
 ///
 /// # Errors
 /// [`Error::UnknownBroker`] or [`Error::StaleBrokerEpoch`].
@@ -94,7 +94,7 @@ fn next(
     if health.ends_eligibility(current, broker) {
         let election = Election {
             lost: RecordLoss::Newest(broker),
-            ..Election::new(image, image.home())
+            ..Election::new(image)
         };
         next = election.next(
             topic,

@@ -2,7 +2,7 @@
 
 use crate::placement::Placer;
 use crate::topics::{PARTITIONS_MAX, TopicRef, check_replicas, find, partition_records};
-use crate::{Decision, Error, Image};
+use crate::{Decision, Error, Image, Record};
 use millstream_types::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -87,8 +87,12 @@ pub fn create_partitions(image: &Image, request: &Grow) -> Result<Decision<i32>,
     if request.validate_only {
         return Ok(Decision::unchanged(request.count));
     }
+    let is_manual = image.is_spread() && request.assignments.is_some();
+    let manual = is_manual.then_some(Record::ManualAssignment { topic: topic.id });
     Ok(Decision::new(
-        partition_records(topic.id, current, placements).collect(),
+        partition_records(topic.id, current, placements)
+            .chain(manual)
+            .collect(),
         request.count,
     ))
 }

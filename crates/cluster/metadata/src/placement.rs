@@ -1,12 +1,9 @@
 //! Placement of new replicas, first across racks and then across brokers, with a random start.
 //!
 //! The algorithm is KRaft's striped placer. Partitions rotate through the racks and through the
-//! brokers of each rack, so that leaders and replicas are spread evenly. Fenced brokers get
-//! replicas only if there are not enough others, and are never the leader. The home broker gets a
-//! replica of every partition and leads it. The next home broker also needs every partition, so
-//! placement does not rotate if the cluster has a home broker and more than three brokers.
+//! brokers of each rack, so that leaders and replicas are spread evenly. Fenced and draining
+//! brokers get replicas only if there are not enough others, and are never the leader.
 
-use crate::replication::REPLICAS;
 use crate::{Error, Image};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -21,13 +18,12 @@ pub(crate) struct Placement {
 }
 
 pub(crate) struct Placer {
-    /// Brokers of each rack that are not fenced. No rack is empty.
+    /// Brokers of each rack that take new partitions. No rack is empty.
     alive: Vec<Vec<BrokerId>>,
     fenced: Vec<BrokerId>,
-    /// Home broker, if it is running.
+    /// [`Image::legacy_home`], if it is running.
     home: Option<BrokerId>,
     replication_factor: usize,
-    rotates: bool,
 }
 
 impl Placer {
@@ -49,7 +45,7 @@ impl Placer {
             ));
         }
         let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
-        for broker in image.brokers().filter(|broker| !broker.fenced) {
+        for broker in image.brokers().filter(|broker| image.takes_work(broker.id)) {
             racks
                 .entry(broker.rack.as_deref())
                 .or_default()
@@ -60,31 +56,22 @@ impl Placer {
         }
         let fenced = image
             .brokers()
-            .filter(|broker| broker.fenced)
+            .filter(|broker| !image.takes_work(broker.id))
             .map(|broker| broker.id)
             .collect();
-        let home = Some(image.home()).filter(|home| image.is_alive(*home));
-        let rotates = home.is_none() || brokers <= REPLICAS;
+        let home = image.legacy_home().filter(|home| image.is_alive(*home));
         Ok(Self {
             alive: racks.into_values().collect(),
             fenced,
             home,
             replication_factor: factor,
-            rotates,
         })
     }
 
     /// Places partitions `first..first + count`. `draw` selects the start.
     pub(crate) fn place(&self, first: i32, count: i32, draw: u64) -> Result<Vec<Placement>, Error> {
-        let start = |partition: i32| {
-            if self.rotates {
-                wrapping_start(draw, partition)
-            } else {
-                0
-            }
-        };
         (first..first.saturating_add(count))
-            .map(|partition| self.place_one(start(partition)))
+            .map(|partition| self.place_one(wrapping_start(draw, partition)))
             .collect()
     }
 

@@ -55,6 +55,12 @@ pub enum Record {
         broker: BrokerId,
         epoch: BrokerEpoch,
     },
+    /// The broker is about to stop.
+    #[serde(rename = "drain-broker.1")]
+    DrainBroker {
+        broker: BrokerId,
+        epoch: BrokerEpoch,
+    },
     /// The registration of the broker is removed.
     #[serde(rename = "unregister-broker.1")]
     UnregisterBroker {
@@ -97,7 +103,10 @@ pub enum Record {
     /// The topic keeps the replication factor with which it was created.
     #[serde(rename = "fixed-replication.1")]
     FixedReplication { topic: TopicId },
-    /// Broker that leads every partition that it is in sync for.
+    /// A client has assigned the replicas of the topic.
+    #[serde(rename = "manual-assignment.1")]
+    ManualAssignment { topic: TopicId },
+    /// Sets [`crate::Image::legacy_home`].
     #[serde(rename = "home.1")]
     Home { broker: BrokerId },
     /// Node id that the cluster assigned to a data folder.

@@ -6,7 +6,6 @@ use crate::topics::PARTITIONS_MAX;
 use crate::{Decision, Error, Image, Partition, Record, Topic};
 use millstream_types::{BrokerId, PartitionIndex};
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Replication factor in requests that leave the number of replicas to the cluster:
@@ -27,8 +26,7 @@ pub fn automatic_factor(image: &Image) -> usize {
     image.brokers().count().clamp(1, REPLICAS)
 }
 
-/// Adds replicas to topics whose replication factor is automatic. The home broker gets one even
-/// beyond that factor, because tasks and queries reach only the partitions that it leads.
+/// Adds replicas to topics whose replication factor is automatic.
 ///
 /// # Errors
 /// None. The function returns a `Result` for consistency with the other decisions.
@@ -37,15 +35,12 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
     let mut load = Load::new(image);
     let mut records = Vec::new();
     let mut count = 0;
-    let election = Election::new(image, image.home());
+    let election = Election::new(image);
     let all = image
         .topics()
         .filter(|topic| !topic.fixed_replication)
         .flat_map(|topic| partitions_of(topic));
-    let home = Some(image.home()).filter(|home| image.is_alive(*home));
-    let needs_more = |replicas: &[BrokerId]| {
-        replicas.len() < factor || home.is_some_and(|home| !replicas.contains(&home))
-    };
+    let needs_more = |replicas: &[BrokerId]| replicas.len() < factor;
     let small = all.filter(|(_, _, current)| needs_more(&current.replicas));
     for (topic, index, current) in small {
         let mut replicas = current.replicas.clone();
@@ -73,7 +68,7 @@ pub fn grow_replicas(image: &Image) -> Result<Decision<usize>, Error> {
 pub(crate) fn remove_replicas(image: &Image, broker: BrokerId) -> Result<Vec<Record>, Error> {
     let mut load = Load::new(image);
     let mut records = Vec::new();
-    let election = Election::new(image, image.home());
+    let election = Election::new(image);
     for (topic, index, current) in image.topics().flat_map(|topic| partitions_of(topic)) {
         if !current.replicas.contains(&broker) {
             continue;
@@ -133,9 +128,8 @@ impl<'a> Load<'a> {
         Self { image, replicas }
     }
 
-    /// Adds a running broker to the replicas of a partition: the home broker first, then one in a
-    /// new rack, then the one with the most replicas, so that it can become the home broker.
-    /// Returns whether there was one.
+    /// Adds a running broker to the replicas of a partition: one in a new rack if possible, and then
+    /// the one with the fewest replicas. Returns whether there was one.
     fn add_replica(&mut self, replicas: &mut Vec<BrokerId>) -> bool {
         let rack = |broker: BrokerId| {
             self.image
@@ -148,13 +142,7 @@ impl<'a> Load<'a> {
             .replicas
             .iter()
             .filter(|(broker, _)| !replicas.contains(broker));
-        let next = spare.min_by_key(|(broker, count)| {
-            (
-                **broker != self.image.home(),
-                !is_new_rack(**broker),
-                Reverse(**count),
-            )
-        });
+        let next = spare.min_by_key(|(broker, count)| (!is_new_rack(**broker), **count));
         let Some(next) = next.map(|(broker, _)| *broker) else {
             return false;
         };

@@ -1,6 +1,6 @@
 //! Creation and deletion of topics.
 
-use crate::join::FEATURE_LEVEL_SEVERAL_NODES;
+use crate::features::LEVEL_SINGLE_NODE;
 use crate::placement::{Placement, Placer};
 use crate::record::{PartitionRecord, TopicConfigRecord, TopicRecord};
 use crate::replication::{AUTOMATIC, automatic_factor};
@@ -210,8 +210,10 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     );
     // A single node writes no such record, so that older versions can read its log. Its topics grow
     // with the cluster.
-    let is_fixed = !is_automatic && image.feature_level() >= FEATURE_LEVEL_SEVERAL_NODES;
+    let is_fixed = !is_automatic && image.feature_level() > LEVEL_SINGLE_NODE;
     let fixed = is_fixed.then_some(Record::FixedReplication { topic: request.id });
+    let is_manual = image.is_spread() && matches!(request.layout, Layout::Assigned(_));
+    let manual = is_manual.then_some(Record::ManualAssignment { topic: request.id });
     let configs = overrides.into_iter().map(|(name, value)| {
         Record::TopicConfig(TopicConfigRecord {
             topic: request.id,
@@ -223,6 +225,7 @@ pub fn create(image: &Image, request: &Create) -> Result<Decision<Created>, Erro
     Ok(Decision::new(
         std::iter::once(topic)
             .chain(fixed)
+            .chain(manual)
             .chain(configs)
             .chain(partitions)
             .collect(),

@@ -5,3 +5,4 @@ pub(crate) mod members;
 pub(crate) mod proposals;
 pub(crate) mod reconfiguration;
 pub(crate) mod sessions;
+pub(crate) mod upgrade;

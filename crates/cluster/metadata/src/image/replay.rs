@@ -45,6 +45,9 @@ impl Image {
             Record::UnfenceBroker { broker, epoch } => {
                 self.registered(*broker, *epoch)?.fenced = false
             }
+            Record::DrainBroker { broker, epoch } => {
+                self.registered(*broker, *epoch)?.draining = true
+            }
             Record::UnregisterBroker { broker, epoch } => {
                 self.registered(*broker, *epoch)?;
                 self.brokers.remove(broker);
@@ -85,6 +88,7 @@ impl Image {
                     .clone_from(replicas);
             }
             Record::FixedReplication { topic } => self.topic_mut(*topic)?.fixed_replication = true,
+            Record::ManualAssignment { topic } => self.topic_mut(*topic)?.manual_assignment = true,
             Record::Home { broker } => self.home = *broker,
             Record::Node { node, directory } => {
                 self.nodes.insert(*node, *directory);
@@ -170,6 +174,7 @@ impl Image {
             name,
             partitions,
             fixed_replication: false,
+            manual_assignment: false,
             overrides,
             config,
         };

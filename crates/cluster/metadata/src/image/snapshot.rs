@@ -58,6 +58,11 @@ impl Image {
             .brokers
             .values()
             .map(|broker| Record::RegisterBroker(broker_record(broker)));
+        let draining = self.brokers.values().filter(|broker| broker.draining);
+        let draining = draining.map(|broker| Record::DrainBroker {
+            broker: broker.id,
+            epoch: broker.epoch,
+        });
         let configs = self.broker_configs.iter().flat_map(|(broker, options)| {
             options.iter().map(|(name, value)| {
                 Record::BrokerConfig(BrokerConfigRecord {
@@ -75,7 +80,7 @@ impl Image {
                 Record::GroupConfig(GroupConfigRecord { group, name, value })
             })
         });
-        brokers.chain(configs).chain(of_groups)
+        brokers.chain(draining).chain(configs).chain(of_groups)
     }
 
     fn client_metrics_records(&self) -> impl Iterator<Item = Record> {
@@ -130,6 +135,9 @@ impl Image {
             let fixed = topic
                 .fixed_replication
                 .then_some(Record::FixedReplication { topic: topic.id });
+            let manual = topic
+                .manual_assignment
+                .then_some(Record::ManualAssignment { topic: topic.id });
             let partitions = partition_records(topic)
                 .chain(eligible_records(topic))
                 .chain(adding_records(topic))
@@ -137,6 +145,7 @@ impl Image {
                 .chain(crate::offline_replicas::records(topic));
             std::iter::once(head)
                 .chain(fixed)
+                .chain(manual)
                 .chain(partitions)
                 .chain(config_records(topic))
         })

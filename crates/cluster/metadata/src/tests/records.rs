@@ -71,6 +71,24 @@ fn check_golden<const N: usize>(table: [(Record, &str); N]) {
 }
 
 #[test]
+fn stored_texts_of_the_balancer_are_golden() {
+    let topic = TopicId(Uuid::from_u128(1));
+    check_golden([
+        (
+            Record::DrainBroker {
+                broker: BrokerId(2),
+                epoch: millstream_types::BrokerEpoch(7),
+            },
+            r#"[{"drain-broker.1":{"broker":2,"epoch":7}}]"#,
+        ),
+        (
+            Record::ManualAssignment { topic },
+            r#"[{"manual-assignment.1":{"topic":"00000000-0000-0000-0000-000000000001"}}]"#,
+        ),
+    ]);
+}
+
+#[test]
 fn stored_texts_of_clusters_are_golden() {
     let id = TopicId(Uuid::from_u128(1));
     check_golden([

@@ -1,5 +1,6 @@
-//! A cluster of several nodes: home, in-sync replicas, eligible leaders and the number of replicas.
+//! A cluster of several nodes: in-sync replicas, eligible leaders and the number of replicas.
 
+mod balancer;
 mod log_reports;
 mod min_isr;
 mod offline_replicas;
@@ -22,7 +23,7 @@ use millstream_types::{
 };
 use uuid::Uuid;
 
-const HOME: BrokerId = BrokerId(1);
+const ONE: BrokerId = BrokerId(1);
 const MINIMUM_OF_ONE: &[(&str, &str)] = &[("min.insync.replicas", "1")];
 
 fn directory(id: i32) -> DirectoryId {
@@ -37,7 +38,7 @@ fn joining(id: i32) -> Join {
     }
 }
 
-/// Formed cluster in which broker 1 is home and the others have joined.
+/// Formed cluster in which broker 1 was first and the others have joined.
 fn cluster(nodes: i32) -> Image {
     let mut image = Image::default();
     let formed = form_cluster(&image, ClusterId(Uuid::from_u128(1)));
@@ -144,7 +145,7 @@ fn alter_isr(image: &mut Image, request: &AlterIsr) -> Result<(), IsrRefused> {
 #[test]
 fn a_data_folder_gets_the_same_node_id_again() {
     let mut image = cluster(2);
-    assert_eq!((image.home(), image.feature_level()), (HOME, 2));
+    assert_eq!((image.legacy_home(), image.feature_level()), (None, 3));
     for known in [1, 2] {
         let again = join(&image, &joining(known)).unwrap();
         assert_eq!(
@@ -253,135 +254,10 @@ fn a_single_node_writes_only_records_that_older_versions_know() {
         "node.1",
         "fixed-replication.1",
         "eligible-leaders.1",
-        "\"feature_level\":2",
+        "\"feature_level\":3",
     ] {
         assert!(!text.contains(tag), "{tag} in {text}");
     }
-}
-
-#[test]
-fn the_home_broker_leads_and_a_failure_moves_the_home() {
-    let mut image = cluster(3);
-    topic(
-        &mut image,
-        Layout::Counts {
-            partitions: 9,
-            replication_factor: AUTOMATIC,
-            draw: 4,
-        },
-        &[],
-    );
-    let leaders = |image: &Image| {
-        let mut leaders: Vec<i32> = image
-            .topics()
-            .flat_map(|topic| &topic.partitions)
-            .map(|one| one.leader.0)
-            .collect();
-        leaders.dedup();
-        leaders
-    };
-    assert_eq!(
-        (leaders(&image), state(&image).replicas.len()),
-        (vec![1], 3)
-    );
-    stop(&mut image, 1);
-    assert_eq!((image.home(), leaders(&image)), (BrokerId(2), vec![2]));
-    restart(&mut image, 1, |_| {});
-    assert_eq!(
-        (image.home(), leaders(&image)),
-        (BrokerId(2), vec![2]),
-        "the old home follows"
-    );
-}
-
-#[test]
-fn the_next_home_of_five_brokers_leads_every_partition() {
-    let mut image = cluster(5);
-    topic(
-        &mut image,
-        Layout::Counts {
-            partitions: 9,
-            replication_factor: 3,
-            draw: 4,
-        },
-        &[],
-    );
-    for id in [1, 2] {
-        stop(&mut image, id);
-        assert!(
-            image
-                .topics()
-                .flat_map(|topic| &topic.partitions)
-                .all(|one| one.leader == image.home())
-        );
-    }
-}
-
-#[test]
-fn a_home_broker_gets_the_replicas_that_it_lacks() {
-    let mut image = cluster(4);
-    topic(
-        &mut image,
-        Layout::Counts {
-            partitions: 1,
-            replication_factor: AUTOMATIC,
-            draw: 4,
-        },
-        MINIMUM_OF_ONE,
-    );
-    // With these partitions, broker 4 stays the better home.
-    let other = topics::create(
-        &image,
-        &Create {
-            layout: assigned(&[&[4, 1], &[4, 2]]),
-            ..create("other", 2)
-        },
-    );
-    commit(&mut image, other);
-    for id in [1, 2, 3] {
-        stop(&mut image, id);
-    }
-    restart(&mut image, 3, |_| {});
-    for expected in [1, 0] {
-        let grown = GrowReplicas.decide(&image);
-        assert_eq!(commit(&mut image, grown), expected);
-    }
-    let both = request(&image, &[3, 4]);
-    alter_isr(&mut image, &both).unwrap();
-    assert_eq!((image.home(), leadership(&image).0), (BrokerId(4), 4));
-}
-
-#[test]
-fn a_home_broker_that_gets_in_sync_takes_over() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[2, 3, 1]]), MINIMUM_OF_ONE);
-    assert_eq!(
-        leadership(&image).0,
-        2,
-        "an assignment decides the first leader"
-    );
-    stop(&mut image, 3);
-    assert_eq!(
-        leadership(&image).0,
-        1,
-        "the next change moves the leadership home"
-    );
-    let without = request(&image, &[1]);
-    alter_isr(&mut image, &without).unwrap();
-    stop(&mut image, 1);
-    assert_eq!(
-        (image.home(), leadership(&image)),
-        (BrokerId(2), (-1, vec![1], vec![]))
-    );
-    restart(&mut image, 1, |_| {});
-    assert_eq!(leadership(&image).0, 1, "only broker 1 has all records");
-    let both = request(&image, &[1, 2]);
-    let before = state(&image).leader_epoch;
-    alter_isr(&mut image, &both).unwrap();
-    assert_eq!(
-        (leadership(&image), state(&image).leader_epoch),
-        ((2, vec![1, 2], vec![]), before.next())
-    );
 }
 
 #[test]
@@ -427,7 +303,7 @@ fn wrong_isr_changes_are_refused() {
     (other.broker, other.broker_epoch) = (BrokerId(2), epoch(&image, 2));
     assert!(matches!(
         alter_isr(&mut image, &other),
-        Err(IsrRefused::NotLeader { leader: HOME, .. })
+        Err(IsrRefused::NotLeader { leader: ONE, .. })
     ));
     other.broker_epoch = BrokerEpoch(1);
     assert!(matches!(
@@ -669,8 +545,10 @@ fn topics_grow_with_the_cluster_unless_their_factor_is_fixed() {
         );
     }
     assert_eq!(
-        image.topic_named("fixed").unwrap().partitions[0].replicas,
-        [HOME]
+        image.topic_named("fixed").unwrap().partitions[0]
+            .replicas
+            .len(),
+        1
     );
     assert!(
         image
@@ -690,7 +568,7 @@ fn a_removed_broker_leaves_its_replicas_to_others() {
     let alone = request(&image, &[1]);
     alter_isr(&mut image, &alone).unwrap();
     stop(&mut image, 1);
-    let refused = unregister(&image, HOME).unwrap_err().to_string();
+    let refused = unregister(&image, ONE).unwrap_err().to_string();
     assert!(
         refused.contains("broker 1 has the only complete copy of t-0"),
         "{refused}"

@@ -609,6 +609,7 @@ impl Simulation {
             }],
             rack: None,
             predecessor_alive: false,
+            feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             lost_writes: std::mem::take(&mut self.nodes[node].lost_writes) || is_synced,
             synced_topics: is_synced.then_some(partition().topic).into_iter().collect(),
         };
@@ -686,7 +687,6 @@ impl Simulation {
         let mut hasher = DefaultHasher::new();
         (
             self.state(),
-            self.image.home(),
             self.left,
             self.now,
             &self.committed,

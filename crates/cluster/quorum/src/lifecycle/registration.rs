@@ -131,6 +131,7 @@ impl Handle {
             // correct: the lock on the data folder proves that no other process of this node is
             // alive.
             predecessor_alive: false,
+            feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             // A single node has no other replica to copy the missing records from.
             lost_writes: shared.lost_writes && (waits || self.image().has_several_brokers()),
             synced_topics: self.synced_topics().await,

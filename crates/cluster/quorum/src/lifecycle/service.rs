@@ -3,6 +3,7 @@
 use crate::controller::fencing::watch_sessions;
 use crate::controller::proposals::{Controller, QUEUE_LEN, propose};
 use crate::controller::reconfiguration::reconcile_members;
+use crate::controller::upgrade::raise_feature_level;
 use crate::error::DiskContext;
 use crate::handle::{Handle, Shared};
 use crate::lifecycle::heartbeat::{send_heartbeats, unfence_when_fenced};
@@ -90,6 +91,7 @@ impl Service {
                 tasks.spawn_until_stopped("metadata-return", unfence_when_fenced(handle.clone()));
                 tasks.spawn_until_stopped("metadata-sessions", watch_sessions(handle.clone()));
                 tasks.spawn_until_stopped("metadata-members", reconcile_members(handle.clone()));
+                tasks.spawn_until_stopped("metadata-upgrade", raise_feature_level(handle.clone()));
                 Ok(handle)
             }
             Err(error) => {

@@ -4,6 +4,7 @@ use crate::rpc::network::cluster_address;
 use crate::rpc::wire;
 use crate::{DiskHealth, Handle, QuorumState};
 use bytes::Bytes;
+use millstream_metadata::features::LEVEL_SUPPORTED;
 use millstream_peer::Error as CallError;
 use millstream_types::{BrokerEpoch, BrokerId};
 use openraft::Instant;
@@ -42,6 +43,9 @@ pub struct QuorumDescription {
     broker_epoch: Option<BrokerEpoch>,
     #[serde(default)]
     health: NodeHealth,
+    /// Highest feature level that the describing node supports.
+    #[serde(default)]
+    feature_level: i16,
 }
 
 /// Problems that a running node reports of itself.
@@ -94,6 +98,20 @@ impl Handle {
             .ok()
             .filter(|answer| answer.is_from(node))
             .map(|answer| answer.health)
+    }
+
+    /// Returns the registration of a node that answers, and supports this version's feature level.
+    pub(crate) async fn upgraded_registration(
+        &self,
+        node: BrokerId,
+    ) -> Option<(BrokerId, BrokerEpoch)> {
+        let answer = if node == self.node_id() {
+            self.describe_locally()
+        } else {
+            self.describe_at(node, PROBE_TIMEOUT).await.ok()?
+        };
+        let is_upgraded = answer.is_from(node) && answer.feature_level >= LEVEL_SUPPORTED;
+        is_upgraded.then_some((node, answer.broker_epoch?))
     }
 
     pub(crate) async fn process_state_of(&self, node: BrokerId) -> ProcessState {
@@ -158,7 +176,7 @@ impl Handle {
             .map(ToString::to_string)
             .collect();
         Err(format!(
-            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can be read only while the home node runs",
+            "this node has not reached a controller with a majority of the voters {} for {} s; start more of them, or repair the network. Until then writes wait, and records can be read only from leaders that still run",
             voters.join(", "),
             time.as_secs()
         ))
@@ -225,6 +243,7 @@ impl Handle {
             members: std::iter::once(own).chain(others).collect(),
             state,
             broker_epoch: self.broker_epoch(),
+            feature_level: LEVEL_SUPPORTED,
             health: NodeHealth {
                 disks: self.disk_health(),
             },

@@ -31,11 +31,7 @@ fn a_node_with_a_failed_disk_is_fenced_if_others_can_take_over() {
         let first = BrokerId(1);
         until(&runtime, third, |image| !image.is_alive(first)).await;
         runtime.clock.sleep(Duration::from_secs(10)).await;
-        assert!(
-            !third.image().is_alive(first)
-                && third.image().home() != first
-                && third.controller() != Some(first)
-        );
+        assert!(!third.image().is_alive(first) && third.controller() != Some(first));
         assert_eq!(
             third
                 .health_of(first)

@@ -50,6 +50,7 @@ impl Pair {
             ],
             rack: None,
             predecessor_alive: false,
+            feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             lost_writes: false,
             synced_topics: [].into(),
         };

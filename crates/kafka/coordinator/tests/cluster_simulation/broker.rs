@@ -105,6 +105,7 @@ impl Process {
             }],
             rack: None,
             predecessor_alive: false,
+            feature_level: millstream_metadata::features::LEVEL_SUPPORTED,
             lost_writes: machine.lock().lost_writes,
             synced_topics: BTreeSet::new(),
         };

@@ -15,21 +15,24 @@ fn report_disk(image: &mut Image, id: i32, health: ReplicaHealth) {
 }
 
 #[test]
-fn an_offline_replica_gives_up_the_home_and_rejoins_only_when_it_works() {
+fn an_offline_replica_gives_up_leadership_and_rejoins_only_when_it_works() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     report_disk(&mut image, 1, ReplicaHealth::ReadOnly);
     assert_eq!(
-        (leadership(&image), image.home(), image.is_alive(HOME)),
-        ((2, vec![2, 3], vec![]), BrokerId(2), true)
+        (leadership(&image), image.is_alive(ONE)),
+        ((2, vec![2, 3], vec![]), true)
     );
     let rejoin = |image: &mut Image| alter_isr(image, &request(image, &[2, 3, 1]));
     assert_eq!(
         rejoin(&mut image),
-        Err(IsrRefused::Ineligible { broker: HOME })
+        Err(IsrRefused::Ineligible { broker: ONE })
     );
     report_disk(&mut image, 1, ReplicaHealth::Online);
-    assert_eq!((rejoin(&mut image), image.home()), (Ok(()), BrokerId(2)));
+    assert_eq!(
+        (rejoin(&mut image), state(&image).leader),
+        (Ok(()), BrokerId(2))
+    );
 }
 
 #[test]
@@ -37,38 +40,13 @@ fn full_disks_on_all_nodes_keep_the_minimum_in_sync_until_others_have_room() {
     let mut image = cluster(3);
     topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
     (1..=3).for_each(|id| report_disk(&mut image, id, ReplicaHealth::ReadOnly));
-    assert_eq!(
-        (leadership(&image), image.home()),
-        ((3, vec![2, 3], vec![]), BrokerId(3))
-    );
+    assert_eq!(leadership(&image), (3, vec![2, 3], vec![]));
     report_disk(&mut image, 1, ReplicaHealth::Online);
     let joins = request(&image, &[2, 3, 1]);
     alter_isr(&mut image, &joins).unwrap();
-    assert_eq!(
-        (leadership(&image), image.home()),
-        ((1, vec![2, 3, 1], vec![]), HOME)
-    );
+    assert_eq!(leadership(&image), (1, vec![2, 3, 1], vec![]));
     report_disk(&mut image, 2, ReplicaHealth::Online);
     assert_eq!(leadership(&image), (1, vec![2, 1], vec![]));
-}
-
-#[test]
-fn the_home_returns_to_the_node_with_the_unreplicated_topics_once_it_is_in_sync() {
-    let mut image = cluster(3);
-    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
-    let single = topics::create(
-        &image,
-        &Create {
-            layout: assigned(&[&[1]]),
-            ..create("single", 2)
-        },
-    );
-    commit(&mut image, single);
-    restart(&mut image, 1, |_| {});
-    assert_eq!(image.home(), BrokerId(2));
-    let joins = request(&image, &[2, 3, 1]);
-    alter_isr(&mut image, &joins).unwrap();
-    assert_eq!((image.home(), state(&image).leader), (HOME, HOME));
 }
 
 #[test]

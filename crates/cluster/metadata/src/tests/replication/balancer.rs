@@ -1,0 +1,203 @@
+//! Leaders on all nodes: balance, drains, and the upgrade from one leading node.
+
+use super::*;
+use crate::balancer::{MoveLeaders, Scope, leader_moves, spread_preferred};
+use crate::brokers::Drain;
+use crate::features;
+
+fn automatic(partitions: i32) -> Layout {
+    Layout::Counts {
+        partitions,
+        replication_factor: AUTOMATIC,
+        draw: 4,
+    }
+}
+
+fn run<C: Command<Answer: std::fmt::Debug>>(image: &mut Image, command: &C) {
+    let decided = command.decide(image);
+    commit(image, decided);
+}
+
+/// Number of partitions that each broker leads, in the topics with this prefix.
+fn leaders(image: &Image, prefix: &str) -> Vec<usize> {
+    let led = |broker| {
+        let topics = image
+            .topics()
+            .filter(|topic| topic.name.starts_with(prefix));
+        let partitions = topics.flat_map(|topic| &topic.partitions);
+        partitions.filter(|one| one.leader == broker).count()
+    };
+    image.brokers().map(|broker| led(broker.id)).collect()
+}
+
+/// Brings all replicas in sync.
+fn catch_up(image: &mut Image) {
+    let before = image.clone();
+    for topic in before.topics() {
+        for (index, state) in topic.partitions() {
+            let change = IsrChange {
+                partition: TopicPartition::new(topic.id, index),
+                leader_epoch: state.leader_epoch,
+                partition_epoch: state.partition_epoch,
+                isr: state
+                    .replicas
+                    .iter()
+                    .map(|id| (*id, BrokerEpoch::NONE))
+                    .collect(),
+            };
+            let request = AlterIsr {
+                broker: state.leader,
+                broker_epoch: epoch(image, state.leader.0),
+                changes: vec![change],
+            };
+            alter_isr(image, &request).unwrap();
+        }
+    }
+}
+
+/// Runs the balancer, and checks that it comes to rest.
+fn balance(image: &mut Image) {
+    for _ in 0..10 {
+        let records = spread_preferred(image, Scope::AllTopics);
+        image.replay_all(&records).unwrap();
+        let moves = image
+            .brokers()
+            .flat_map(|broker| leader_moves(image, broker.id));
+        let moves = MoveLeaders(moves.collect());
+        if records.is_empty() && moves.0.is_empty() {
+            return;
+        }
+        run(image, &moves);
+    }
+    panic!("the balancer does not come to rest");
+}
+
+fn drain(image: &mut Image, id: i32) {
+    let request = Drain {
+        broker: BrokerId(id),
+        epoch: epoch(image, id),
+    };
+    run(image, &request);
+}
+
+#[test]
+fn leaders_return_to_a_restarted_broker_once_it_is_in_sync() {
+    let mut image = cluster(3);
+    topic(&mut image, automatic(12), &[]);
+    assert_eq!(leaders(&image, "t"), [4, 4, 4]);
+    restart(&mut image, 1, |_| {});
+    balance(&mut image);
+    catch_up(&mut image);
+    assert_eq!(
+        leaders(&image, "t")[0],
+        0,
+        "only a leader gives up its partition"
+    );
+    balance(&mut image);
+    assert_eq!(leaders(&image, "t"), [4, 4, 4]);
+}
+
+#[test]
+fn topics_of_a_single_node_spread_when_the_cluster_grows() {
+    let mut image = cluster(1);
+    topic(&mut image, automatic(12), &[]);
+    for id in 2..8 {
+        let small = Create {
+            layout: automatic(1),
+            ..create(&format!("small{id}"), id)
+        };
+        run(&mut image, &small);
+    }
+    for id in [2, 3] {
+        add_node(&mut image, id);
+        run(&mut image, &GrowReplicas);
+        assert_eq!(spread_preferred(&image, Scope::AllTopics), []);
+        catch_up(&mut image);
+        balance(&mut image);
+    }
+    assert_eq!(leaders(&image, "t"), [4, 4, 4]);
+    assert_eq!(leaders(&image, "small"), [2, 2, 2]);
+}
+
+#[test]
+fn a_manual_assignment_is_kept() {
+    let mut image = cluster(2);
+    topic(&mut image, assigned(&[&[2, 1], &[2, 1]]), &[]);
+    balance(&mut image);
+    assert_eq!(leaders(&image, "t"), [0, 2]);
+}
+
+#[test]
+fn a_draining_broker_gives_up_its_leaders_and_gets_no_new_ones() {
+    let mut image = cluster(3);
+    topic(&mut image, automatic(12), &[]);
+    drain(&mut image, 2);
+    let mut restored = Image::default();
+    restored
+        .replay_all(&image.records().collect::<Vec<_>>())
+        .unwrap();
+    assert_eq!(restored, image);
+    stop(&mut image, 1);
+    let new = Create {
+        layout: automatic(3),
+        ..create("new", 2)
+    };
+    run(&mut image, &new);
+    assert_eq!(leaders(&image, ""), [0, 4, 11]);
+    balance(&mut image);
+    assert_eq!(leaders(&image, ""), [0, 0, 15]);
+    restart(&mut image, 2, |_| {});
+    assert!(image.takes_work(BrokerId(2)));
+}
+
+#[test]
+fn an_outdated_move_is_ignored() {
+    let mut image = cluster(3);
+    topic(&mut image, assigned(&[&[1, 2, 3]]), &[]);
+    drain(&mut image, 1);
+    let to_second = MoveLeaders(leader_moves(&image, ONE));
+    drain(&mut image, 2);
+    run(&mut image, &to_second);
+    assert_eq!(leadership(&image).0, 1, "the successor is draining");
+    balance(&mut image);
+    restart(&mut image, 2, |_| {});
+    catch_up(&mut image);
+    run(&mut image, &to_second);
+    assert_eq!(leadership(&image).0, 3, "the epoch has ended");
+}
+
+#[test]
+fn one_node_leads_until_all_nodes_are_upgraded() {
+    let mut image = cluster(3);
+    let level = Record::Cluster {
+        cluster_id: image.cluster_id().unwrap(),
+        feature_level: features::LEVEL_HOME,
+    };
+    image
+        .replay_all(&[level, Record::Home { broker: ONE }])
+        .unwrap();
+    topic(&mut image, automatic(12), &[]);
+    drain(&mut image, 1);
+    balance(&mut image);
+    assert_eq!(
+        (leaders(&image, "t"), image.takes_work(ONE)),
+        (vec![12, 0, 0], true)
+    );
+    let registrations = |image: &Image| [1, 2, 3].map(|id| (BrokerId(id), epoch(image, id)));
+    let outdated = registrations(&image);
+    restart(&mut image, 1, |request| request.feature_level = 0);
+    catch_up(&mut image);
+    balance(&mut image);
+    assert_eq!(leaders(&image, "t"), [0, 12, 0]);
+    assert_eq!(features::raise(&image, &outdated).records, []);
+    let raised = features::raise(&image, &registrations(&image));
+    assert!(commit(&mut image, Ok(raised)));
+    balance(&mut image);
+    assert_eq!(leaders(&image, "t"), [4, 4, 4]);
+    let old = Register {
+        feature_level: 0,
+        ..registration(1, 999, None)
+    };
+    let refused = register(&image, &old).unwrap_err().to_string();
+    assert!(refused.contains("its cluster uses level 3"), "{refused}");
+}
