@@ -35,39 +35,20 @@ struct Log {
     /// Filter at the start of the process.
     filter: String,
     reload: Reload,
-    levels: Mutex<Levels>,
-}
-
-struct Levels {
-    /// Set until the node has started.
-    is_starting: bool,
     /// Levels set since the start, by logger, with Kafka's names.
-    set: BTreeMap<String, &'static str>,
+    levels: Mutex<BTreeMap<String, &'static str>>,
 }
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
 /// Stores the initial filter. Called by [`crate::logs::init`].
 pub(crate) fn register(filter: &str, reload: Reload) {
-    let levels = Mutex::new(Levels {
-        is_starting: true,
-        set: BTreeMap::new(),
-    });
+    let levels = Mutex::default();
     let _ = LOG.set(Log {
         filter: filter.to_owned(),
         reload,
         levels,
     });
-}
-
-/// Ends the filter for the start of a node, during which some warnings are harmless.
-pub fn node_started() {
-    let Some(log) = LOG.get() else { return };
-    let mut levels = log.levels.lock();
-    levels.is_starting = false;
-    if let Ok(filter) = parse(&filter(&log.filter, &levels.set), false) {
-        (log.reload)(filter);
-    }
 }
 
 /// Checks that a logger exists.
@@ -109,7 +90,7 @@ pub fn check(logger: &str, level: Option<&str>) -> Result<(), Error> {
 pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
     let log = LOG.get().ok_or(Error::NotInitialized)?;
     let mut levels = log.levels.lock();
-    let mut after = levels.set.clone();
+    let mut after = levels.clone();
     for (logger, level) in changes {
         check(logger, level.as_deref())?;
         match level {
@@ -124,10 +105,10 @@ pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
             .unwrap_or_default();
         return Err(Error::UnknownLogger { logger });
     }
-    if !(log.reload)(parse(&filter(&log.filter, &after), levels.is_starting)?) {
+    if !(log.reload)(parse(&filter(&log.filter, &after))?) {
         return Err(Error::NotInitialized);
     }
-    levels.set = after;
+    *levels = after;
     Ok(())
 }
 
@@ -135,7 +116,7 @@ pub fn set(changes: &[(String, Option<String>)]) -> Result<(), Error> {
 #[must_use]
 pub fn levels() -> BTreeMap<String, &'static str> {
     match LOG.get() {
-        Some(log) => effective_levels(&log.filter, &log.levels.lock().set),
+        Some(log) => effective_levels(&log.filter, &log.levels.lock()),
         None => BTreeMap::new(),
     }
 }
@@ -233,9 +214,7 @@ mod tests {
         let levels = effective_levels("info,millstream_net=warn", &set);
         assert_eq!(levels[ROOT], "FATAL");
         assert_eq!((levels["millstream_net"], levels[RAFT]), ("DEBUG", "WARN"));
-        let parsed = parse(&filter("info", &set), false)
-            .expect("valid")
-            .to_string();
+        let parsed = parse(&filter("info", &set)).expect("valid").to_string();
         assert!(
             parsed.contains("millstream_net=debug") && parsed.contains("error"),
             "{parsed}"

@@ -11,11 +11,7 @@ const QUIET: &str = "openraft=warn";
 /// Additional filter, unless the user's filter names the Raft library. The library repeats its
 /// warnings while a node is down. The quorum logs once that a node is lost, and once that it is
 /// back.
-const QUIET_REPETITIONS: &str = "openraft::replication=error,openraft::core::heartbeat=error,openraft::engine::handler::replication_handler=error";
-/// Additional filter during startup, unless the user's filter names the Raft library. The library
-/// warns about messages that overlap with the first election, which is harmless. Later warnings
-/// matter.
-const QUIET_ELECTIONS: &str = "openraft::core::raft_core=error";
+const QUIET_REPETITIONS: &str = "openraft::replication=error,openraft::replication::snapshot_transmitter=off,openraft::core=error,openraft::engine=error";
 const DEFAULT_FILTER: &str = "info";
 
 /// Format of log lines.
@@ -35,7 +31,7 @@ pub enum Format {
 /// started.
 pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
     let filter = filter.unwrap_or(DEFAULT_FILTER);
-    let parsed = parse(filter, true)?;
+    let parsed = parse(filter)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(parsed)
         .with_writer(std::io::stderr);
@@ -64,13 +60,11 @@ pub fn init(format: Format, filter: Option<&str>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Parses a filter and adds the default levels. `is_starting` is set before the first election is
-/// over.
-pub(crate) fn parse(filter: &str, is_starting: bool) -> Result<EnvFilter, Error> {
-    let quiet = match (filter.contains("openraft"), is_starting) {
-        (true, _) => QUIET.to_owned(),
-        (false, false) => format!("{QUIET},{QUIET_REPETITIONS}"),
-        (false, true) => format!("{QUIET},{QUIET_REPETITIONS},{QUIET_ELECTIONS}"),
+/// Parses a filter and adds the default levels.
+pub(crate) fn parse(filter: &str) -> Result<EnvFilter, Error> {
+    let quiet = match filter.contains("openraft") {
+        true => QUIET.to_owned(),
+        false => format!("{QUIET},{QUIET_REPETITIONS}"),
     };
     EnvFilter::try_new(format!("{quiet},{filter}")).map_err(|error| Error::Filter {
         filter: filter.to_owned(),
@@ -85,14 +79,12 @@ mod tests {
     #[test]
     fn raft_is_quiet_unless_it_is_named() {
         assert!(
-            parse("info", false)
+            parse("info")
                 .expect("valid")
                 .to_string()
                 .contains("openraft=warn")
         );
-        let named = parse("info,openraft=debug", true)
-            .expect("valid")
-            .to_string();
+        let named = parse("info,openraft=debug").expect("valid").to_string();
         assert!(
             named.contains("openraft=debug") && !named.contains("openraft=warn"),
             "{named}"
@@ -101,19 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn warnings_of_the_raft_core_are_hidden_during_the_start_only() {
-        let hides = |is_starting| {
-            parse("info", is_starting)
-                .expect("valid")
-                .to_string()
-                .contains(QUIET_ELECTIONS)
-        };
-        assert_eq!((hides(true), hides(false)), (true, false));
-    }
-
-    #[test]
     fn a_wrong_filter_is_named_in_the_error() {
-        let error = parse("millstream_net=loud", false).expect_err("no such level");
+        let error = parse("millstream_net=loud").expect_err("no such level");
         assert!(error.to_string().contains("millstream_net=loud"), "{error}");
     }
 }
