@@ -254,8 +254,9 @@ export interface Broker {
   controller: boolean
   fenced: boolean
   topics: number
-  partitions: number
-  home?: boolean
+  leaders: number
+  deployments: number
+  safe_to_stop: boolean
   replicas: number
   out_of_sync: number
   /** Loss to the cluster if the node died now. */

@@ -124,14 +124,14 @@ pub struct BrokerRow {
     pub controller: bool,
     /// True if the controller fenced the broker because it received no heartbeats.
     pub fenced: bool,
-    /// True for the home node, which leads the partitions and runs tasks and queries.
-    pub home: bool,
     /// True if the node votes in elections of the controller.
     pub voter: bool,
     /// Number of topics in the cluster.
     pub topics: usize,
     /// Number of partitions that the broker leads.
-    pub partitions: usize,
+    pub leaders: usize,
+    /// Number of deployments that the node owns.
+    pub deployments: usize,
     /// Number of partitions of which the broker has a replica.
     pub replicas: usize,
     /// Number of its replicas that are not in sync.
@@ -150,6 +150,8 @@ pub struct NodeStatus {
     pub cluster_address: String,
     /// True if the node has answered just now.
     pub answers: bool,
+    /// True if the other nodes can take over everything now. Otherwise `at_risk` has the reason.
+    pub safe_to_stop: bool,
 }
 
 /// Topics and brokers of the cluster.

@@ -109,6 +109,7 @@ impl Node {
             files,
         };
         reconfigurer.start().await;
+        core.leadership().start_balancer(&runtime, &settings);
         let serve = |listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone());
         let serving = listeners.into_iter().map(serve).collect();
         let finder = home_finder(&runtime, &core, &links);
@@ -135,7 +136,6 @@ impl Node {
         #[cfg(not(feature = "sql"))]
         let postgres = None;
         core.unfence().await?;
-        millstream_telemetry::loggers::node_started();
         let bound = Bound {
             kafka: addresses,
             http: http_address,
@@ -168,7 +168,8 @@ impl Node {
     /// # Errors
     /// The first error. The next start then runs the necessary recovery.
     pub async fn stop(self) -> Result<(), Error> {
-        self.core.controlled_shutdown().await;
+        self.core.leadership().begin_drain().await;
+        self.core.leadership().resign().await;
         // The connections to the other nodes end before the quorum stops.
         self.core.quorum.transfer_leadership().await;
         // Responses with the rows of a query would otherwise use up the time that connections have

@@ -1,6 +1,7 @@
 //! The leader's half of replication: serves the fetches of followers and tracks their positions.
 
 pub(crate) mod changes;
+pub(crate) mod handover;
 pub(crate) mod isr_changes;
 pub(crate) mod status;
 pub(crate) mod waiting_appends;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 pub fn routes() -> Api {
     let row = json!({"node": 1, "address": "127.0.0.1:9092", "epoch": 1, "controller": true, "fenced": false,
-        "home": true, "voter": true, "topics": 4, "partitions": 12, "replicas": 12, "out_of_sync": 0, "at_risk": "",
-        "cluster_address": "127.0.0.1:9093", "answers": true});
+        "voter": true, "topics": 4, "leaders": 4, "deployments": 2, "replicas": 12, "out_of_sync": 0, "at_risk": "",
+        "cluster_address": "127.0.0.1:9093", "answers": true, "safe_to_stop": true});
     let token = RouteDoc::new(
         "Get the token with which nodes on other machines join. Only a node whose HTTP listener is on localhost answers.",
     );
@@ -26,8 +26,7 @@ pub fn routes() -> Api {
         "Let the longest running replica lead each partition that has no leader. Committed records can be lost.",
     );
     let elected = json!([{"topic": "orders", "partition": 0, "leader": 2}]);
-    let options_doc =
-        RouteDoc::new("List the options of the home node, with their values in effect.");
+    let options_doc = RouteDoc::new("List the options of this node, with their values in effect.");
     let option = json!({"name": "log.retention.ms", "value": "86400000", "source": "node", "set_by": "log.retention.hours"});
     Api::default()
         .get(

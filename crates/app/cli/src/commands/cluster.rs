@@ -18,18 +18,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which `--wait` says what it waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Columns of the nodes in a table.
-const COLUMNS: [&str; 12] = [
+const COLUMNS: [&str; 13] = [
     "node",
     "address",
     "cluster_address",
     "answers",
-    "home",
     "controller",
     "voter",
     "fenced",
-    "partitions",
+    "leaders",
+    "deployments",
     "replicas",
     "out_of_sync",
+    "safe_to_stop",
     "at_risk",
 ];
 
@@ -44,13 +45,16 @@ pub struct Cluster {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show the nodes: the home node, which leads the partitions and runs tasks and queries; the
-    /// controller; replicas that are not in sync; and what would be at risk if a node died now.
+    /// Show the nodes: their leaders and deployments, the controller, replicas that are not in
+    /// sync, and whether each node is safe to stop now.
     Status {
         /// Wait until this many nodes run with all replicas in sync, 3 by default. If NODES is 3 or
         /// more, also wait until any single one could die without a loss.
         #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3")]
         wait: Option<usize>,
+        /// Fail if --wait takes longer than this.
+        #[arg(long, value_name = "SECONDS", default_value_t = 600, requires = "wait")]
+        timeout: u64,
     },
     /// Let a node with an empty data folder form a new cluster, before its start or while it waits.
     /// This is needed once, if its cluster.listener is beyond localhost and it has no --join. Do
@@ -102,16 +106,24 @@ enum Verb {
 /// Waits until at least `count` nodes run with all replicas in sync and, with three or more nodes,
 /// until the cluster would survive the loss of any one. A node that does not answer yet may be
 /// starting.
-pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>, Error> {
+pub async fn wait_until_safe(
+    client: &Client,
+    count: usize,
+    limit: Duration,
+) -> Result<Vec<Value>, Error> {
     let is_in_sync = |node: &&Value| {
         node["answers"] != false && node["fenced"] == false && node["out_of_sync"] == 0
     };
     let is_safe = |nodes: &[Value]| count < 3 || nodes.iter().all(|node| node["at_risk"] == "");
     let is_complete =
         |nodes: &[Value]| nodes.iter().filter(is_in_sync).count() >= count && is_safe(nodes);
-    let mut reported = Instant::now();
+    let started = Instant::now();
+    let mut reported = started;
     loop {
-        let reason = match client.get_retriable("/v1/cluster").await.map(rows) {
+        let answer =
+            tokio::time::timeout(REPORT_INTERVAL, client.get_retriable("/v1/cluster")).await;
+        let silent = |_| Err(Error::Unavailable("the node does not answer".to_owned()));
+        let reason = match answer.unwrap_or_else(silent).map(rows) {
             Ok(nodes) if is_complete(&nodes) => return Ok(nodes),
             Ok(nodes) => {
                 let ready = nodes.iter().filter(is_in_sync).count();
@@ -124,6 +136,12 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
             Err(Error::Unavailable(reason)) => reason,
             Err(error) => return Err(error),
         };
+        if started.elapsed() >= limit {
+            return Err(Error::Unavailable(format!(
+                "the cluster is not ready after {} s: {reason}",
+                limit.as_secs()
+            )));
+        }
         if reported.elapsed() >= REPORT_INTERVAL {
             eprintln!("waiting: {reason}");
             reported = Instant::now();
@@ -133,9 +151,9 @@ pub async fn wait_until_safe(client: &Client, count: usize) -> Result<Vec<Value>
 }
 
 /// Describes the most urgent risk: that of a fenced node, else that a node is down, else that of
-/// the home node.
+/// the controller.
 fn most_urgent_risk(nodes: &[Value]) -> String {
-    let urgency = |node: &&Value| (node["fenced"] != true, node["home"] != true);
+    let urgency = |node: &&Value| (node["fenced"] != true, node["controller"] != true);
     let node = nodes
         .iter()
         .filter(|node| node["at_risk"] != "")
@@ -161,15 +179,18 @@ pub async fn run(command: Cluster) -> Result<(), Error> {
     let node = &command.node;
     let client = Client::new(&command.node.http);
     match command.verb {
-        Verb::Status { wait: None } => print(
+        Verb::Status { wait: None, .. } => print(
             node.output,
             &COLUMNS,
             &rows(client.get("/v1/cluster").await?),
         ),
-        Verb::Status { wait: Some(count) } => print(
+        Verb::Status {
+            wait: Some(count),
+            timeout,
+        } => print(
             node.output,
             &COLUMNS,
-            &wait_until_safe(&client, count).await?,
+            &wait_until_safe(&client, count, Duration::from_secs(timeout)).await?,
         ),
         Verb::JoinToken { new: true, .. } => {
             let token = millstream_server::new_token().map_err(Error::Local)?.text();

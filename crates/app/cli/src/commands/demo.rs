@@ -26,8 +26,7 @@ pub struct Demo {
     /// Keep the node running afterwards, on the default ports, so that other commands can use it.
     #[arg(long)]
     keep: bool,
-    /// Run on 3 to 5 nodes in processes of their own, and kill the one that does the work in the
-    /// middle.
+    /// Run on 3 to 5 nodes in processes of their own, and kill one of them in the middle.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(3..=5), conflicts_with_all = ["keep", "kafka", "http"])]
     nodes: Option<u8>,
     /// The node's data folder [default: a temporary folder, removed at the end].
@@ -93,7 +92,6 @@ pub async fn run(command: Demo) -> Result<(), Error> {
     let client = Client::new(&bound.http.to_string());
     let mut demo = steps::DemoRun {
         client,
-        data: folder.join("data"),
         folder: folder.clone(),
         files,
         nodes: None,
@@ -127,7 +125,7 @@ async fn unless_interrupted(work: impl Future<Output = Result<(), Error>>) -> Re
     }
 }
 
-/// Runs the same steps on several processes. The home node is killed during the run.
+/// Runs the same steps on several processes. The first one is killed during the run.
 async fn run_on_cluster(
     count: usize,
     folder: &Path,
@@ -139,13 +137,11 @@ async fn run_on_cluster(
     let http = nodes.http().to_owned();
     report.step(
         &format!("{count} nodes start"),
-        &format!("each in its own process, with all data on all of them: {kafka}"),
+        &format!("each in its own process, with three copies of all data: {kafka}"),
     );
     let client = nodes.client();
-    let data = folder.join("node1");
     let mut demo = steps::DemoRun {
         client,
-        data,
         folder: folder.to_owned(),
         files,
         nodes: Some(nodes),

@@ -4,7 +4,7 @@ use crate::cluster::cluster_address;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use millstream_metadata::leaders::Elect;
-use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, automatic_factor};
+use millstream_metadata::{Broker, CLUSTER_LISTENER, Image, Partition, Topic, automatic_factor};
 use millstream_operations::{BrokerRow, NodeStatus, UncleanElection};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum, NodeHealth, QuorumState};
 use millstream_types::{BrokerId, TopicPartition};
@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// Number of elections that wait for the controller together.
 const CONCURRENT_ELECTIONS_MAX: usize = 64;
+/// Number of topics that a risk names.
+const NAMED_TOPICS_MAX: usize = 3;
 const NO_MAJORITY: &str =
     "less than a majority of the voters answers: writes wait until more nodes run";
 
@@ -40,6 +42,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
             "some partitions are offline until this node has finished its start"
                 .clone_into(&mut row.at_risk);
         }
+        let safe_to_stop = row.at_risk.is_empty();
         row.at_risk = disks.problem.unwrap_or(row.at_risk);
         let cluster_address =
             cluster_address(&quorum.image(), BrokerId(row.node)).unwrap_or_default();
@@ -47,6 +50,7 @@ pub async fn statuses(quorum: &Quorum) -> Vec<NodeStatus> {
             row,
             cluster_address,
             answers,
+            safe_to_stop,
         }
     };
     join_all(rows(quorum).into_iter().map(status)).await
@@ -101,14 +105,50 @@ pub async fn accept_loss(quorum: &Quorum) -> Result<Vec<UncleanElection>, Quorum
 /// Describes the partitions that have no leader because their last in-sync replica has lost
 /// records.
 pub fn describe_leaderless(image: &Image) -> Option<String> {
-    let count = image
-        .topics()
-        .flat_map(|topic| &topic.partitions)
-        .filter(|one| one.isr.is_empty())
-        .count();
-    (count > 0).then(|| format!(
-        "{count} partitions are offline now, because their last in-sync replica has lost records or its disk: start all nodes, then accept a possible loss with `millstream cluster accept-loss`"
+    let lost = describe_partitions(image, |_, one| one.isr.is_empty());
+    lost.map(|lost| format!(
+        "{lost} are offline now, because their last in-sync replica has lost records or its disk: start all nodes, then accept a possible loss with `millstream cluster accept-loss`"
     ))
+}
+
+/// Checks that a starting node has caught up. Waiting does not help a replica that is offline or
+/// has no leader.
+pub fn check_in_sync(image: &Image, node: BrokerId) -> Result<(), String> {
+    let lagging = describe_partitions(image, |_, one| {
+        one.replicas.contains(&node)
+            && !one.isr.contains(&node)
+            && !one.offline.contains(&node)
+            && one.leader != BrokerId::NONE
+    });
+    lagging.map_or(Ok(()), |lagging| {
+        Err(format!("{lagging} are not in sync yet"))
+    })
+}
+
+/// Counts the matching partitions and names their topics, if there are any.
+fn describe_partitions(
+    image: &Image,
+    matches: impl Fn(&Topic, &Partition) -> bool,
+) -> Option<String> {
+    let mut count = 0;
+    let mut names: Vec<&str> = Vec::new();
+    for topic in image.topics() {
+        let own = topic
+            .partitions
+            .iter()
+            .filter(|one| matches(topic, one))
+            .count();
+        count += own;
+        names.extend((own > 0).then_some(&*topic.name));
+    }
+    // Internal topics come last.
+    names.sort_by_key(|name| name.starts_with('_'));
+    let more = match names.len().saturating_sub(NAMED_TOPICS_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    names.truncate(NAMED_TOPICS_MAX);
+    (count > 0).then(|| format!("{count} partitions ({}{more})", names.join(", ")))
 }
 
 fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
@@ -125,10 +165,14 @@ fn row(image: &Image, quorum: &QuorumState, broker: &Broker) -> BrokerRow {
         epoch: broker.epoch.0,
         controller: quorum.leader == Some(id),
         fenced: broker.fenced,
-        home: image.home() == id,
         voter: quorum.voters.contains(&id),
         topics: image.topics().count(),
-        partitions: partitions().filter(|one| one.leader == id).count(),
+        leaders: partitions().filter(|one| one.leader == id).count(),
+        deployments: image
+            .deployments()
+            .keys()
+            .filter(|key| image.owner(key).is_some_and(|owner| owner.node == id))
+            .count(),
         replicas: replicas().count(),
         out_of_sync: replicas().filter(|one| !one.isr.contains(&id)).count()
             + pending_replicas(image, id),
@@ -163,27 +207,26 @@ fn fenced_risk(image: &Image, broker: &Broker) -> String {
     let has_replaced = |other: &&Arc<Broker>| {
         !other.fenced && address.is_some() && cluster_address(image, other.id) == address
     };
-    let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-    let offline: Vec<_> = partitions
-        .filter(|one| one.leader == BrokerId::NONE && one.isr.contains(&node))
-        .collect();
-    match offline.len() {
-        0 => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
+    let waits = |one: &Partition| one.leader == BrokerId::NONE && one.isr.contains(&node);
+    let mut partitions = image.topics().flat_map(|topic| topic.partitions.iter());
+    let is_replicated = partitions.any(|one| waits(one) && one.replicas.len() > 1);
+    match describe_partitions(image, |_, one| waits(one)) {
+        None => image.brokers().find(has_replaced).map_or_else(String::new, |successor| {
             let successor = successor.id;
             format!("node {successor} has taken over this address: run `millstream cluster remove {node}`, so that node {successor} gets the replicas and the vote")
         }),
-        count if offline.iter().all(|one| one.replicas.len() == 1) => {
-            format!("{count} partitions are offline now, because they have no other replica: start this node")
+        Some(offline) if !is_replicated => {
+            format!("{offline} are offline now, because they have no other replica: start this node")
         }
-        count => format!(
-            "{count} partitions are offline now: start this node, or accept a possible loss with `millstream cluster accept-loss`"
+        Some(offline) => format!(
+            "{offline} are offline now: start this node, or accept a possible loss with `millstream cluster accept-loss`"
         ),
     }
 }
 
 /// Describes what the cluster would lose without this node.
 fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
-    if let Some(offline) = describe_leaderless(image).filter(|_| node == image.home()) {
+    if let Some(offline) = describe_leaderless(image).filter(|_| quorum.leader == Some(node)) {
         return offline;
     }
     let offline = image
@@ -198,36 +241,21 @@ fn at_risk(image: &Image, quorum: &QuorumState, node: BrokerId) -> String {
         partition
             .isr
             .iter()
-            .filter(|id| **id != node && image.is_alive(**id))
+            .filter(|id| **id != node && image.takes_work(**id))
             .count()
     };
-    let mut offline = 0;
-    let mut read_only = 0;
-    for topic in image.topics() {
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|one| one.isr.contains(&node))
-        {
-            match others(partition) {
-                0 => offline += 1,
-                left if left < topic.min_isr(partition) => read_only += 1,
-                _ => {}
-            }
-        }
-    }
+    let offline = describe_partitions(image, |_, one| one.isr.contains(&node) && others(one) == 0);
+    let read_only = describe_partitions(image, |topic, one| {
+        one.isr.contains(&node) && (1..topic.min_isr(one)).contains(&others(one))
+    });
     let voters = quorum.voters.iter();
     let alive = voters
-        .filter(|id| **id != node && image.is_alive(**id))
+        .filter(|id| **id != node && image.takes_work(**id))
         .count();
     let loses_majority = quorum.voters.contains(&node) && alive * 2 <= quorum.voters.len();
     let mut risks = Vec::new();
-    if offline > 0 {
-        risks.push(format!("{offline} partitions offline"));
-    }
-    if read_only > 0 {
-        risks.push(format!("{read_only} partitions refuse acks=all"));
-    }
+    risks.extend(offline.map(|offline| format!("{offline} offline")));
+    risks.extend(read_only.map(|read_only| format!("{read_only} refuse acks=all")));
     if loses_majority {
         let risk = if image.has_several_brokers() {
             "the others would have no majority"

@@ -1,6 +1,6 @@
-//! Readiness of a node after its start: it leads its partitions, its coordinators have loaded their
-//! state, and its deployments run or have an error. After that, readiness depends only on the disks
-//! and the quorum.
+//! Readiness of a node after its start: it leads its partitions, its replicas are in sync, its
+//! coordinators have loaded their state, and its deployments run or have an error. After that,
+//! readiness depends only on the disks and the quorum, until the node begins to stop.
 
 use super::topics::LogTopics;
 use millstream_partition::Error as PartitionError;
@@ -32,10 +32,16 @@ impl Startup {
 
     /// Returns success if the start is complete, otherwise what it waits for.
     pub fn check(&self, log: &LogTopics) -> Result<(), String> {
+        let image = log.quorum.image();
+        let local = log.quorum.node_id();
+        if image.broker(local).is_some_and(|broker| broker.draining) {
+            return Err("the node is stopping".to_owned());
+        }
         if self.is_complete.load(Ordering::Acquire) {
             return Ok(());
         }
         check_partitions(log)?;
+        super::nodes::check_in_sync(&image, local)?;
         check_coordinators(log)?;
         self.check_deployments(log)?;
         self.is_complete.store(true, Ordering::Release);

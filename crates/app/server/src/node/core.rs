@@ -8,7 +8,7 @@ use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
-use crate::cluster::{Links, cluster_ports};
+use crate::cluster::{Leadership, Links, cluster_ports};
 use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
@@ -40,9 +40,6 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Longest wait for the controller when the node stops.
-const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker without its listeners. Clones share it.
 #[derive(Clone)]
@@ -256,27 +253,10 @@ impl Core {
         Ok(())
     }
 
-    /// Lets another node take over before this one stops, so that clients notice nothing but a new
-    /// leader.
-    pub async fn controlled_shutdown(&self) {
-        let image = self.quorum.image();
-        let own = self.quorum.node_id();
-        if !image
-            .brokers()
-            .any(|broker| broker.id != own && !broker.fenced)
-        {
-            return;
-        }
-        match tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, self.quorum.heartbeat(true)).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "the node stops without giving up its partitions first")
-            }
-            Err(_) => {
-                tracing::warn!(
-                    "the controller did not answer; the node stops without giving up its partitions first"
-                )
-            }
+    pub fn leadership(&self) -> Leadership {
+        Leadership {
+            quorum: self.quorum.clone(),
+            partitions: self.partitions.clone(),
         }
     }
 

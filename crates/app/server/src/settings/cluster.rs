@@ -19,6 +19,8 @@ pub struct ClusterSettings {
     pub token: Option<Token>,
     /// `broker.session.timeout.ms`.
     pub session_timeout: Duration,
+    /// `auto.leader.rebalance.enable`.
+    pub balances_leaders: bool,
 }
 
 pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError> {
@@ -48,6 +50,9 @@ pub(super) fn read(values: &Values<'_>) -> Result<ClusterSettings, SettingsError
         join,
         token,
         session_timeout: Duration::from_millis(values.number("broker.session.timeout.ms")?),
+        balances_leaders: values
+            .text("auto.leader.rebalance.enable")
+            .eq_ignore_ascii_case("true"),
     })
 }
 

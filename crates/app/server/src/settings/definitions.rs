@@ -20,6 +20,12 @@ const NODE_CONFIGS: &[ConfigDef] = &[
         "Allows listeners without authentication to accept connections from other machines.",
     ),
     ConfigDef::new(
+        "auto.leader.rebalance.enable",
+        Boolean,
+        "true",
+        "Spreads the leaders of each topic evenly over the nodes, and moves them back after a restart. Set it on all nodes.",
+    ),
+    ConfigDef::new(
         "broker.rack",
         Text,
         "",

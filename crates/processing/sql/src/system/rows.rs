@@ -167,8 +167,6 @@ system_tables! {
         node: i32,
         /// Address of the first advertised listener.
         address: String,
-        /// True for the home node, which leads the partitions and runs tasks and queries.
-        home: bool,
         /// True for the active controller.
         controller: bool,
         /// True if the node votes in elections of the controller.
@@ -176,7 +174,9 @@ system_tables! {
         /// True if the controller has fenced the node: it is stopped, silent or starting.
         fenced: bool,
         /// Number of partitions that the node leads.
-        partitions: usize,
+        leaders: usize,
+        /// Number of deployments that the node owns.
+        deployments: usize,
         /// Number of replicas on the node.
         replicas: usize,
         /// Number of its replicas that are not in sync.

@@ -27,18 +27,6 @@ struct Process {
     data: PathBuf,
 }
 
-/// The killed node and its successor.
-pub struct Failover {
-    pub killed: i64,
-    pub successor: i64,
-    /// Time from the kill to the first response of the successor.
-    pub took: Duration,
-    /// Data folder of the successor.
-    pub data: PathBuf,
-    /// Client of the successor, whose metrics count the work from here on.
-    pub client: Client,
-}
-
 impl Nodes {
     /// Starts `count` nodes, and waits until the cluster would survive the loss of any one.
     pub async fn start(count: usize, folder: &Path) -> Result<Self, Error> {
@@ -47,12 +35,7 @@ impl Nodes {
             let join = nodes.0.first().map(|first| first.cluster.clone());
             nodes.0.push(Process::start(folder, number, join).await?);
         }
-        let safe = tokio::time::timeout(WAIT_MAX, wait_until_safe(&nodes.client(), count)).await;
-        safe.map_err(|_| {
-            Error::Node(format!(
-                "the nodes did not have all replicas within {WAIT_MAX:?}"
-            ))
-        })??;
+        wait_until_safe(&nodes.client(), count, WAIT_MAX).await?;
         Ok(nodes)
     }
 
@@ -74,46 +57,30 @@ impl Nodes {
             .join(",")
     }
 
-    /// Kills the home node with SIGKILL, and waits until another node has taken over.
-    pub async fn kill_home(&mut self) -> Result<Failover, Error> {
+    /// Returns a client and the data folder of each running node.
+    pub fn running(&self) -> Vec<(Client, PathBuf)> {
+        self.0
+            .iter()
+            .map(|node| (Client::new(&node.http), node.data.clone()))
+            .collect()
+    }
+
+    /// Kills the first node with SIGKILL. Returns the time until the others have taken over.
+    pub async fn kill_first(&mut self) -> Result<Duration, Error> {
         let client = self.client();
-        let (killed, address) = home(&client)
-            .await?
-            .ok_or_else(|| Error::Node("the cluster has no home node".into()))?;
-        let node = self.0.iter_mut().find(|node| node.kafka == address);
-        let node =
-            node.ok_or_else(|| Error::Node(format!("node {killed} is not one of the demo's")))?;
-        node.child.kill().await?;
+        self.0.remove(0).child.kill().await?;
         let started_at = Instant::now();
         while started_at.elapsed() < WAIT_MAX {
-            // A request fails while there is no home node.
-            if let Ok(Some((successor, address))) = home(&client).await
-                && successor != killed
-                && let Some(node) = self.0.iter().find(|node| node.kafka == address)
-            {
-                return Ok(Failover {
-                    killed,
-                    successor,
-                    took: started_at.elapsed(),
-                    data: node.data.clone(),
-                    client: Client::new(&node.http),
-                });
+            let nodes = rows(client.get("/v1/cluster").await?);
+            if nodes.first().is_some_and(|node| node["fenced"] == true) {
+                return Ok(started_at.elapsed());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(Error::Node(format!(
-            "no node took over from node {killed} within {WAIT_MAX:?}"
+            "no node took over from node 1 within {WAIT_MAX:?}"
         )))
     }
-}
-
-/// Returns the id and the Kafka address of the home node.
-async fn home(client: &Client) -> Result<Option<(i64, String)>, Error> {
-    let nodes = rows(client.get("/v1/cluster").await?);
-    let home = nodes
-        .iter()
-        .find(|node| node["home"] == true && node["fenced"] == false);
-    Ok(home.and_then(|node| Some((node["node"].as_i64()?, node["address"].as_str()?.to_owned()))))
 }
 
 impl Process {

@@ -1,7 +1,7 @@
 //! The steps of the demo, each through the same HTTP API that the command line uses.
 
 use super::data::File;
-use super::nodes::{Failover, Nodes};
+use super::nodes::Nodes;
 use super::questions::QUESTIONS;
 use super::report::Report;
 use super::view::{self, ViewWatch};
@@ -48,13 +48,11 @@ fn source(table: &str) -> (&str, &'static str, &'static [&'static str]) {
 /// Runs the demo's steps against one node.
 pub struct DemoRun {
     pub client: Client,
-    /// The data folder of the node that leads the partitions.
-    pub data: PathBuf,
     /// The folder for data files, the bucket and the sink's output.
     pub folder: PathBuf,
     /// The files that the connectors read.
     pub files: Vec<File>,
-    /// The nodes, if there are several. The home node is killed during the run.
+    /// The nodes, if there are several. The first one is killed during the run.
     pub nodes: Option<Nodes>,
     pub view: tokio::sync::Mutex<ViewWatch>,
 }
@@ -195,7 +193,7 @@ impl DemoRun {
             of_file("airports")
         );
         report.step("A source", &detail);
-        self.kill_home(report).await?;
+        self.kill_first(report).await?;
         self.wait_until_committed("function-enrich").await?;
         let detail = format!(
             "{} flights, {} cancelled, {} rejected",
@@ -222,9 +220,9 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Kills the home node, if there are others. The sources have stored their positions by then,
+    /// Kills the first node, if there are others. The sources have stored their positions by then,
     /// and everything else goes on from committed transactions, so the answers are the same.
-    async fn kill_home(&mut self, report: &mut Report) -> Result<(), Error> {
+    async fn kill_first(&mut self, report: &mut Report) -> Result<(), Error> {
         if self.nodes.is_none() {
             return Ok(());
         }
@@ -232,22 +230,12 @@ impl DemoRun {
         let Some(nodes) = &mut self.nodes else {
             return Ok(());
         };
-        let Failover {
-            killed,
-            successor,
-            took,
-            data,
-            client,
-        } = nodes.kill_home().await?;
-        (self.data, self.client) = (data, client);
+        let took = nodes.kill_first().await?;
         let detail = format!(
-            "node {successor} took over after {:.1} s, and goes on with the function, the query and the rule",
+            "the others took over its partitions and deployments after {:.1} s",
             took.as_secs_f64()
         );
-        report.step(
-            &format!("Node {killed}, which does the work, is killed"),
-            &detail,
-        );
+        report.step("Node 1 is killed", &detail);
         Ok(())
     }
 
@@ -416,42 +404,62 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Returns the number of read requests to the object store.
-    async fn object_store_reads(&self) -> Result<i64, Error> {
-        let request = self.client.request(Method::GET, "/metrics");
-        let metrics = self
-            .client
-            .send(request)
-            .await?
-            .text()
-            .await
-            .map_err(|error| Error::Node(error.to_string()))?;
-        let series = "millstream_tier_requests_total{operation=\"get\"} ";
-        let count = metrics
-            .lines()
-            .find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
-        count.ok_or_else(|| Error::Node(format!("/metrics has no {series}")))
+    /// Returns a client and the data folder of each running node.
+    fn running_nodes(&self) -> Vec<(Client, PathBuf)> {
+        let single = || vec![(self.client.clone(), self.folder.join("data"))];
+        self.nodes.as_ref().map_or_else(single, Nodes::running)
     }
 
-    /// Returns the size of a topic's local log files.
+    /// Returns the number of read requests to the object store.
+    async fn object_store_reads(&self) -> Result<i64, Error> {
+        let series = "millstream_tier_requests_total{operation=\"get\"} ";
+        let mut counts: Vec<i64> = Vec::new();
+        for (client, _) in self.running_nodes() {
+            let response = client.send(client.request(Method::GET, "/metrics")).await?;
+            let metrics = response
+                .text()
+                .await
+                .map_err(|error| Error::Node(error.to_string()))?;
+            counts.extend(
+                metrics
+                    .lines()
+                    .find_map(|line| line.strip_prefix(series)?.trim().parse::<i64>().ok()),
+            );
+        }
+        let sum = counts.into_iter().reduce(|sum, count| sum + count);
+        sum.ok_or_else(|| Error::Node(format!("/metrics has no {series}")))
+    }
+
+    /// Returns the size of a topic's local log files on its leaders, which delete theirs first.
     fn local_bytes(&self, topic: &str) -> Result<u64, Error> {
+        let nodes = self.running_nodes();
         let mut bytes = 0;
         for partition in 0..PARTITIONS {
-            let folder = self.data.join(format!("{topic}-{partition}"));
-            let refused = |error: std::io::Error| Error::file("read", &folder, &error);
-            for entry in std::fs::read_dir(&folder).map_err(refused)? {
-                let entry = entry.map_err(refused)?;
-                if entry
-                    .path()
-                    .extension()
-                    .is_some_and(|extension| extension == "log")
-                {
-                    bytes += entry.metadata().map_err(refused)?.len();
-                }
-            }
+            let name = format!("{topic}-{partition}");
+            let sizes = nodes
+                .iter()
+                .filter_map(|(_, data)| log_bytes(&data.join(&name)).ok());
+            bytes += sizes
+                .min()
+                .ok_or_else(|| Error::Node(format!("no node has a readable folder {name}")))?;
         }
         Ok(bytes)
     }
+}
+
+fn log_bytes(folder: &std::path::Path) -> std::io::Result<u64> {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "log")
+        {
+            bytes += entry.metadata()?.len();
+        }
+    }
+    Ok(bytes)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "shown with one digit")]

@@ -1,0 +1,180 @@
+//! Runs the balancer's moves of leaders: continuously for balance, and at once before a stop.
+
+use crate::Settings;
+use millstream_metadata::balancer::{self, LeaderMove, MoveLeaders, Scope};
+use millstream_metadata::brokers::Drain;
+use millstream_metadata::{Command, Decision, Image};
+use millstream_partition::Partitions;
+use millstream_quorum::{Error as QuorumError, Handle as Quorum};
+use millstream_runtime::Runtime;
+use millstream_types::BrokerId;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Pause before each round of the balancer. It limits the rate of moves.
+const BALANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// Limit of the partitions that a node gives up in one round of the balancer.
+const BALANCE_MOVES_MAX: usize = 200;
+/// Longest time for which a move for balance holds appends until the followers have caught up.
+const BALANCE_CATCH_UP: Duration = Duration::from_millis(500);
+/// Limit of the partitions that a stopping node gives up together.
+const DRAIN_MOVES_MAX: usize = 2_000;
+/// The same as [`BALANCE_CATCH_UP`] on a stopping node.
+const DRAIN_CATCH_UP: Duration = Duration::from_secs(5);
+/// Time after which a stopping node begins no more moves.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for a decision of the controller.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Pause before another attempt.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The partitions that this node leads.
+pub struct Leadership {
+    pub quorum: Quorum,
+    pub partitions: Partitions,
+}
+
+impl Leadership {
+    /// Starts the balancer, unless `auto.leader.rebalance.enable` is off.
+    pub fn start_balancer(self, runtime: &Runtime, settings: &Settings) {
+        if settings.cluster.balances_leaders {
+            runtime
+                .tasks
+                .spawn_until_stopped("leader balancer", self.balance());
+        }
+    }
+
+    /// Gives partitions back to their preferred replicas. On the controller it also keeps those
+    /// evenly spread.
+    async fn balance(self) {
+        let own = self.quorum.node_id();
+        let mut images = self.quorum.watch();
+        if images.wait_for(|image| image.is_spread()).await.is_err() {
+            return;
+        }
+        let mut balanced_brokers = Vec::new();
+        loop {
+            sleep(BALANCE_INTERVAL).await;
+            if !self.quorum.image().takes_work(own) || !self.quorum.reaches_majority() {
+                continue;
+            }
+            if self.quorum.controller() == Some(own) {
+                self.spread_preferred(&mut balanced_brokers).await;
+            }
+            let mut moves = balancer::leader_moves(&self.quorum.image(), own);
+            moves.retain(|planned| self.successor_keeps_up(planned));
+            moves.truncate(BALANCE_MOVES_MAX);
+            self.hand_over(moves, BALANCE_CATCH_UP).await;
+        }
+    }
+
+    /// Tells the controller that this node takes no more leaders and deployments.
+    pub async fn begin_drain(&self) {
+        let Some(epoch) = self.quorum.broker_epoch() else {
+            return;
+        };
+        if self.quorum.image().is_spread() && self.has_others() {
+            let broker = self.quorum.node_id();
+            self.ask(Drain { broker, epoch }).await;
+        }
+    }
+
+    /// Gives all partitions to other nodes, and then leaves the in-sync replicas.
+    pub async fn resign(&self) {
+        let own = self.quorum.node_id();
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while self.has_others() && !self.quorum.image().takes_work(own) {
+            let mut moves = balancer::leader_moves(&self.quorum.image(), own);
+            if moves.is_empty() {
+                break;
+            }
+            if Instant::now() >= deadline {
+                tracing::warn!(
+                    partitions = moves.len(),
+                    "followers did not catch up before the stop; records with acks=1 may be lost"
+                );
+                break;
+            }
+            moves.truncate(DRAIN_MOVES_MAX);
+            self.hand_over(moves, DRAIN_CATCH_UP).await;
+            sleep(RETRY_PAUSE).await;
+        }
+        if !self.has_others() {
+            return;
+        }
+        let fenced = timeout(CONTROLLER_TIMEOUT, self.quorum.heartbeat(true)).await;
+        if let Err(error) = fenced.unwrap_or(Err(QuorumError::Unknown)) {
+            tracing::warn!(%error, "the node stops without leaving the in-sync replicas first");
+        }
+    }
+
+    /// Returns whether other nodes run, and the controller can give them work.
+    fn has_others(&self) -> bool {
+        let own = self.quorum.node_id();
+        let image = self.quorum.image();
+        let is_alone = image
+            .brokers()
+            .all(|broker| broker.id == own || broker.fenced);
+        !is_alone && self.quorum.check_majority().is_ok()
+    }
+
+    /// `balanced_brokers` are the brokers over which the leaders were last found to be even.
+    async fn spread_preferred(&self, balanced_brokers: &mut Vec<BrokerId>) {
+        let image = self.quorum.image();
+        if !balancer::is_settled(&image) {
+            return;
+        }
+        let brokers: Vec<BrokerId> = image.brokers().map(|broker| broker.id).collect();
+        let scope = if brokers == *balanced_brokers {
+            Scope::EachTopic
+        } else {
+            Scope::AllTopics
+        };
+        if balancer::spread_preferred(&image, scope).is_empty() {
+            *balanced_brokers = brokers;
+            return;
+        }
+        let spread =
+            |image: &Image| Ok(Decision::new(balancer::spread_preferred(image, scope), ()));
+        if let Err(error) = self.quorum.decide(spread).await {
+            tracing::debug!(%error, "the preferred leaders were not spread yet");
+        }
+    }
+
+    /// Returns whether the move would hold appends only briefly.
+    fn successor_keeps_up(&self, planned: &LeaderMove) -> bool {
+        self.partitions
+            .get(planned.partition)
+            .is_ok_and(|partition| {
+                partition.followers().iter().any(|follower| {
+                    follower.broker == planned.successor
+                        && follower.lag.is_some_and(|lag| lag <= BALANCE_CATCH_UP)
+                })
+            })
+    }
+
+    async fn hand_over(&self, moves: Vec<LeaderMove>, catch_up: Duration) {
+        let elect = |ready: Vec<LeaderMove>| {
+            tracing::info!(partitions = ready.len(), "moving leaders to other nodes");
+            self.ask(MoveLeaders(ready))
+        };
+        self.partitions.hand_over(moves, catch_up, elect).await;
+    }
+
+    /// Repeats an idempotent command until its outcome is known.
+    async fn ask<C: Command<Answer = ()>>(&self, command: C) {
+        let known = async {
+            while let Err(error) = self.quorum.ask(command.clone()).await {
+                if !matches!(error, QuorumError::Unknown) {
+                    return Err(error);
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            Ok(())
+        };
+        let outcome = timeout(CONTROLLER_TIMEOUT, known).await;
+        if let Err(error) = outcome.unwrap_or(Err(QuorumError::Unknown)) {
+            tracing::warn!(%error, "the controller did not confirm that other nodes take over");
+        }
+    }
+}
