@@ -255,6 +255,12 @@ impl Interactive {
         Self::of(crate::kafka::java("-Xmx256m", "ShareMember"), &args)
     }
 
+    /// Starts a program of `clients/python` or `clients/node`.
+    #[must_use]
+    pub fn script(program: &str, args: &[&str]) -> Self {
+        Self::of(script(program), args)
+    }
+
     fn of(mut command: Command, args: &[&str]) -> Self {
         command
             .args(args)

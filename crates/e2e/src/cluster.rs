@@ -65,19 +65,30 @@ impl Cluster {
         });
     }
 
-    /// Returns the index of the home node, as known to the node `observer`.
+    /// Returns the rows of `cluster status` on the node `observer`, in the order of joining.
     #[must_use]
-    pub fn home(&self, observer: usize) -> usize {
-        eventually("the cluster has a home node", TIMEOUT, || {
-            let rows =
-                status(self.nodes[observer].run_if_alive(&["cluster", "status", "-o", "json"])?);
-            let home = rows
-                .iter()
-                .find(|row| row["home"] == true && row["fenced"] == false)?;
-            self.nodes
-                .iter()
-                .position(|node| home["address"] == node.kafka.as_str())
-        })
+    pub fn status(&self, observer: usize) -> Vec<Value> {
+        status(self.nodes[observer].ok(&["cluster", "status", "-o", "json"]))
+    }
+
+    /// Returns the index of the node with the most deployments, and then the most leaders.
+    #[must_use]
+    pub fn busiest(&self) -> usize {
+        let rows = self.status(0);
+        let work =
+            |index: &usize| ["deployments", "leaders"].map(|name| rows[*index][name].as_u64());
+        (0..rows.len())
+            .max_by_key(work)
+            .expect("a cluster has nodes")
+    }
+
+    /// Waits until all other nodes know that the node with this index is fenced.
+    pub fn until_fenced(&self, index: usize) {
+        for observer in (0..self.nodes.len()).filter(|observer| *observer != index) {
+            eventually("the other nodes take over", TIMEOUT, || {
+                (self.status(observer)[index]["fenced"] == true).then_some(())
+            });
+        }
     }
 }
 

@@ -1,11 +1,14 @@
-//! Three nodes: the home node is killed under load, and another node takes over.
+//! Three nodes: one is killed under load, and the others take over.
 
 mod faults;
 mod history;
 mod hosts;
+mod leaders;
 mod power_failure;
 mod reboot;
 mod recovery;
+mod rolling_restart;
+mod workload;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};
@@ -212,7 +215,7 @@ fn a_node_with_data_grows_to_three_under_load_and_is_killed() {
 }
 
 #[test]
-fn work_continues_after_the_home_node_is_killed() {
+fn work_continues_after_the_busiest_node_is_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let bootstrap = cluster.bootstrap();
     let partitions = PARTITIONS.to_string();
@@ -248,13 +251,12 @@ fn work_continues_after_the_home_node_is_killed() {
         (!member.records().is_empty()).then_some(())
     });
 
-    let home = cluster.home(1);
-    cluster.nodes[home].kill();
+    let victim = cluster.busiest();
+    cluster.nodes[victim].kill();
     driver.wait_for_progress();
-    let next = cluster.home((home + 1) % 3);
-    assert_ne!(next, home);
+    cluster.until_fenced(victim);
     driver.wait_for_progress();
-    cluster.nodes[home].restart();
+    cluster.nodes[victim].restart();
     cluster.until_in_sync(3);
     driver.wait_for_progress();
     let sent = driver.end();
@@ -270,7 +272,7 @@ fn work_continues_after_the_home_node_is_killed() {
         (seen.len() as u64 == sent.count).then_some(())
     });
     member.leave();
-    // Any node answers requests, wherever the home is.
+    // Any node answers requests.
     for node in &cluster.nodes {
         assert_eq!(
             node.ok(&["sql", "-o", "json", "-c", "SELECT count(*) AS n FROM input"])
@@ -296,7 +298,6 @@ fn follow(node: &Node, options: &[&str]) -> (Child, impl Iterator<Item = String>
 #[test]
 fn a_following_reader_gets_each_record_once_through_a_failover() {
     let cluster = Cluster::start(3, &[]);
-    let home = &cluster.nodes[0];
     let other = &cluster.nodes[2];
     let produce = |lines: &str| {
         run_program(
@@ -315,10 +316,8 @@ fn a_following_reader_gets_each_record_once_through_a_failover() {
     let (mut follower, mut lines) = follow(other, &["--since", "1h", "-n", "6"]);
     assert_eq!(lines.next().unwrap(), "1");
     // A paused node keeps its connections open.
-    home.signal("STOP");
-    eventually("another node is the home", PATIENCE, || {
-        (cluster.home(2) != 0).then_some(())
-    });
+    cluster.nodes[0].signal("STOP");
+    cluster.until_fenced(0);
     produce("2\n3\n4\n5\n6\n");
     assert!(eventually("the reader ends", PATIENCE, || follower.try_wait().unwrap()).success());
     let mut rest: Vec<String> = lines.collect();

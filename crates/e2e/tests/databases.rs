@@ -110,10 +110,10 @@ impl Pipeline {
 
     fn fail_over(&mut self) {
         self.cluster.grow(3, &[]);
-        let home = self.cluster.home(0);
-        self.alive = (home + 1) % 3;
+        let victim = self.cluster.busiest();
+        self.alive = (victim + 1) % 3;
         self.change_rows();
-        self.cluster.nodes[home].kill();
+        self.cluster.nodes[victim].kill();
     }
 
     fn node(&self) -> &Node {

@@ -132,17 +132,15 @@ fn statements_create_write_and_list() {
 }
 
 #[test]
-fn sessions_are_relayed_and_views_outlive_the_home_node() {
+fn views_outlive_the_node_that_created_them() {
     let mut cluster = Cluster::start(3, &["postgres.max.connections=4"]);
-    let home = cluster.home(0);
-    let other = (home + 1) % 3;
-    script(&cluster.nodes[other], "session.py");
-    assert!(cluster.nodes[home].stop());
+    script(&cluster.nodes[1], "session.py");
+    assert!(cluster.nodes[1].stop());
     eventually(
         "another node answers from the view",
         Duration::from_secs(60),
         || {
-            let output = psql(&cluster.nodes[other], "")
+            let output = psql(&cluster.nodes[2], "")
                 .args(["-c", "SELECT n FROM one"])
                 .output()
                 .unwrap();

@@ -140,6 +140,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
     ),
     Check(
+        "all-rolling-restarts",
+        "MILLSTREAM_ROLLING_RESTARTS=10 cargo test --workspace --test e2e cluster::rolling_restart::",
+    ),
+    Check(
         "all-streams",
         "MILLSTREAM_STREAMS_KILLS=20 cargo test --workspace --test e2e transactions::",
     ),

@@ -1,28 +1,28 @@
 //! Four client families work while nodes are killed, paused and cut off. Their histories must be
 //! clean.
 //!
-//! The first round hits the home node with each fault until another node has taken over.
+//! The first round hits the controller with each fault until the others have taken over.
 //! `MILLSTREAM_FAULT_ROUNDS` adds rounds with random victims and durations, drawn from
 //! `MILLSTREAM_FAULT_SEED`.
 
 use crate::cluster::PATIENCE;
-use crate::cluster::history::{History, Log, PARTITIONS, position};
+use crate::cluster::history::{History, PARTITIONS};
 use crate::cluster::hosts::{CLIENTS, Hosts, address};
-use millstream_e2e::{Family, Interactive, Node, binary, clients_folder, eventually, run_program};
+use crate::cluster::workload::{Workload, check_histories, until_progress};
+use millstream_e2e::{Family, Node, binary, eventually, run_program};
 use serde_json::Value;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const FAMILIES: [(Family, &str); 4] = [
+pub const FAMILIES: [(Family, &str); 4] = [
     (Family::Java, "java"),
     (Family::Librdkafka, "librdkafka"),
     (Family::FranzGo, "franz-go"),
     (Family::KafkaPython, "kafka-python"),
 ];
 /// Pause between two rounds of a producer.
-const PAUSE_MS: &str = "200";
+pub const PAUSE_MS: &str = "200";
 
 #[derive(Debug)]
 enum Fault {
@@ -58,12 +58,6 @@ impl Fault {
     }
 }
 
-struct Workload {
-    topic: &'static str,
-    program: Interactive,
-    history: History,
-}
-
 struct Testbed {
     workloads: Vec<Workload>,
     nodes: Vec<Node>,
@@ -81,22 +75,25 @@ fn histories_of_four_client_families_are_clean() {
         let draw = |what: &str, bound| {
             BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step, what)) % bound
         };
-        let home = testbed.until_recovered();
+        let controller = testbed.until_recovered();
         if step < 3 {
-            testbed.inject(&Fault::new(step, home, 0), |testbed| {
-                testbed.until_replaced(home)
+            testbed.inject(&Fault::new(step, controller, 0), |testbed| {
+                testbed.until_replaced(controller)
             });
         } else {
-            let victim = (home + [0, 0, 0, 1, 2][draw("victim", 5) as usize]) % 3;
+            let victim = (controller + [0, 0, 0, 1, 2][draw("victim", 5) as usize]) % 3;
             let duration = Duration::from_millis(draw("duration", 6_000));
-            eprintln!("step {step}: the home is host {home}, the fault lasts {duration:?}");
+            eprintln!(
+                "step {step}: the controller is host {controller}, the fault lasts {duration:?}"
+            );
             testbed.inject(&Fault::new(step % 3, victim, draw("variant", 8)), |_| {
                 std::thread::sleep(duration)
             });
         }
     }
     testbed.until_recovered();
-    testbed.check_histories();
+    let reader = testbed.hosts.command(CLIENTS, "env");
+    check_histories(&mut testbed.workloads, reader, &addresses(9092));
     testbed.check_replicas();
 }
 
@@ -151,10 +148,10 @@ impl Testbed {
             nodes: nodes.into(),
             hosts,
         };
-        let home = testbed.until_recovered();
+        let controller = testbed.until_recovered();
         for (family, topic) in FAMILIES {
             run_program(
-                testbed.cli(home).args([
+                testbed.cli(controller).args([
                     "topic",
                     "create",
                     topic,
@@ -182,7 +179,7 @@ impl Testbed {
         command
     }
 
-    /// Returns the host of the home node and the rows of `cluster status`.
+    /// Returns the host of the controller and the rows of `cluster status`.
     fn status(&self, asked: usize) -> Option<(usize, Vec<Value>)> {
         let output = self
             .cli(asked)
@@ -190,11 +187,11 @@ impl Testbed {
             .output()
             .unwrap();
         let rows = crate::cluster::json_lines(&String::from_utf8(output.stdout).unwrap());
-        let home = rows.iter().find(|row| row["home"] == true)?;
+        let controller = rows.iter().find(|row| row["controller"] == true)?;
         Some((
             self.nodes
                 .iter()
-                .position(|node| home["address"] == node.kafka.as_str())?,
+                .position(|node| controller["address"] == node.kafka.as_str())?,
             rows,
         ))
     }
@@ -239,76 +236,28 @@ impl Testbed {
     }
 
     fn until_replaced(&self, old: usize) {
-        eventually("another node is the home", PATIENCE, || {
-            self.status((old + 1) % 3).filter(|(home, _)| *home != old)
+        eventually("the other nodes take over", PATIENCE, || {
+            let (_, rows) = self.status((old + 1) % 3)?;
+            let address = self.nodes[old].kafka.as_str();
+            rows.into_iter()
+                .find(|row| row["address"] == address && row["fenced"] == true)
         });
     }
 
     /// Waits until every client has succeeded again and all replicas are in sync. Returns the host
-    /// of the home node.
+    /// of the controller.
     fn until_recovered(&mut self) -> usize {
-        let before: Vec<_> = self
-            .workloads
-            .iter_mut()
-            .map(|workload| workload.observe().progress())
-            .collect();
-        for (workload, before) in self.workloads.iter_mut().zip(before) {
-            eventually(
-                &format!("{} gets beyond {before:?}", workload.topic),
-                PATIENCE,
-                || {
-                    workload
-                        .observe()
-                        .progress()
-                        .iter()
-                        .zip(before)
-                        .all(|(now, before)| *now > before)
-                        .then_some(())
-                },
-            );
-        }
-        eventually("three nodes are in sync", PATIENCE, || {
-            let (home, rows) = self.status(0)?;
+        until_progress(&mut self.workloads);
+        eventually("three nodes are in sync and lead", PATIENCE, || {
+            let (controller, rows) = self.status(0)?;
             let is_fine = |row: &&Value| {
-                row["fenced"] == false && row["out_of_sync"] == 0 && row["at_risk"] == ""
+                row["fenced"] == false
+                    && row["out_of_sync"] == 0
+                    && row["at_risk"] == ""
+                    && (self.workloads.is_empty() || row["leaders"] != 0)
             };
-            (rows.iter().filter(is_fine).count() == 3).then_some(home)
+            (rows.iter().filter(is_fine).count() == 3).then_some(controller)
         })
-    }
-
-    fn check_histories(&mut self) {
-        self.workloads
-            .iter_mut()
-            .for_each(|workload| workload.program.end_input());
-        for workload in &mut self.workloads {
-            let what = format!("{} has read all acknowledged records", workload.topic);
-            eventually(&what, PATIENCE, || {
-                workload.observe().is_complete().then_some(())
-            });
-        }
-        let mut reader = self.hosts.command(
-            CLIENTS,
-            clients_folder().join("python/bin/python").to_str().unwrap(),
-        );
-        reader.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/python/history.py"));
-        reader
-            .args(["log", &addresses(9092)])
-            .args(FAMILIES.map(|(_, topic)| topic));
-        let lines = crate::cluster::json_lines(&run_program(&mut reader, ""));
-        for Workload { topic, history, .. } in &self.workloads {
-            let own = lines.iter().filter(|line| line["topic"] == *topic);
-            let log: Log = own
-                .map(|line| (position(line), line["read"].as_str().unwrap().to_owned()))
-                .collect();
-            let found = history.check(&log);
-            assert!(
-                found.is_empty(),
-                "{topic}: {} violations: {:#?}",
-                found.len(),
-                &found[..found.len().min(20)]
-            );
-            eprintln!("{topic}: {} committed records, no violation", log.len());
-        }
     }
 
     fn check_replicas(&self) {
@@ -346,16 +295,5 @@ impl Drop for Testbed {
                 workload.history.progress()
             );
         }
-    }
-}
-
-impl Workload {
-    fn observe(&mut self) -> &History {
-        self.program
-            .take_seen()
-            .iter()
-            .for_each(|line| self.history.add(line));
-        assert_eq!(self.history.violations.first(), None, "{}", self.topic);
-        &self.history
     }
 }

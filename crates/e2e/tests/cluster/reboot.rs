@@ -28,14 +28,10 @@ fn writes_resume_after_a_reboot_while_another_machine_is_dead() {
     let mut driver = Driver::start(&cluster.bootstrap(), "input", PARTITIONS);
     driver.wait_for_progress();
     cluster.nodes[0].kill();
-    eventually("another node is the home", PATIENCE, || {
-        (cluster.home(1) != 0).then_some(())
-    });
+    cluster.until_fenced(0);
     driver.wait_for_progress();
 
-    for is_home in [false, true] {
-        let home = cluster.home(1);
-        let victim = if is_home { home } else { 3 - home };
+    for victim in [1, 2] {
         fail_power(&mut cluster.nodes[victim]);
         cluster.nodes[victim].restart();
         until_survivors_are_in_sync(&cluster.nodes[victim]);

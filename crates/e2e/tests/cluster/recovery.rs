@@ -10,6 +10,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+/// Keeps the leaders on the first node.
+pub const NO_BALANCER: &str = "auto.leader.rebalance.enable=false";
+
 fn produce(node: &Node, lines: &str) {
     run_program(
         Command::new(binary())
@@ -31,7 +34,7 @@ fn until_records(node: &Node, count: usize) {
 }
 
 /// Returns the whole response to a request for `path`.
-fn probe(http: &str, path: &str) -> String {
+pub fn probe(http: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(http).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     std::io::read_to_string(stream).unwrap()
@@ -139,12 +142,6 @@ fn until_copied(cluster: &Cluster) {
     assert_eq!(segment(&cluster.nodes[0]), segment(&cluster.nodes[1]));
 }
 
-fn until_first_is_replaced(cluster: &Cluster) {
-    eventually("another node is the home", PATIENCE, || {
-        (cluster.home(1) != 0).then_some(())
-    });
-}
-
 #[test]
 fn a_node_catches_up_from_an_old_backup_and_without_its_metadata() {
     let mut cluster = node_with_a_record(&[]);
@@ -182,7 +179,7 @@ fn a_wiped_first_node_forms_no_second_cluster() {
     let listener = format!("cluster.listener={}", cluster.nodes[0].cluster);
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(&data).unwrap();
-    until_first_is_replaced(&cluster);
+    cluster.until_fenced(0);
     let is_refused = || {
         let error = start_error(&["--data-dir", data.to_str().unwrap(), "--set", &listener]);
         assert!(
@@ -364,11 +361,11 @@ fn an_old_backup_of_the_last_in_sync_replica_needs_an_accepted_loss() {
 }
 
 #[test]
-fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
+fn the_others_take_over_while_a_data_folder_is_offline() {
     let disk = tempfile::tempdir().unwrap();
     let second = disk.path().join("second");
     let away = disk.path().join("away");
-    let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display())]);
+    let mut cluster = node_with_a_record(&[&format!("log.dirs={}", second.display()), NO_BALANCER]);
     cluster.nodes[0].ok(&["topic", "create", "in-second-folder", "--partitions", "1"]);
     cluster.grow(3, &[]);
     let first = &cluster.nodes[0];
@@ -378,7 +375,7 @@ fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
         "--create",
         "--topic",
         "single",
-        "--replication-factor",
+        "--replica-assignment",
         "1",
     ];
     assert!(kafka_tool("org.apache.kafka.tools.TopicCommand", &create).contains("Created topic"));
@@ -388,14 +385,18 @@ fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
     );
     std::fs::rename(&second, &away).unwrap();
     eventually("another node takes over", PATIENCE, || {
-        (cluster.home(1) != 0).then_some(())
+        (cluster.status(1)[0]["leaders"] == 2).then_some(())
     });
     produce(first, "2\n");
-    assert!(
+    for topic in ["single", "in-second-folder"] {
+        first.ok(&["topic", "consume", topic]);
+    }
+    eventually("the status names the folder", PATIENCE, || {
         cluster.nodes[1]
             .ok(&["cluster", "status"])
             .contains("second takes no writes")
-    );
+            .then_some(())
+    });
     assert_eq!(
         Family::Librdkafka
             .consume(&cluster.bootstrap(), "single", 1)
@@ -403,11 +404,10 @@ fn the_others_take_over_while_a_data_folder_of_the_home_node_is_offline() {
         1
     );
     std::fs::rename(&away, &second).unwrap();
-    eventually(
-        "the node with the most partitions is the home again",
-        PATIENCE,
-        || (cluster.nodes[1].run_if_alive(&["topic", "consume", "single"])? == "1\n").then_some(()),
-    );
+    eventually("the replica is in sync again", PATIENCE, || {
+        (cluster.status(1)[0]["out_of_sync"] == 0).then_some(())
+    });
+    assert_eq!(cluster.nodes[1].ok(&["topic", "consume", "single"]), "1\n");
     until_records(first, 2);
 }
 
@@ -445,7 +445,7 @@ fn a_backup_from_before_the_other_nodes_overwrites_nothing() {
     cluster.grow(3, &[]);
     produce(&cluster.nodes[0], "2\n");
     restore(&mut cluster.nodes[0]);
-    until_first_is_replaced(&cluster);
+    cluster.until_fenced(0);
 
     // The node does not serve on the copy until an operator says so, here by mistake.
     cluster.nodes[1..]
@@ -496,11 +496,11 @@ fn a_backup_from_before_the_other_nodes_overwrites_nothing() {
 
 #[test]
 fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
-    let settings = ["broker.session.timeout.ms=4000"];
+    let settings = ["broker.session.timeout.ms=4000", NO_BALANCER];
     let mut cluster = node_with_a_record(&settings);
     cluster.grow(3, &settings);
-    let home = &cluster.nodes[0];
-    home.ok(&[
+    let first = &cluster.nodes[0];
+    first.ok(&[
         "topic",
         "create",
         "strict",
@@ -516,7 +516,7 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
     let paused = Instant::now();
     cluster.nodes[2].signal("STOP");
     // The acknowledgement waits until the node is fenced.
-    produce(home, "2\n3\n");
+    produce(first, "2\n3\n");
     assert!(
         paused.elapsed() > Duration::from_millis(2_500),
         "the default session timeout was used"
@@ -529,10 +529,10 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
         json!({"node": 3, "lag_records": 2, "bytes": true, "seconds": true}),
     ];
     assert_eq!(
-        json_lines(&home.ok(&["sql", "-o", "json", "-c", query])),
+        json_lines(&first.ok(&["sql", "-o", "json", "-c", query])),
         expected
     );
-    let described = json_lines(&home.ok(&["topic", "describe", "strict", "-o", "json"]));
+    let described = json_lines(&first.ok(&["topic", "describe", "strict", "-o", "json"]));
     assert_eq!(described[0]["partition_details"][0]["elr"], json!([3]));
     for (series, expected) in [
         ("kafka_server_replicamanager_underreplicatedpartitions", 2),
@@ -554,30 +554,34 @@ fn lag_eligible_leaders_and_a_missing_majority_are_shown() {
 
 /// Takes the majority from a cluster whose third node is paused.
 fn check_missing_majority_is_shown(cluster: &mut Cluster) {
-    let home = &cluster.nodes[0];
+    let first = &cluster.nodes[0];
     cluster.nodes[1].signal("STOP");
     eventually("the status names the missing majority", PATIENCE, || {
-        home.ok(&["cluster", "status", "-o", "json"])
+        first
+            .ok(&["cluster", "status", "-o", "json"])
             .contains("less than a majority of the voters")
             .then_some(())
     });
     eventually("the node is not ready", PATIENCE, || {
-        probe(&home.http, "/readyz")
+        probe(&first.http, "/readyz")
             .contains("not ready: this node has not reached a controller")
             .then_some(())
     });
     assert!(
-        home.fails(&["cluster", "remove", "2"])
+        first
+            .fails(&["cluster", "remove", "2"])
             .contains("less than a majority")
     );
     assert!(
-        home.fails(&["cluster", "remove", "9"])
+        first
+            .fails(&["cluster", "remove", "9"])
             .contains("has no node 9")
     );
-    assert!(probe(&home.http, "/healthz").contains(" 200 "));
-    until_records(home, 3);
+    assert!(probe(&first.http, "/healthz").contains(" 200 "));
+    until_records(first, 3);
+    assert!(!first.log().contains("openraft"), "{}", first.log());
 
-    // The last node describes the cluster although the home node is gone.
+    // The last node describes the cluster although the others are gone.
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     cluster.nodes[2].signal("CONT");
     eventually("the last node names the missing majority", PATIENCE, || {
@@ -635,6 +639,6 @@ fn offloaded_records_survive_a_failover_between_nodes_with_stores_of_their_own()
         .lines()
         .count();
     cluster.nodes[0].kill();
-    until_first_is_replaced(&cluster);
+    cluster.until_fenced(0);
     until_records(&cluster.nodes[1], count);
 }

@@ -474,7 +474,7 @@ fn a_thousand_wrong_passwords_are_throttled_and_lock_nobody_out() {
 #[test]
 fn a_forwarded_request_keeps_its_identity() {
     let cluster = Cluster::start(3, &[USERS]);
-    let other = &cluster.nodes[(cluster.home(0) + 1) % 3];
+    let other = &cluster.nodes[1];
     Curl::user(other, "root").create_user("ann", "read-only");
     let forged =
         STANDARD.encode(r#"{"user": "root", "host": "127.0.0.1", "proof": "certificate"}"#);

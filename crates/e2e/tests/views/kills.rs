@@ -96,13 +96,13 @@ fn views_are_exact_after_kills_under_load() {
 #[test]
 fn another_node_restores_the_views_of_a_killed_one() {
     let mut cluster = Cluster::start(3, &[]);
-    let home = cluster.home(0);
-    let other = (home + 1) % 3;
-    create_views(&cluster.nodes[home]);
+    create_views(&cluster.nodes[0]);
+    let victim = cluster.busiest();
+    let other = (victim + 1) % 3;
     cluster.until_in_sync(3);
     under_load(&cluster.nodes[other].http.clone(), || {
         let seen = progress(&cluster.nodes[other], 100);
-        cluster.nodes[home].kill();
+        cluster.nodes[victim].kill();
         progress(&cluster.nodes[other], progress(&cluster.nodes[other], seen));
     });
     assert_exact(&cluster.nodes[other]);
