@@ -207,6 +207,8 @@ export interface Deployment {
   lag_estimated: boolean
   error: unknown
   tasks: number
+  /** Id of the node that runs it. */
+  node: number
   author: string | null
   /** Set if the node has paused it because the rights of its author have ended. */
   pause_reason: string | null

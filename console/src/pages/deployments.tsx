@@ -172,7 +172,7 @@ function Detail({ kind, name }: { kind: Kind; name: string }) {
   ].filter(Boolean).join(', ')
   return (
     <>
-      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
+      <Heading title={name} parent={[words.title, link([kind])]} state={data.state} about={<>{about}, on node {data.node}{data.author && <>, by {user.is_admin ? <a className="name-link" href={link(['access', data.author])}>{data.author}</a> : data.author}</>}</>}>
         <Button size="xs" variant="default" component="a" leftSection={<IconBinaryTree2 size={14} />} href={link(['flow'], { focus: `${kind}/${name}` })}>Flow</Button>
         {data.may_take_over && data.pause_reason && <Button size="xs" onClick={takeOver}>Take over</Button>}
         {data.may_change && (data.state === 'paused' ? <Button size="xs" onClick={act('resume', `${name} runs again.`)}>Resume</Button> : <Button size="xs" variant="default" onClick={act('pause', `${name} is paused.`)}>Pause</Button>)}
@@ -249,6 +249,7 @@ export default function Deployments({ kind, name }: { kind: Kind; name?: string 
           { title: 'State', cell: (one) => <State state={one.state} />, by: (one) => one.state },
           { title: 'Reads', cell: (one) => <Topics names={one.inputs} />, optional: true },
           { title: 'Writes', cell: (one) => <Topics names={one.outputs} />, optional: true },
+          { title: 'Node', cell: (one: Deployment) => one.node, by: (one: Deployment) => one.node, optional: true },
           ...(all.data?.some((one) => one.author) ? [{ title: 'Author', cell: (one: Deployment) => one.author, by: (one: Deployment) => one.author ?? '', optional: true }] : []),
           { title: 'In', cell: (one) => count(one.records_in), by: (one) => one.records_in, right: true },
           { title: 'Failed', cell: (one) => <Text span size="sm" c={one.records_failed ? 'red' : undefined}>{count(one.records_failed)}</Text>, by: (one) => one.records_failed, right: true, optional: true },

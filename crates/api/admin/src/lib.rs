@@ -18,7 +18,7 @@ mod routes;
 
 pub use hosts::Hosts;
 pub use middleware::authentication::{ClientConnection, Peer};
-pub use middleware::forwarding::{Connection, Home};
+pub use middleware::forwarding::{Connection, Destination, Forwarding};
 pub use ports::{Node, Sql};
 pub use routes::demo;
 pub use routes::oidc::{OIDC_CALLBACK, Oidc, OidcConfig};
@@ -46,14 +46,12 @@ pub fn router(node: Arc<Node>) -> Router {
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .layer(from_fn_with_state(policies.clone(), quotas::pace))
         .layer(from_fn_with_state(policies.clone(), authorization::enforce))
-        .layer(from_fn_with_state(
-            node.clone(),
-            forwarding::forward_to_home,
-        ))
+        .layer(from_fn_with_state(node.clone(), forwarding::forward))
         .layer(from_fn_with_state(
             (node.clone(), policies),
             authentication::authenticate_client,
         ))
+        .layer(from_fn_with_state(node.clone(), forwarding::catch_up))
         .layer(from_fn_with_state(node.clone(), body_timeout::limit))
         .layer(from_fn_with_state(
             (node.clone(), types),
@@ -76,7 +74,7 @@ pub fn router_for_nodes(node: Arc<Node>) -> Router {
             node.clone(),
             authentication::adopt_identity,
         ))
-        .layer(from_fn_with_state(node.clone(), forwarding::require_home))
+        .layer(from_fn_with_state(node.clone(), forwarding::catch_up))
         .layer(from_fn_with_state(node.clone(), metrics::measure))
         .with_state(node)
 }

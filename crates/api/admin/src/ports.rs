@@ -54,8 +54,8 @@ pub struct Node {
     pub sql: Option<Arc<dyn Sql>>,
     /// Size limit of a component.
     pub component_bytes_max: usize,
-    /// The node that answers the requests.
-    pub home: Arc<dyn crate::Home>,
+    /// Connections to the other nodes.
+    pub forwarding: Arc<dyn crate::Forwarding>,
     /// Host names under which clients may reach this API.
     pub hosts: crate::Hosts,
 }

@@ -20,6 +20,8 @@ mod tier;
 mod topics;
 pub mod traffic;
 
+pub use deployments::DEPLOYMENT_PATHS;
+
 use crate::api::Api;
 
 /// All routes with their descriptions.

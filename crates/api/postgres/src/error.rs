@@ -36,7 +36,6 @@ pub(crate) mod code {
     pub const TOO_COMPLEX: &str = "54001";
     pub const CANCELLED: &str = "57014";
     pub const SHUTDOWN: &str = "57P01";
-    pub const CANNOT_CONNECT_NOW: &str = "57P03";
     pub const SYSTEM: &str = "58000";
     pub const INTERNAL: &str = "XX000";
     pub const DATA_CORRUPTED: &str = "XX001";

@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! client --> negotiate (TLS, first packet) --Hello--> Server::serve (login, session) --> statements::Connection
-//!            on the node that it connects to          on the home node
 //! ```
 //!
 //! `pgwire` provides the types and encodes the server's messages. This crate decodes the client's
@@ -19,6 +18,6 @@ mod settings;
 mod values;
 mod wire;
 
-pub use negotiation::{Hello, Negotiated, negotiate, refuse};
+pub use negotiation::{Hello, Negotiated, negotiate};
 pub use server::Server;
 pub use wire::Io;

@@ -37,7 +37,7 @@ impl Login<'_> {
         let user = parameters
             .get("user")
             .ok_or_else(|| Error::protocol("the startup message has no user"))?;
-        let is_anonymous = !hello.needs_login && !self.access.needs_login();
+        let is_anonymous = !self.access.needs_login();
         let caller = match &hello.principal {
             Some(principal) => self.access.certified(principal, hello.from),
             None if is_anonymous => self.access.anonymous(hello.from),

@@ -63,6 +63,7 @@ impl Formats {
 }
 
 impl Message {
+    pub(crate) const PARSE: u8 = b'P';
     pub(crate) const QUERY: u8 = b'Q';
     pub(crate) const SYNC: u8 = b'S';
     pub(crate) const TERMINATE: u8 = b'X';
@@ -71,7 +72,7 @@ impl Message {
         let body = &mut Fields(body);
         Ok(match tag {
             Self::QUERY => Self::Query(body.text()?),
-            b'P' => Self::Parse {
+            Self::PARSE => Self::Parse {
                 name: body.text()?,
                 sql: body.text()?,
                 types: body.list(Fields::uint32)?,

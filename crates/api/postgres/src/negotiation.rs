@@ -2,7 +2,6 @@
 
 use crate::error::{Error, code};
 use crate::wire::{self, Io, LOGIN_BYTES_MAX, LOGIN_TIME_MAX, body_length};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::IpAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,40 +22,13 @@ pub struct Negotiated {
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
-/// Information about a client, which the node that accepted the connection passes to the home node.
-#[derive(Debug, Serialize, Deserialize)]
+/// The first packet of a client, and its origin.
+#[derive(Debug)]
 pub struct Hello {
     pub packet: Vec<u8>,
     pub from: IpAddr,
     /// Principal of the client's certificate.
     pub principal: Option<String>,
-    /// Set if the first node accepts no anonymous clients.
-    pub needs_login: bool,
-}
-
-impl Hello {
-    /// Sends this `Hello` ahead of the client's later messages.
-    ///
-    /// # Errors
-    /// The connection failed.
-    pub async fn write(&self, stream: &mut impl Io) -> io::Result<()> {
-        let json = serde_json::to_vec(self)?;
-        stream
-            .write_u16(u16::try_from(json.len()).map_err(io::Error::other)?)
-            .await?;
-        stream.write_all(&json).await?;
-        stream.flush().await
-    }
-
-    /// Receives a `Hello` from another node.
-    ///
-    /// # Errors
-    /// The connection failed.
-    pub async fn read(stream: &mut impl Io) -> io::Result<Self> {
-        let mut json = vec![0; usize::from(stream.read_u16().await?)];
-        stream.read_exact(&mut json).await?;
-        Ok(serde_json::from_slice(&json)?)
-    }
 }
 
 /// Answers the requests for encryption and reads the first packet. With `tls`, sessions must use
@@ -70,14 +42,6 @@ pub async fn negotiate(stream: Box<dyn Io>, tls: Option<TlsAcceptor>) -> Option<
             |error| tracing::debug!(%error, "a PostgreSQL connection ended before its login"),
         )
         .ok()?
-}
-
-/// Ends a connection that no node can serve now.
-pub async fn refuse(stream: Box<dyn Io>, reason: &str) {
-    wire::split(stream)
-        .1
-        .close(Error::new(code::CANNOT_CONNECT_NOW, reason))
-        .await;
 }
 
 async fn first_packet(

@@ -1,4 +1,4 @@
-//! The sessions of the home node: their limit, their loop over messages, and cancel requests.
+//! The sessions of a node: their limit, their loop over messages, and cancel requests.
 
 use crate::Hello;
 use crate::error::{Error, code};
@@ -10,7 +10,7 @@ use crate::settings::Settings;
 use crate::wire::{self, Io, LOGIN_TIME_MAX, MESSAGE_BYTES_MAX, Reader, Writer};
 use millstream_access::{Access, Caller};
 use millstream_runtime::{Runtime, Slot, Slots};
-use millstream_statements::Statements;
+use millstream_statements::{Cancel, Statements};
 use parking_lot::Mutex;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use std::collections::HashMap;
@@ -61,10 +61,23 @@ impl Server {
         let shutdown = self.runtime.tasks.shutdown();
         let served = tokio::select! {
             served = self.connection((&mut reader, &mut writer), hello, address_max, on_login) => served,
-            () = shutdown.requested() => Err(Error::new(code::SHUTDOWN, "the node stops or another one takes over; connect again")),
+            () = shutdown.requested() => Err(Error::new(code::SHUTDOWN, "the node stops; connect again")),
         };
         if let Err(error) = served {
             writer.close(error).await;
+        }
+    }
+
+    #[must_use]
+    pub fn statements(&self) -> &Statements {
+        &self.statements
+    }
+
+    /// Cancels a statement if it runs on this node.
+    pub fn cancel_locally(&self, cancel: Cancel) {
+        match cancel {
+            Cancel::Query(id) => self.statements.cancel_local_query(id),
+            Cancel::Session(key) => self.cancel_session(key),
         }
     }
 
@@ -77,9 +90,13 @@ impl Server {
     ) -> Result<(), Error> {
         let mut packet = Fields(hello.packet.clone().into());
         if packet.uint32()? == CANCEL_REQUEST {
-            self.cancel((packet.int32()?, packet.int32()?));
+            let cancel = Cancel::Session((packet.int32()?, packet.int32()?));
+            self.cancel_locally(cancel);
+            // A load balancer can send the request to any node.
+            self.statements.other_nodes().cancel(cancel).await;
             return Ok(());
         }
+        self.statements.other_nodes().catch_up().await;
         let from = hello.from;
         let login = Login {
             access: &self.access,
@@ -121,10 +138,16 @@ impl Server {
                 .require_valid_credentials()
                 .map_err(|_| login_ended())?;
             let timeout = session.statement_timeout();
+            let handle = async {
+                if matches!(tag, Message::QUERY | Message::PARSE) {
+                    self.statements.other_nodes().catch_up().await;
+                }
+                session.handle(tag, body).await
+            };
             let handled = tokio::select! {
                 biased;
                 () = cancelled.notified() => Err(Error::new(code::CANCELLED, "the statement was cancelled by its client")),
-                handled = session.handle(tag, body) => handled,
+                handled = handle => handled,
                 error = self.expired(timeout) => Err(error),
                 error = reader.closed() => Err(error),
             };
@@ -162,7 +185,7 @@ impl Server {
         Ok((key, signal, slot))
     }
 
-    fn cancel(&self, key: Key) {
+    fn cancel_session(&self, key: Key) {
         if let Some(signal) = self
             .sessions
             .lock()

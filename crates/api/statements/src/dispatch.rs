@@ -1,6 +1,5 @@
 //! Runs one statement for a caller, whatever its protocol.
 
-use crate::Ports;
 use crate::metrics::QueryMetrics;
 use crate::permissions::{CallerAccess, Client};
 use crate::queries::{Destination, Queries};
@@ -8,6 +7,7 @@ use crate::saved_views::QuorumViews;
 use crate::streams::{Created, Streams};
 use crate::system::System;
 use crate::writes::Writes;
+use crate::{OtherNodes, Ports};
 use futures::future::BoxFuture;
 use millstream_access::Caller;
 use millstream_runtime::Runtime;
@@ -15,6 +15,7 @@ use millstream_sql::{
     Command, Engine, EngineConfig, Error, Limits, Outcome, Request, Rows, Session, StreamKind,
     drop_stream_name, drops_view,
 };
+use serde_json::{Map, Value};
 use std::sync::Arc;
 
 /// Runs SQL statements with the permissions of their callers.
@@ -39,7 +40,7 @@ impl Statements {
             host,
             ..
         } = &ports;
-        let queries = Arc::new(Queries::default());
+        let queries = Arc::new(Queries::new(&ports));
         let mut images = ports.quorum.watch();
         let watched = queries.clone();
         runtime
@@ -50,7 +51,12 @@ impl Statements {
                 }
             });
         let views = Arc::new(QuorumViews(ports.quorum.clone()));
-        let writes = Arc::new(Writes::new(runtime.clone(), topics.clone(), &limits));
+        let writes = Arc::new(Writes::new(
+            runtime.clone(),
+            topics.clone(),
+            &limits,
+            ports.quorum.node_id(),
+        ));
         let streams = Streams {
             topics: topics.clone(),
             schemas: ports.schemas.clone(),
@@ -86,6 +92,22 @@ impl Statements {
             queries,
             query_metrics,
         }))
+    }
+
+    #[must_use]
+    pub fn other_nodes(&self) -> &dyn OtherNodes {
+        self.queries.other_nodes.as_ref()
+    }
+
+    /// Returns this node's rows of `system.queries`.
+    #[must_use]
+    pub fn local_queries(&self) -> Vec<Map<String, Value>> {
+        self.queries.rows()
+    }
+
+    /// Cancels a query if it runs on this node. The calling node has checked the right to do so.
+    pub fn cancel_local_query(&self, id: u64) {
+        self.queries.cancel_locally(id);
     }
 
     pub(crate) fn client(&self, caller: Caller) -> Client {
@@ -146,6 +168,7 @@ impl Statements {
                 Command::Cancel(id) => self
                     .queries
                     .cancel(&client.caller, id)
+                    .await
                     .map(|()| done("CANCEL", format!("query {id} cancelled"))),
             }
         })

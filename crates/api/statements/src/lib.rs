@@ -21,4 +21,4 @@ mod writes;
 
 pub use connection::Connection;
 pub use dispatch::Statements;
-pub use ports::{LogTables, Ports};
+pub use ports::{Cancel, LogTables, OtherNodes, Ports};

@@ -55,12 +55,13 @@ impl Streams {
             .as_ref()
             .and_then(StreamSpec::of);
         if let Some(view) = spec.filter(|spec| spec.view.is_some()) {
-            self.check_no_readers(caller, &view)?;
+            self.check_no_readers(caller, &view).await?;
         }
         self.host.delete(&stream_key(name)).await
     }
 
-    fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
+    async fn check_no_readers(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
+        let all = self.host.cluster_status().await;
         let topics: Vec<&String> = std::iter::once(&view.output)
             .chain(&view.late_topic)
             .collect();
@@ -69,7 +70,10 @@ impl Streams {
                 Some(spec) => (spec.noun(), spec.inputs().to_vec()),
                 None => (
                     deployment.key.kind.as_str(),
-                    self.host.deployment_status(&deployment.key)?.inputs,
+                    all.iter()
+                        .find(|one| one.key == deployment.key)?
+                        .inputs
+                        .clone(),
                 ),
             };
             inputs
@@ -91,7 +95,7 @@ impl Streams {
 
     /// Deletes a view with its state, results and late rows. Its dead letters remain.
     pub(crate) async fn drop_view(&self, caller: &Caller, view: &StreamSpec) -> Result<(), Error> {
-        self.check_no_readers(caller, view)?;
+        self.check_no_readers(caller, view).await?;
         self.host.delete(&stream_key(&view.name)).await?;
         for topic in std::iter::once(&view.output).chain(&view.late_topic) {
             self.delete_topic(topic).await?;
@@ -148,5 +152,6 @@ pub(crate) fn system_row(
         lag_estimated: status.lag_estimated,
         last_error: status.last_error.map(|error| error.message),
         author: deployment.author.clone().map(|author| author.user),
+        node: status.node.0,
     })
 }

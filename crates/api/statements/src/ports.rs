@@ -9,6 +9,8 @@ use millstream_schema::SchemaLookup;
 use millstream_sql::system_rows::{PartitionRow, ReplicaRow, SegmentRow};
 use millstream_task::{Error, Host, Topics};
 use millstream_telemetry::Metrics;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use std::sync::Arc;
 
 /// Services that statements use.
@@ -31,6 +33,7 @@ pub struct Ports {
     pub groups: Arc<dyn Groups>,
     pub connector_types: Arc<ConnectorTypes>,
     pub log_tables: Arc<dyn LogTables>,
+    pub other_nodes: Arc<dyn OtherNodes>,
 }
 
 /// Source of the system tables that describe the logs of partitions.
@@ -39,4 +42,24 @@ pub trait LogTables: Send + Sync + 'static {
     async fn partitions(&self) -> Result<Vec<PartitionRow>, Error>;
     fn replicas(&self) -> Vec<ReplicaRow>;
     async fn segments(&self) -> Result<Vec<SegmentRow>, Error>;
+}
+
+/// The SQL engines of the other nodes. Nodes that do not answer are left out.
+#[async_trait]
+pub trait OtherNodes: Send + Sync + 'static {
+    /// Waits until this node knows the changes that a client may have made through them.
+    async fn catch_up(&self);
+    /// Returns their rows of `system.queries`.
+    async fn queries(&self) -> Vec<Map<String, Value>>;
+    /// Cancels a statement on the node that runs it.
+    async fn cancel(&self, cancel: Cancel);
+}
+
+/// A statement to cancel.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Cancel {
+    /// The query with this id.
+    Query(u64),
+    /// The current statement of the PostgreSQL session with this process id and secret.
+    Session((i32, i32)),
 }

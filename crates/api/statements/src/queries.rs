@@ -1,12 +1,15 @@
 //! The running queries, for `SHOW QUERIES` and `CANCEL QUERY`. A query ends when its user
 //! loses the rights that it needs.
 
+use crate::{Cancel, OtherNodes, Ports};
 use futures::{FutureExt, StreamExt, stream};
 use millstream_access::{Caller, Right, Transfer};
+use millstream_quorum::Handle as Quorum;
 use millstream_sql::system_rows::QueryRow;
 use millstream_sql::{Error, QueryStream, Rows, batch_bytes};
 use millstream_types::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +19,12 @@ use tokio::sync::watch;
 
 /// Maximum length of a statement's text in the list of queries.
 const TEXT_CHARS_MAX: usize = 1_000;
+/// In a cluster, the id of a query is its node's id times this number, plus a counter.
+const IDS_PER_NODE: u64 = 1_000_000_000;
 
-#[derive(Default)]
 pub(crate) struct Queries {
+    pub other_nodes: Arc<dyn OtherNodes>,
+    quorum: Quorum,
     last_id: AtomicU64,
     running: Mutex<BTreeMap<u64, Weak<RunningQuery>>>,
 }
@@ -42,13 +48,25 @@ pub(crate) struct RunningQuery {
 }
 
 impl Queries {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self {
+            other_nodes: ports.other_nodes.clone(),
+            quorum: ports.quorum.clone(),
+            last_id: AtomicU64::new(0),
+            running: Mutex::default(),
+        }
+    }
+
     pub(crate) fn add(
         &self,
         caller: &Caller,
         sql: &str,
         started: TimestampMs,
     ) -> Arc<RunningQuery> {
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let mut id = self.last_id.fetch_add(1, Ordering::Relaxed) % IDS_PER_NODE + 1;
+        if self.quorum.image().is_spread() {
+            id += u64::from(self.quorum.node_id().0.unsigned_abs()) * IDS_PER_NODE;
+        }
         let user_name = caller.name().to_owned();
         let protocol = caller.permissions().caller().protocol.to_owned();
         let row = QueryRow {
@@ -71,34 +89,43 @@ impl Queries {
         running_query
     }
 
-    pub(crate) fn rows(&self) -> Vec<QueryRow> {
+    pub(crate) async fn cluster_rows(&self) -> Vec<Map<String, Value>> {
+        [self.rows(), self.other_nodes.queries().await].concat()
+    }
+
+    pub(crate) fn rows(&self) -> Vec<Map<String, Value>> {
         let row = |running_query: &Arc<RunningQuery>| QueryRow {
             rows_read: running_query.rows_read(),
             ..running_query.row.clone()
         };
-        self.all().iter().map(row).collect()
+        self.all().iter().map(row).map(Map::from).collect()
     }
 
     /// Cancels a query of the caller, or any query for an administrator.
-    pub(crate) fn cancel(&self, caller: &Caller, id: u64) -> Result<(), Error> {
-        let running_query = self
-            .running
-            .lock()
-            .get(&id)
-            .and_then(Weak::upgrade)
-            .ok_or_else(|| Error::Service {
-                kind: ErrorKind::NotFound,
-                message: format!("query {id} is not running; SHOW QUERIES lists the running ones"),
-            })?;
-        if running_query.row.user_name != caller.name() {
+    pub(crate) async fn cancel(&self, caller: &Caller, id: u64) -> Result<(), Error> {
+        let rows = self.cluster_rows().await;
+        let user = rows
+            .iter()
+            .find(|row| row["id"] == id)
+            .and_then(|row| row["user_name"].as_str());
+        let user = user.ok_or_else(|| Error::Service {
+            kind: ErrorKind::NotFound,
+            message: format!("query {id} is not running; SHOW QUERIES lists the running ones"),
+        })?;
+        if user != caller.name() {
             caller.require(Right::Admin)?;
-            caller.audit_change(
-                "CANCEL QUERY",
-                &format!("user:{}", running_query.row.user_name),
-            );
+            caller.audit_change("CANCEL QUERY", &format!("user:{user}"));
         }
-        self.end(&running_query, Error::Cancelled { id });
+        self.cancel_locally(id);
+        self.other_nodes.cancel(Cancel::Query(id)).await;
         Ok(())
+    }
+
+    pub(crate) fn cancel_locally(&self, id: u64) {
+        let running_query = self.running.lock().get(&id).and_then(Weak::upgrade);
+        if let Some(running_query) = running_query {
+            self.end(&running_query, Error::Cancelled { id });
+        }
     }
 
     /// Cancels the queries whose user was deleted, or may not read their topics any more.

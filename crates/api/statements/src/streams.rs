@@ -290,7 +290,8 @@ impl Streams {
         while self.clock.elapsed() < deadline {
             let status = self
                 .host
-                .deployment_status(&key)
+                .cluster_status_of(&key)
+                .await
                 .filter(|status| status.generation == generation);
             match status {
                 Some(status) if status.state == State::Failed => {
@@ -334,7 +335,8 @@ impl Streams {
         }
         let others = self
             .host
-            .status()
+            .cluster_status()
+            .await
             .into_iter()
             .filter(|other| other.key != *key);
         let writers = others.filter(|other| other.outputs.iter().any(|topic| topic == output));

@@ -52,7 +52,7 @@ impl SystemTables for System {
                 ))
             }
             SystemTable::Views => Ok(to_rows(self.views.rows())),
-            SystemTable::Queries => Ok(to_rows(self.queries.rows())),
+            SystemTable::Queries => Ok(self.queries.cluster_rows().await),
             SystemTable::Rules => Ok(self.deployments(DeploymentKind::Rule).await),
         }
     }
@@ -152,6 +152,7 @@ impl System {
             ..
         } = status.counts;
         let name = status.key.name;
+        let node = status.node.0;
         let tasks = status.tasks.len();
         let lag = status.lag.map(|lag| lag.amount);
         let last_error = status.last_error.map(|error| error.message);
@@ -170,6 +171,7 @@ impl System {
                 lag_estimated,
                 last_error,
                 author,
+                node,
             }
             .into(),
             DeploymentKind::Stream => {
@@ -188,6 +190,7 @@ impl System {
                     lag_estimated,
                     last_error,
                     author,
+                    node,
                 }
                 .into()
             }
@@ -210,6 +213,7 @@ impl System {
                     lag_estimated,
                     last_error,
                     author,
+                    node,
                 }
                 .into()
             }
@@ -233,6 +237,7 @@ impl System {
                     lag_estimated,
                     last_error,
                     author,
+                    node,
                 }
                 .into()
             }

@@ -7,14 +7,14 @@ use millstream_record::Columns;
 use millstream_runtime::Runtime;
 use millstream_sql::{Error, Limits, RecordWriter, Rows};
 use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
-use millstream_types::{ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Kafka clients cannot use an id with the prefix of streams, and no stream has a `$` in its name.
-const TRANSACTIONAL_ID: &str = "millstream-stream-$insert";
+const ID_PREFIX: &str = "millstream-stream-$insert";
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(60);
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Upper bound for the bytes that a record or header needs besides its content.
@@ -29,8 +29,9 @@ pub(crate) struct Writes {
     /// One permit per byte that the collected records of all statements may have.
     memory: Arc<Semaphore>,
     memory_bytes_max: usize,
-    /// Held during a transaction, because all statements share one transactional id.
+    /// Held during a transaction, because all statements of a node share one transactional id.
     transaction: Mutex<()>,
+    transactional_id: String,
 }
 
 /// Collected records of a statement.
@@ -52,7 +53,12 @@ struct Placement {
 }
 
 impl Writes {
-    pub(crate) fn new(runtime: Runtime, topics: Arc<dyn Topics>, limits: &Limits) -> Self {
+    pub(crate) fn new(
+        runtime: Runtime,
+        topics: Arc<dyn Topics>,
+        limits: &Limits,
+        node: BrokerId,
+    ) -> Self {
         let memory_bytes_max = limits.memory_bytes_max.min(Semaphore::MAX_PERMITS);
         Self {
             runtime,
@@ -60,6 +66,7 @@ impl Writes {
             memory: Arc::new(Semaphore::new(memory_bytes_max)),
             memory_bytes_max,
             transaction: Mutex::default(),
+            transactional_id: format!("{ID_PREFIX}-{node}"),
         }
     }
 
@@ -144,7 +151,7 @@ impl Writes {
         let _guard = self.transaction.lock().await;
         let written = self.transact(&batches).await;
         if written.is_err()
-            && let Err(error) = self.topics.abort(TRANSACTIONAL_ID).await
+            && let Err(error) = self.topics.abort(&self.transactional_id).await
         {
             tracing::warn!(%error, "the transaction of a failed INSERT stays open until its timeout");
         }
@@ -154,12 +161,12 @@ impl Writes {
     async fn transact(&self, batches: &[(TopicPartition, &Columns)]) -> Result<(), TaskError> {
         let producer = self
             .topics
-            .producer(TRANSACTIONAL_ID, TRANSACTION_TIME_MAX)
+            .producer(&self.transactional_id, TRANSACTION_TIME_MAX)
             .await?;
         for (partition, batch) in batches {
             producer.append(*partition, batch).await?;
         }
-        producer.commit(TRANSACTIONAL_ID, &[]).await
+        producer.commit(&self.transactional_id, &[]).await
     }
 
     fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Error> {

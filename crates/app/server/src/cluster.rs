@@ -4,7 +4,6 @@
 mod credentials;
 mod forming;
 mod forwarding;
-mod home;
 mod joining;
 mod leadership;
 mod links;

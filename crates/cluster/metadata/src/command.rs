@@ -134,6 +134,7 @@ commands! {
         producer_ids::allocate_block(image, it.broker, it.epoch)
     };
     PutDeployment: deployments::Put => () = |image, it| deployments::put(image, it.0.clone());
+    ReleaseDeployment: crate::owners::Release => () = |image, it| Ok(crate::owners::release(image, it));
     DeleteDeployment: deployments::Delete => () = |image, it| deployments::delete(image, &it.kind, &it.name);
     RegisterSchema: schemas::Register => schemas::Registered = schemas::register;
     DeleteSchemaVersion: schemas::DeleteVersion => i32 = |image, it| {

@@ -2,7 +2,7 @@
 //! deployment.
 
 use crate::record::DeploymentRecord;
-use crate::{Decision, Error, Image, Record};
+use crate::{Decision, DeploymentKey, Error, Image, Record, owners};
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of a deployment in bytes. Larger content belongs in a topic.
@@ -64,7 +64,16 @@ pub fn put(image: &Image, record: DeploymentRecord) -> Result<Decision<()>, Erro
     }) {
         return Ok(Decision::unchanged(()));
     }
-    Ok(Decision::new(vec![Record::Deployment(record)], ()))
+    let key = DeploymentKey {
+        kind: record.kind.clone(),
+        name: record.name.clone(),
+    };
+    let owner = stored
+        .is_none()
+        .then(|| owners::assign(image, &key, &record.value));
+    let mut records = vec![Record::Deployment(record)];
+    records.extend(owner.flatten());
+    Ok(Decision::new(records, ()))
 }
 
 /// Deletes a deployment.

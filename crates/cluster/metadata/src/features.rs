@@ -71,8 +71,12 @@ pub(crate) fn next_home(image: &Image) -> Option<BrokerId> {
 }
 
 fn highest_level(image: &Image) -> Vec<Record> {
-    Vec::from_iter(image.cluster_id().map(|cluster_id| Record::Cluster {
+    let level = image.cluster_id().map(|cluster_id| Record::Cluster {
         cluster_id,
         feature_level: LEVEL_SUPPORTED,
-    }))
+    });
+    level
+        .into_iter()
+        .chain(crate::owners::keep_current(image))
+        .collect()
 }

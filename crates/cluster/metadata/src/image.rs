@@ -5,6 +5,8 @@ mod replay;
 mod snapshot;
 
 use crate::access::AccessState;
+use crate::deployments::SAVED_VIEW;
+use crate::owners::Owner;
 use crate::quotas::Entity;
 use crate::record::{BrokerRecord, Listener, LogReport, SchemaReference, SchemaType};
 use crate::{Error, Map, Pages, features};
@@ -48,6 +50,8 @@ pub struct Image {
     collisions: Map<Arc<str>, TopicId>,
     next_producer_id: ProducerId,
     deployments: Map<DeploymentKey, Arc<Deployment>>,
+    owners: Map<DeploymentKey, Owner>,
+    owner_epoch: u64,
     subjects: Map<Arc<str>, Arc<Subject>>,
     schemas: Map<i32, Arc<Schema>>,
     schema_ids: Map<Arc<Schema>, i32>,
@@ -78,6 +82,8 @@ impl Default for Image {
             collisions: Map::default(),
             next_producer_id: ProducerId(0),
             deployments: Map::default(),
+            owners: Map::default(),
+            owner_epoch: 0,
             subjects: Map::default(),
             schemas: Map::default(),
             schema_ids: Map::default(),
@@ -176,7 +182,7 @@ impl Partition {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct DeploymentKey {
     /// Kind of the deployment, such as a function or a connector.
     pub kind: String,
@@ -459,6 +465,25 @@ impl Image {
             kind: kind.to_owned(),
             name: name.to_owned(),
         })
+    }
+
+    /// Node that runs a deployment. Below [`features::LEVEL_SPREAD`] one node runs them all.
+    #[must_use]
+    pub fn owner(&self, key: &DeploymentKey) -> Option<Owner> {
+        if self.is_spread() {
+            return self.owners.get(key).copied();
+        }
+        self.deployments
+            .get(key)
+            .filter(|_| key.kind != SAVED_VIEW)?;
+        let node = self.legacy_home().or(self.brokers.keys().next().copied())?;
+        Some(Owner { node, epoch: 0 })
+    }
+
+    /// Last owner epoch that was assigned.
+    #[must_use]
+    pub const fn owner_epoch(&self) -> u64 {
+        self.owner_epoch
     }
 
     /// Deployments by kind and name.

@@ -26,6 +26,7 @@ mod log_reports;
 mod map;
 mod min_isr;
 mod offline_replicas;
+pub mod owners;
 mod pages;
 pub mod partitions;
 mod placement;

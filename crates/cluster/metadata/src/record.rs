@@ -5,8 +5,10 @@
 //! reuse or rename one. If the fields of a record change, the record gets a new tag with the next
 //! version, and the old one stays readable. Unknown tags and fields are errors.
 
+use crate::DeploymentKey;
 use crate::Error;
 use crate::access::{Acl, Role, Token};
+use crate::owners::Owner;
 use crate::quotas::Entity;
 use millstream_sasl::{Credential, Scram};
 use millstream_types::{
@@ -165,6 +167,12 @@ pub enum Record {
     /// Creates or changes a deployment.
     #[serde(rename = "deployment.1")]
     Deployment(DeploymentRecord),
+    /// Gives a deployment to a node.
+    #[serde(rename = "owner.1")]
+    Owner { key: DeploymentKey, owner: Owner },
+    /// Last owner epoch in a snapshot, which may be that of a deleted deployment.
+    #[serde(rename = "owner-epoch.1")]
+    OwnerEpoch { epoch: u64 },
     /// Deletes a deployment.
     #[serde(rename = "remove-deployment.1")]
     RemoveDeployment {

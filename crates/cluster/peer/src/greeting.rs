@@ -29,8 +29,6 @@ pub enum Channel {
     Kafka,
     /// HTTP/1.1.
     Http,
-    /// PostgreSQL's protocol, relayed for a client.
-    Postgres,
 }
 
 const MAGIC: &[u8; 4] = b"MSTP";
@@ -55,7 +53,6 @@ impl Channel {
             Self::Rpc => 1,
             Self::Kafka => 2,
             Self::Http => 3,
-            Self::Postgres => 4,
         }
     }
 
@@ -64,7 +61,6 @@ impl Channel {
             1 => Some(Self::Rpc),
             2 => Some(Self::Kafka),
             3 => Some(Self::Http),
-            4 => Some(Self::Postgres),
             _ => None,
         }
     }

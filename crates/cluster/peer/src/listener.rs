@@ -38,10 +38,6 @@ pub trait Services: Send + Sync + 'static {
     /// Serves HTTP on `stream`. Must not block.
     fn http(&self, stream: Stream);
 
-    /// Serves PostgreSQL's protocol on `stream`. Must not block. A node without SQL closes the
-    /// stream.
-    fn postgres(&self, _stream: Stream) {}
-
     /// Returns whether a new node needs the token even on loopback, or `None` if that is not known
     /// yet. Such a node is then disconnected, and tries again.
     fn needs_token(&self) -> Option<bool> {
@@ -197,7 +193,6 @@ impl Acceptor {
             Channel::Rpc => serving::serve(stream, &self.services, &self.tasks).await,
             Channel::Kafka => self.services.kafka(stream, from),
             Channel::Http => self.services.http(stream),
-            Channel::Postgres => self.services.postgres(stream),
         }
     }
 }

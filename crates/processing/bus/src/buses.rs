@@ -9,7 +9,9 @@ use bytes::Bytes;
 use millstream_record::{Columns, Limits as RecordLimits, split};
 use millstream_runtime::Runtime;
 use millstream_task::{Error as TaskError, TopicView, Topics, partition_of};
-use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use millstream_types::{
+    ErrorKind, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +72,9 @@ pub struct Buses {
 
 /// Remembered events of one bus.
 struct BusHistory {
+    /// The leader of the first partition takes all events of a bus. After a change of its epoch,
+    /// another node may have accepted some.
+    leader_epoch: LeaderEpoch,
     seen: Mutex<RecentIds>,
     locks: Vec<Arc<AsyncMutex<()>>>,
     rebuilt: OnceCell<()>,
@@ -120,7 +125,9 @@ impl Buses {
             .ok_or_else(|| Error::NoBus {
                 bus: bus.to_owned(),
             })?;
-        let history = self.history(topic.id);
+        let first = TopicPartition::new(topic.id, PartitionIndex(0));
+        let leader_epoch = self.topics.bounds(first).await?.leader_epoch;
+        let history = self.history(topic.id, leader_epoch);
         history
             .rebuilt
             .get_or_try_init(|| self.rebuild(&topic, &history))
@@ -166,9 +173,13 @@ impl Buses {
         outcome.await.map_err(stopping)?
     }
 
-    fn history(&self, topic: TopicId) -> Arc<BusHistory> {
+    fn history(&self, topic: TopicId, leader_epoch: LeaderEpoch) -> Arc<BusHistory> {
         let mut all = self.history.lock();
-        if !all.contains_key(&topic) {
+        if all
+            .get(&topic)
+            .is_none_or(|known| known.leader_epoch < leader_epoch)
+        {
+            all.remove(&topic);
             // Remove deleted buses. Requests that still use one hold their own reference.
             let live: BTreeSet<TopicId> =
                 self.topics.topics().iter().map(|topic| topic.id).collect();
@@ -181,6 +192,7 @@ impl Buses {
             bytes: self.config.id_bytes_max,
         };
         let new = || BusHistory {
+            leader_epoch,
             seen: Mutex::new(RecentIds::new(limits)),
             locks: (0..LOCK_STRIPES).map(|_| Arc::default()).collect(),
             rebuilt: OnceCell::new(),
@@ -188,7 +200,7 @@ impl Buses {
         all.entry(topic).or_insert_with(|| Arc::new(new())).clone()
     }
 
-    /// Reads the events of the window back from the topic after a restart.
+    /// Reads the events of the window back from the topic after a restart or a change of leader.
     async fn rebuild(&self, topic: &TopicView, history: &BusHistory) -> Result<(), TaskError> {
         let window_ms = i64::try_from(self.config.window.as_millis()).unwrap_or(i64::MAX);
         let since = TimestampMs(self.runtime.clock.now().0.saturating_sub(window_ms));

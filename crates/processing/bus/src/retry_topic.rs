@@ -327,6 +327,12 @@ impl RetryTopic {
         let Some(partition) = partition else {
             return Ok(());
         };
+        // Compaction may have removed tombstones that other nodes have written since the last read.
+        let compaction = self.topics.compaction(partition).await?;
+        if compaction.is_some_and(|compaction| compaction.cleaned_to > index.read_to) {
+            index.events.clear();
+            index.read_to = Offset(0);
+        }
         index.read_to = index
             .read_to
             .max(self.topics.bounds(partition).await?.log_start);

@@ -25,16 +25,20 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+/// Path segment of each kind, below `/v1`.
+pub const DEPLOYMENT_PATHS: [(&str, DeploymentKind); 4] = [
+    ("functions", DeploymentKind::Function),
+    ("streams", DeploymentKind::Stream),
+    ("connectors", DeploymentKind::Connector),
+    ("rules", DeploymentKind::Rule),
+];
+
 pub fn routes() -> Api {
-    let kinds = [
-        ("functions", DeploymentKind::Function),
-        ("streams", DeploymentKind::Stream),
-        ("connectors", DeploymentKind::Connector),
-        ("rules", DeploymentKind::Rule),
-    ];
-    kinds.into_iter().fold(Api::default(), |api, (path, kind)| {
-        api.merge(routes_of_kind(&format!("/v1/{path}"), kind))
-    })
+    DEPLOYMENT_PATHS
+        .into_iter()
+        .fold(Api::default(), |api, (path, kind)| {
+            api.merge(routes_of_kind(&format!("/v1/{path}"), kind))
+        })
 }
 
 /// Routes of one kind of deployment. The creation differs by kind and has its own file.
@@ -108,7 +112,7 @@ impl KindDocs {
     fn row() -> Value {
         json!({"name": "large", "state": "running", "generation": 1, "tasks": 3, "inputs": ["orders"], "outputs": ["large"],
             "records_in": 1200, "records_out": 340, "records_failed": 0, "dead_letter_topic": null, "lag": null, "lag_estimated": false, "error": null,
-            "author": null, "pause_reason": null})
+            "node": 1, "author": null, "pause_reason": null})
     }
 
     fn list(&self) -> RouteDoc {
@@ -324,17 +328,14 @@ fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> ApiResult<T> {
 
 /// List entries of the deployments of one kind that the caller may see.
 async fn rows(node: &Node, caller: &Caller, kind: DeploymentKind) -> Vec<Value> {
-    let visible = node
-        .host
-        .deployments()
-        .into_iter()
-        .filter(|one| one.key.kind == kind && caller.may_see(one));
-    let mut rows = Vec::new();
-    for one in visible {
-        let status = node.host.counted_status_of(&one.key).await;
-        rows.extend(status.map(|status| row(&one, &status)));
-    }
-    rows
+    let mut visible = node.host.deployments();
+    visible.retain(|one| one.key.kind == kind && caller.may_see(one));
+    let all = node.host.counted_status_of(visible.clone()).await;
+    visible
+        .iter()
+        .zip(&all)
+        .map(|(stored, status)| row(stored, status))
+        .collect()
 }
 
 fn author(stored: &Deployment) -> Option<&str> {
@@ -348,7 +349,7 @@ fn row(stored: &Deployment, status: &DeploymentStatus) -> Value {
         "records_in": status.counts.records_in, "records_out": status.counts.records_out, "records_failed": status.counts.records_failed,
         "lag": status.lag.as_ref().map(|lag| lag.amount), "lag_estimated": status.lag_estimated,
         "error": status.error.as_ref().map(|error| &error.message),
-        "progress": status.progress,
+        "progress": status.progress, "node": status.node,
         "author": author(stored), "pause_reason": stored.pause_reason,
     })
 }
@@ -368,8 +369,9 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
         .filter(|stored| caller.may_see(stored));
     let (status, stored) = node
         .host
-        .counted_status_of(key)
+        .counted_status_of(Vec::from_iter(stored.clone()))
         .await
+        .pop()
         .zip(stored)
         .ok_or_else(missing)?;
     let mut described = row(&stored, &status);
@@ -382,7 +384,7 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
     let is_new_author = caller.author().map(|new| new.user).as_deref() != author(&stored);
     described["may_take_over"] =
         json!(is_new_author && caller.may(Right::Admin) && caller.may_change(&stored));
-    described["warning"] = json!(cycle_warning(node, caller, &status));
+    described["warning"] = json!(cycle_warning(node, caller, &status).await);
     described["status"] = json!(status);
     described["history"] = json!(
         stored
@@ -395,16 +397,14 @@ async fn describe(node: &Node, caller: &Caller, key: &DeploymentKey) -> ApiResul
 }
 
 /// Looks for a cycle through this deployment, among those that the caller may see.
-fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
-    let visible = node
-        .host
-        .deployments()
-        .into_iter()
-        .filter(|one| caller.may_see(one));
-    let all: Vec<Step> = visible
-        .filter_map(|one| node.host.deployment_status(&one.key))
-        .map(|one| Step::from(&one))
-        .collect();
+async fn cycle_warning(node: &Node, caller: &Caller, status: &DeploymentStatus) -> Option<String> {
+    let mut all = node.host.cluster_status().await;
+    all.retain(|one| {
+        node.host
+            .deployment(&one.key)
+            .is_some_and(|stored| caller.may_see(&stored))
+    });
+    let all: Vec<Step> = all.iter().map(Step::from).collect();
     cycles::warning(&Step::from(status), &all)
 }
 

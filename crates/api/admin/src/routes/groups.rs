@@ -121,9 +121,9 @@ async fn reset(
 fn check_not_deployment_group(node: &Node, group: &str) -> Result<(), Error> {
     let Some(owner) = node
         .host
-        .status()
+        .deployments()
         .into_iter()
-        .find(|status| status.key.group() == group)
+        .find(|stored| stored.key.group() == group)
     else {
         return Ok(());
     };

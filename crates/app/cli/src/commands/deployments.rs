@@ -191,6 +191,7 @@ async fn post_action(
 /// Prints deployments. A table has the column `progress` only if a database source fills it.
 fn list(node: &Node, mut listed: Vec<Value>) -> Result<(), Error> {
     let mut columns = COLUMNS.to_vec();
+    columns.insert(COLUMNS.len() - 1, "node");
     if node.output == crate::output::Format::Table {
         for row in &mut listed {
             let progress = source_progress::of(row);

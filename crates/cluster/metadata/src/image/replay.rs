@@ -113,6 +113,11 @@ impl Image {
                 self.next_producer_id = self.next_producer_id.max(*next)
             }
             Record::Deployment(record) => self.put_deployment(record),
+            Record::Owner { key, owner } => {
+                self.owners.insert(key.clone(), *owner);
+                self.owner_epoch = self.owner_epoch.max(owner.epoch);
+            }
+            Record::OwnerEpoch { epoch } => self.owner_epoch = *epoch,
             Record::RemoveDeployment { kind, name } => self.remove_deployment(kind, name)?,
             Record::Schema(record) => self.add_schema(record)?,
             Record::SchemaCompatibility { subject, level } => {
@@ -379,6 +384,7 @@ impl Image {
             kind: kind.to_owned(),
             name: name.to_owned(),
         };
+        self.owners.remove(&key);
         self.deployments
             .remove(&key)
             .map(|_| ())

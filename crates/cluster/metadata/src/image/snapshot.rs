@@ -41,6 +41,7 @@ impl Image {
             .chain(self.access.records())
             .chain(self.topic_records())
             .chain(self.deployment_records())
+            .chain(self.owner_records())
             .chain(self.schema_records())
     }
 
@@ -149,6 +150,15 @@ impl Image {
                 .chain(partitions)
                 .chain(config_records(topic))
         })
+    }
+
+    fn owner_records(&self) -> impl Iterator<Item = Record> {
+        let owners = self.owners.iter().map(|(key, owner)| Record::Owner {
+            key: key.clone(),
+            owner: *owner,
+        });
+        let epoch = self.owner_epoch;
+        owners.chain((epoch > 0).then_some(Record::OwnerEpoch { epoch }))
     }
 
     fn deployment_records(&self) -> impl Iterator<Item = Record> {

@@ -232,6 +232,8 @@ system_tables! {
         last_error: Option<String>,
         /// User whose rights it needs to run. NULL if it was deployed without users.
         author: Option<String>,
+        /// Node that runs it.
+        node: i32,
     }
     /// Deployed connectors.
     Connectors "connectors" ConnectorRow {
@@ -260,6 +262,8 @@ system_tables! {
         last_error: Option<String>,
         /// User whose rights it needs to run. NULL if it was deployed without users.
         author: Option<String>,
+        /// Node that runs it.
+        node: i32,
     }
     /// Consumer groups. Each partition that is assigned or has a committed offset is one row.
     Groups "groups" GroupRow {
@@ -312,6 +316,8 @@ system_tables! {
         last_error: Option<String>,
         /// User whose rights it needs to run. NULL if it was deployed without users.
         author: Option<String>,
+        /// Node that runs it.
+        node: i32,
     }
     /// Materialized views. They are also rows of `system.streams`, which has their counters.
     MaterializedViews "materialized_views" MaterializedViewRow {
@@ -337,6 +343,8 @@ system_tables! {
         last_error: Option<String>,
         /// User whose rights it needs to run. NULL if it was deployed without users.
         author: Option<String>,
+        /// Node that runs it.
+        node: i32,
     }
     /// Views of `CREATE VIEW`.
     Views "views" ViewRow {
@@ -386,6 +394,8 @@ system_tables! {
         last_error: Option<String>,
         /// User whose rights it needs to run. NULL if it was deployed without users.
         author: Option<String>,
+        /// Node that runs it.
+        node: i32,
     }
 }
 

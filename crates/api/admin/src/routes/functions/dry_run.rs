@@ -93,7 +93,7 @@ async fn test(
         history: Vec::new(),
         author: None,
         pause_reason: None,
-preferred_node: None,
+        preferred_node: None,
     };
     let functions = components(&node)?;
     let run = tokio::select! {

@@ -98,7 +98,7 @@ impl ResendHistory {
             .producer(TRANSACTIONAL_ID, TRANSACTION_TIMEOUT)
             .await?;
         let transaction = async {
-            // The new producer has ended the transaction of a former home node.
+            // The new producer has ended the transaction of any other node.
             index.catch_up(log).await?;
             let now = log.runtime.clock.now().0;
             let is_known = |one: &Planned| index.ranges.get(from, one.offset).is_some();

@@ -1,0 +1,166 @@
+//! Connects the task host to the owners in the metadata, and runs their moves.
+
+use super::worker_calls::{Request, WorkerCalls};
+use async_trait::async_trait;
+use millstream_metadata::owners::{self, Ownership};
+use millstream_metadata::{Decision, DeploymentKey as StoredKey, Image};
+use millstream_router::Router;
+use millstream_task::{
+    DeploymentKey, DeploymentStatus, Error, Host, Owner, OwnerRequest, Owners, Topics,
+};
+use millstream_types::{BrokerId, ErrorKind};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Interval of the checks for which no metadata change: a lost majority, and a new controller.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause before a node releases a deployment. It limits the rate of moves.
+const BALANCE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The owners of deployments according to the metadata of this node.
+pub struct NodeOwners {
+    pub router: Router,
+    pub calls: Arc<WorkerCalls>,
+}
+
+impl NodeOwners {
+    /// Makes `host` run the deployments that this node owns.
+    pub fn start(self, host: &Host) {
+        let this = Arc::new(self);
+        host.set_owners(this.clone());
+        let host = host.clone();
+        let tasks = this.router.runtime.tasks.clone();
+        tasks.spawn_until_stopped("owners of deployments", async move {
+            // A single node owns everything, and needs no timers.
+            let mut images = this.router.quorum.watch();
+            if images.wait_for(|image| is_cluster(image)).await.is_ok() {
+                tokio::join!(
+                    this.follow(&host),
+                    this.replace_fenced(),
+                    this.balance(&host)
+                );
+            }
+        });
+    }
+
+    async fn follow(&self, host: &Host) {
+        let mut images = self.router.quorum.watch();
+        let mut known = None;
+        loop {
+            let image = images.borrow_and_update().clone();
+            let now = Some((
+                image.owner_epoch(),
+                image.legacy_home(),
+                self.check_membership().is_ok(),
+            ));
+            if std::mem::replace(&mut known, now) != now {
+                host.check_owners();
+            }
+            // The quorum keeps the sender alive.
+            let _ = timeout(CHECK_INTERVAL, images.changed()).await;
+        }
+    }
+
+    /// On the controller, gives the deployments of fenced nodes to others.
+    async fn replace_fenced(&self) {
+        let quorum = &self.router.quorum;
+        let mut images = quorum.watch();
+        loop {
+            let image = images.borrow_and_update().clone();
+            if quorum.controller() == Some(self.node())
+                && !owners::replace_fenced(&image).is_empty()
+            {
+                let replace = |image: &Image| Ok(Decision::new(owners::replace_fenced(image), ()));
+                if let Err(error) = quorum.decide(replace).await {
+                    tracing::debug!(%error, "the deployments of a fenced node have no new owners yet");
+                }
+            }
+            let _ = timeout(CHECK_INTERVAL, images.changed()).await;
+        }
+    }
+
+    /// Releases the deployments that other nodes should run, one at a time.
+    async fn balance(&self, host: &Host) {
+        let quorum = &self.router.quorum;
+        loop {
+            sleep(BALANCE_INTERVAL).await;
+            let image = quorum.image();
+            if !quorum.reaches_majority()
+                || owners::next_release(&image, self.node(), |_| true).is_none()
+            {
+                continue;
+            }
+            let all = host.deployments().into_iter();
+            let all: BTreeMap<_, _> = all.map(|one| (stored_key(&one.key), one)).collect();
+            let is_movable = |key: &StoredKey| all.get(key).is_some_and(|one| host.is_movable(one));
+            if let Some(release) = owners::next_release(&image, self.node(), is_movable)
+                && let Some(deployment) = all.get(&release.0.key)
+            {
+                let name = &deployment.key.name;
+                let released = async {
+                    match quorum.ask(release).await {
+                        Ok(()) => tracing::info!(name, "a deployment moves to another node"),
+                        Err(error) => {
+                            tracing::warn!(name, %error, "a deployment could not move to another node")
+                        }
+                    }
+                };
+                host.hand_over(&deployment.key, released).await;
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Owners for NodeOwners {
+    fn node(&self) -> BrokerId {
+        self.router.quorum.node_id()
+    }
+
+    fn owner(&self, key: &DeploymentKey) -> Option<Owner> {
+        let owners::Owner { node, epoch } = self.router.quorum.image().owner(&stored_key(key))?;
+        Some(Owner { node, epoch })
+    }
+
+    fn check_membership(&self) -> Result<(), Error> {
+        let quorum = &self.router.quorum;
+        let image = quorum.image();
+        let node = self.node();
+        if !is_cluster(&image) || image.is_alive(node) && quorum.check_majority().is_ok() {
+            return Ok(());
+        }
+        let message = format!(
+            "node {node} has stopped its tasks, because it is fenced or reaches no majority; see `millstream cluster status`"
+        );
+        Err(Error::new(ErrorKind::Unavailable, message))
+    }
+
+    fn topics(&self, key: &DeploymentKey, Owner { node, epoch }: Owner) -> Arc<dyn Topics> {
+        Arc::new(self.router.for_owner(Ownership {
+            key: stored_key(key),
+            owner: owners::Owner { node, epoch },
+        }))
+    }
+
+    async fn call(
+        &self,
+        node: BrokerId,
+        request: OwnerRequest,
+    ) -> Result<Vec<DeploymentStatus>, Error> {
+        self.calls.call(node, &Request::Owner(request)).await
+    }
+}
+
+/// Returns whether a second node has registered.
+pub fn is_cluster(image: &Image) -> bool {
+    image.brokers().nth(1).is_some()
+}
+
+pub(super) fn stored_key(key: &DeploymentKey) -> StoredKey {
+    StoredKey {
+        kind: key.kind.as_str().to_owned(),
+        name: key.name.clone(),
+    }
+}

@@ -1,0 +1,157 @@
+//! Owners of deployments: the node that runs each one, and the epoch that fences its predecessors.
+//!
+//! The controller replaces owners that are fenced. For balance, an owner first stops the tasks and
+//! then sends [`Release`], so that no record is processed twice.
+
+use crate::deployments::SAVED_VIEW;
+use crate::{Decision, DeploymentKey, Image, Record, balancer};
+use millstream_types::BrokerId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The node that runs a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    pub node: BrokerId,
+    /// Grows with each assignment in the cluster, so a deployment that is created again never gets
+    /// an earlier epoch. It is 0 until the first move of a deployment from a lower feature level.
+    pub epoch: u64,
+}
+
+/// A node's claim to a deployment. The writes of its tasks carry it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    pub key: DeploymentKey,
+    pub owner: Owner,
+}
+
+impl Ownership {
+    /// Returns whether the deployment has this owner in `image`.
+    #[must_use]
+    pub fn is_current(&self, image: &Image) -> bool {
+        image.owner(&self.key) == Some(self.owner)
+    }
+}
+
+/// Request of an owner to give its deployment to the node that should have it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release(pub Ownership);
+
+/// Gives the deployments of fenced and removed nodes to running ones.
+#[must_use]
+pub fn replace_fenced(image: &Image) -> Vec<Record> {
+    if !image.is_spread() {
+        return Vec::new();
+    }
+    let mut placement = Placement::of(image);
+    let is_orphan = |key| {
+        image
+            .owner(key)
+            .is_none_or(|owner| !image.is_alive(owner.node))
+    };
+    with_tasks(image)
+        .filter(|(key, _)| is_orphan(*key))
+        .filter_map(|(key, value)| placement.assign(key, value))
+        .collect()
+}
+
+/// Returns a deployment that `node` should release: one whose preferred node is back, or a movable
+/// one if another node has at least two fewer.
+pub fn next_release(
+    image: &Image,
+    node: BrokerId,
+    is_movable: impl Fn(&DeploymentKey) -> bool,
+) -> Option<Release> {
+    let placement = Placement::of(image);
+    let own = *placement.counts.get(&node).filter(|_| image.is_spread())?;
+    let has_surplus =
+        placement.counts.values().any(|other| other + 1 < own) && balancer::is_settled(image);
+    with_tasks(image).find_map(|(key, value)| {
+        let owner = image.owner(key).filter(|owner| owner.node == node)?;
+        let moves = match placement.preferred(value) {
+            Some(preferred) => preferred != node,
+            None => has_surplus && is_movable(key),
+        };
+        moves.then(|| {
+            Release(Ownership {
+                key: key.clone(),
+                owner,
+            })
+        })
+    })
+}
+
+/// Assigns a released deployment. A repeated or late request changes nothing.
+pub(crate) fn release(image: &Image, Release(ownership): &Release) -> Decision<()> {
+    let stored = image.deployments().get(&ownership.key);
+    let record = stored
+        .filter(|_| ownership.is_current(image))
+        .and_then(|stored| assign(image, &ownership.key, &stored.value));
+    Decision::new(Vec::from_iter(record), ())
+}
+
+/// Returns the record that gives a deployment its next owner, if a node can take it.
+pub(crate) fn assign(image: &Image, key: &DeploymentKey, value: &Value) -> Option<Record> {
+    if !image.is_spread() || key.kind == SAVED_VIEW {
+        return None;
+    }
+    Placement::of(image).assign(key, value)
+}
+
+/// Returns records that keep all deployments on their nodes when the feature level rises.
+pub(crate) fn keep_current(image: &Image) -> impl Iterator<Item = Record> {
+    with_tasks(image).filter_map(|(key, _)| {
+        Some(Record::Owner {
+            key: key.clone(),
+            owner: image.owner(key)?,
+        })
+    })
+}
+
+fn with_tasks(image: &Image) -> impl Iterator<Item = (&DeploymentKey, &Value)> {
+    let all = image.deployments().iter();
+    all.filter(|(key, _)| key.kind != SAVED_VIEW)
+        .map(|(key, stored)| (key, &stored.value))
+}
+
+/// State of a series of assignments.
+struct Placement {
+    /// Number of deployments of each node that takes work.
+    counts: BTreeMap<BrokerId, usize>,
+    last_epoch: u64,
+}
+
+impl Placement {
+    fn of(image: &Image) -> Self {
+        let nodes = image.brokers().filter(|broker| image.takes_work(broker.id));
+        let mut counts: BTreeMap<_, usize> = nodes.map(|broker| (broker.id, 0)).collect();
+        for owner in with_tasks(image).filter_map(|(key, _)| image.owner(key)) {
+            counts.entry(owner.node).and_modify(|count| *count += 1);
+        }
+        Self {
+            counts,
+            last_epoch: image.owner_epoch(),
+        }
+    }
+
+    /// Returns the node whose files or ports a deployment uses, if that node takes work.
+    fn preferred(&self, deployment: &Value) -> Option<BrokerId> {
+        let node = BrokerId::deserialize(&deployment["preferred_node"]).ok()?;
+        self.counts.contains_key(&node).then_some(node)
+    }
+
+    fn assign(&mut self, key: &DeploymentKey, deployment: &Value) -> Option<Record> {
+        let (least_loaded, _) = self.counts.iter().min_by_key(|(_, count)| **count)?;
+        let node = self.preferred(deployment).unwrap_or(*least_loaded);
+        *self.counts.entry(node).or_default() += 1;
+        self.last_epoch += 1;
+        Some(Record::Owner {
+            key: key.clone(),
+            owner: Owner {
+                node,
+                epoch: self.last_epoch,
+            },
+        })
+    }
+}
