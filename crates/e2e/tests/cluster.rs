@@ -6,6 +6,7 @@ mod hosts;
 mod power_failure;
 mod reboot;
 mod recovery;
+mod router;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};

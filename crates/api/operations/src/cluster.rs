@@ -15,6 +15,9 @@ pub trait ComputedGauges: Send + Sync + 'static {
     async fn refresh(&self);
 }
 
+/// Records in, bytes in and bytes out of each topic on one node, since its start.
+pub type TopicTotals = BTreeMap<String, [u64; 3]>;
+
 /// A topic in a list.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct TopicRow {
@@ -26,11 +29,11 @@ pub struct TopicRow {
     pub internal: bool,
     /// Number of partitions.
     pub partitions: i32,
-    /// Records that a read_committed consumer gets, over all partitions on this node.
+    /// Records that a read_committed consumer gets, over all partitions.
     pub records: i64,
     /// True if `records` is an estimate.
     pub records_estimated: bool,
-    /// Size on the local disk in bytes.
+    /// Size on the leader's disk in bytes.
     pub bytes: u64,
     /// `cleanup.policy`.
     pub cleanup_policy: String,
@@ -78,9 +81,9 @@ pub struct PartitionDetail {
     pub records: Option<i64>,
     /// True if `records` is an estimate.
     pub records_estimated: bool,
-    /// Size on the local disk in bytes.
+    /// Size on the leader's disk in bytes.
     pub bytes: Option<u64>,
-    /// Problem of the partition on this node, with the next step for the operator.
+    /// Problem of the partition, with the next step for the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -166,6 +169,13 @@ pub trait Cluster: Send + Sync + 'static {
     }
     /// Lists all topics by name.
     async fn topics(&self) -> Vec<TopicRow>;
+    /// Returns the traffic counters of each node that answers.
+    async fn traffic(&self) -> BTreeMap<i32, TopicTotals>;
+    /// Describes a partition of the topic that has no leader, if there is one.
+    fn outage(&self, topic: &str) -> Option<String>;
+    /// Fetches the newest metadata after a name was not found. Returns whether a second lookup can
+    /// help.
+    async fn refresh(&self) -> bool;
     /// Lists the options that a new topic gets unless it sets them.
     fn topic_options(&self) -> Vec<EffectiveOption>;
     /// Lists the options of this node.

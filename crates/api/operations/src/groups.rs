@@ -2,12 +2,12 @@
 
 use async_trait::async_trait;
 use millstream_task::Error;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A consumer group in a list.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct GroupRow {
     /// Group id.
     pub group: String,
@@ -64,7 +64,7 @@ impl GroupDetail {
 }
 
 /// A member of a group.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct GroupMember {
     /// Member id.
     pub member_id: String,

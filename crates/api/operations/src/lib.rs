@@ -18,7 +18,7 @@ mod tier;
 
 pub use cluster::{
     AlterTopic, BrokerRow, Cluster, ComputedGauges, NewTopic, NodeStatus, PartitionDetail,
-    TopicDetail, TopicRow, UncleanElection,
+    TopicDetail, TopicRow, TopicTotals, UncleanElection,
 };
 pub use deployments::{Buses, Components, DryRun};
 pub use groups::{GroupDetail, GroupMember, GroupOffset, GroupRow, Groups};

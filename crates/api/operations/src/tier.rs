@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use millstream_task::Error;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Tiered storage of one partition.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct TierRow {
     /// Topic name.
     pub topic: String,
@@ -24,7 +24,7 @@ pub struct TierRow {
     pub bytes_cold: u64,
     /// Number of segments in the object store.
     pub segments_cold: usize,
-    /// Last error.
+    /// Last error. All numbers are 0 if it says that the partition's leader is missing.
     pub error: Option<String>,
 }
 

@@ -37,6 +37,6 @@ pub struct Ports {
 #[async_trait]
 pub trait LogTables: Send + Sync + 'static {
     async fn partitions(&self) -> Result<Vec<PartitionRow>, Error>;
-    fn replicas(&self) -> Vec<ReplicaRow>;
+    async fn replicas(&self) -> Vec<ReplicaRow>;
     async fn segments(&self) -> Result<Vec<SegmentRow>, Error>;
 }

@@ -29,7 +29,7 @@ impl SystemTables for System {
         match table {
             SystemTable::Topics => Ok(self.topics().await),
             SystemTable::Partitions => Ok(to_rows(self.ports.log_tables.partitions().await?)),
-            SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas())),
+            SystemTable::Replicas => Ok(to_rows(self.ports.log_tables.replicas().await)),
             SystemTable::Nodes => Ok(self
                 .ports
                 .cluster

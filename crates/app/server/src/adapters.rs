@@ -6,13 +6,9 @@ pub mod cluster_view;
 pub mod controller;
 pub mod deployments;
 pub mod gauges;
-pub mod groups;
 #[cfg(feature = "sql")]
 pub mod log_tables;
 pub mod nodes;
-pub mod producer;
 pub mod quotas;
 pub mod readiness;
 pub mod schemas;
-pub mod tiering;
-pub mod topics;

@@ -4,7 +4,7 @@
 mod queue;
 mod topic;
 
-pub use topic::{APPEND_CALL, AuditTopic};
+pub use topic::AuditTopic;
 
 use millstream_metadata::access::{AuditEvent, AuditLog};
 use millstream_runtime::Runtime;
@@ -22,7 +22,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Audit {
     runtime: Runtime,
-    topic: Arc<AuditTopic>,
+    topic: AuditTopic,
     queue: Mutex<Queue>,
     queued: Notify,
     /// Batch that is being written, or whose write has failed.
@@ -30,7 +30,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub fn start(runtime: &Runtime, topic: Arc<AuditTopic>) -> Arc<Self> {
+    pub fn start(runtime: &Runtime, topic: AuditTopic) -> Arc<Self> {
         let queue = Mutex::new(Queue::new(topic.topics.quorum.node_id().0));
         let unwritten = tokio::sync::Mutex::default();
         let audit = Arc::new(Self {
@@ -83,7 +83,7 @@ impl Audit {
             if batch.is_empty() {
                 return Ok(());
             }
-            self.topic.send(batch.join("\n").into()).await?;
+            self.topic.append(&batch).await?;
             batch.clear();
         }
     }

@@ -12,7 +12,8 @@ mod services;
 
 pub use credentials::{new_token, read_token};
 pub use forming::init_cluster;
-pub use forwarding::{HomeFinder, cluster_address};
+pub use forwarding::HomeFinder;
 pub use home::{HomeNode, Workers};
 pub use links::Links;
+pub use millstream_router::cluster_address;
 pub use ports::cluster_ports;

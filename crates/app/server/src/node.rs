@@ -12,6 +12,8 @@ mod http_client;
 mod http_listeners;
 #[cfg(feature = "sql")]
 mod postgres;
+#[cfg(test)]
+mod router_tests;
 mod workers;
 
 pub use self::core::check_bucket;

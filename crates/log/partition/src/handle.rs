@@ -8,7 +8,7 @@ use crate::{
 use millstream_record::{Batch, Codec, Compression, ValidationRules};
 use millstream_replica::Committed;
 use millstream_storage::{ClosedSegment, Epochs, Log, RecordCount};
-use millstream_types::{LeaderEpoch, Offset, TopicConfig, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicConfig, TopicPartition};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,6 +30,24 @@ fn stored_compression(config: &TopicConfig) -> Option<Compression> {
         "lz4" => at(Codec::Lz4, config.compression_lz4_level),
         "zstd" => at(Codec::Zstd, config.compression_zstd_level),
         name => name.parse::<Codec>().ok().map(Compression::from),
+    }
+}
+
+/// Rules of a topic with these options for batches from clients.
+#[must_use]
+pub fn validation_rules(config: &TopicConfig, now: TimestampMs) -> ValidationRules {
+    let before = now.0.saturating_sub(config.message_timestamp_before_max_ms);
+    let after = now.0.saturating_add(config.message_timestamp_after_max_ms);
+    ValidationRules {
+        keys_required: config.compact,
+        // Timestamps that the broker sets are always valid.
+        timestamps: (!config.log_append_time).then_some(before..=after),
+        append_time: config.log_append_time,
+        // A batch header contains the latest timestamp of its records, but not the earliest.
+        validate_compressed: !config.log_append_time
+            && config.message_timestamp_before_max_ms < i64::MAX,
+        stored: stored_compression(config),
+        ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
     }
 }
 
@@ -79,21 +97,7 @@ impl PartitionHandle {
     /// Current rules of the topic for batches from clients.
     #[must_use]
     pub fn validation_rules(&self) -> ValidationRules {
-        let config = self.0.log.config();
-        let now = self.0.runtime.clock.now().0;
-        let before = now.saturating_sub(config.message_timestamp_before_max_ms);
-        let after = now.saturating_add(config.message_timestamp_after_max_ms);
-        ValidationRules {
-            keys_required: config.compact,
-            // Timestamps that the broker sets are always valid.
-            timestamps: (!config.log_append_time).then_some(before..=after),
-            append_time: config.log_append_time,
-            // A batch header contains the latest timestamp of its records, but not the earliest.
-            validate_compressed: !config.log_append_time
-                && config.message_timestamp_before_max_ms < i64::MAX,
-            stored: stored_compression(&config),
-            ..ValidationRules::client(usize::try_from(config.max_message_bytes).unwrap_or(0))
-        }
+        validation_rules(&self.0.log.config(), self.0.runtime.clock.now())
     }
 
     /// Appends batches that have passed [`millstream_record::check`], and answers according to

@@ -41,7 +41,7 @@ pub use error::Error;
 pub use folders::folder::boot_id;
 pub use folders::log_dir_moves::MovingReplica;
 pub use folders::{FolderStatus, Folders, Layout};
-pub use handle::PartitionHandle;
+pub use handle::{PartitionHandle, validation_rules};
 pub use leader::changes::ChangedPartitions;
 pub use leader::status::FollowerStatus;
 pub use leader::{FollowerFetch, FollowerRead};

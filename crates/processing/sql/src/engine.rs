@@ -196,6 +196,11 @@ impl Engine {
         })
     }
 
+    /// Makes queries refuse the views with an input topic for which `outage` describes a problem.
+    pub fn watch_outages(&self, outage: impl Fn(&str) -> Option<String> + Send + Sync + 'static) {
+        self.materialized.outage.get_or_init(|| Box::new(outage));
+    }
+
     /// Makes the materialized views among these deployments known to queries. Only the first call
     /// has an effect.
     pub fn watch_views(&self, deployments: tokio::sync::watch::Receiver<Vec<Deployment>>) {

@@ -161,7 +161,7 @@ impl History {
     }
 }
 
-/// Samples the traffic of this node.
+/// Samples the traffic of the cluster.
 pub struct Traffic(Mutex<History>);
 
 impl Traffic {
@@ -173,14 +173,14 @@ impl Traffic {
         let clock = runtime.clock.clone();
         runtime.tasks.spawn_until_stopped("traffic", async move {
             let mut last = clock.elapsed();
-            let totals = sampler.topic_totals();
+            let totals = sampler.topic_totals().await;
             sampled.0.lock().add(clock.now().0 / 1000, 0.0, totals);
             loop {
                 clock.sleep(INTERVAL).await;
                 let now = clock.elapsed();
                 let passed = now.saturating_sub(std::mem::replace(&mut last, now));
                 let at = clock.now().0 / 1000;
-                let totals = sampler.topic_totals();
+                let totals = sampler.topic_totals().await;
                 sampled.0.lock().add(at, passed.as_secs_f64(), totals);
                 let rates = sampled.0.lock().rates();
                 let samples = sampler.sample(rates, passed.as_secs_f32()).await;

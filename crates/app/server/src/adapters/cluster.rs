@@ -2,7 +2,6 @@
 
 use super::nodes;
 use super::readiness::Startup;
-use super::topics::{LogTopics, is_internal};
 use crate::{Settings, SettingsError};
 use async_trait::async_trait;
 use millstream_broker::{NodeOption, OptionInEffect, node_options, topic_options};
@@ -13,28 +12,24 @@ use millstream_metadata::topics::{Delete, TopicRef};
 use millstream_metadata::{AUTOMATIC, Topic, automatic_factor};
 use millstream_operations::{
     AlterTopic, BrokerRow, Cluster, EffectiveOption, NewTopic, NodeStatus, PartitionDetail,
-    TopicDetail, TopicRow, UncleanElection,
+    TopicDetail, TopicRow, TopicTotals, UncleanElection,
 };
-use millstream_partition::PartitionHandle;
 use millstream_peer::Identity;
 use millstream_quorum::Error as QuorumError;
+use millstream_router::{Figures, Router};
 use millstream_task::{Error, Host};
-use millstream_types::{BrokerId, ErrorKind, PartitionIndex, TopicPartition};
+use millstream_types::{BrokerId, ErrorKind, TopicPartition};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
 const REPLICATION_FACTOR: &str = "default.replication.factor";
-/// Longest wait for changed topic options to take effect.
-const CONFIG_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest number of partitions whose problems are listed.
 const PROBLEMS_MAX: usize = 20;
-/// Poll interval while waiting for changed topic options to take effect.
-const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The cluster, from the metadata that this node has applied.
 pub struct QuorumCluster {
-    pub log: LogTopics,
+    pub log: Router,
     /// `num.partitions`.
     default_partitions: i32,
     /// `default.replication.factor`, or [`AUTOMATIC`] if it is not set.
@@ -72,7 +67,7 @@ impl QuorumCluster {
     /// `host` runs the deployments of this node, and `peers` has the credentials for the other
     /// nodes.
     pub fn new(
-        log: LogTopics,
+        log: Router,
         host: Host,
         settings: &Settings,
         peers: Identity,
@@ -93,30 +88,33 @@ impl QuorumCluster {
         })
     }
 
-    async fn detail(&self, topic: &Topic, deadline: Duration) -> TopicDetail {
-        let partitions = self.partition_details(topic, deadline).await;
+    async fn detail(&self, topic: &Arc<Topic>) -> TopicDetail {
+        let figures = self.log.figures(std::slice::from_ref(topic)).await.pop();
+        let partitions = self.partition_details(topic, figures.unwrap_or_default());
         let image = self.log.quorum.image();
         let options = topic_options(&image, &topic.overrides, topic.replication_factor());
         TopicDetail {
-            row: self.row(topic, &partitions),
+            row: Self::row(topic, &partitions),
             configs: topic.overrides.clone(),
             options: effective(options),
             partition_details: partitions,
         }
     }
 
-    fn row(&self, topic: &Topic, partitions: &[PartitionDetail]) -> TopicRow {
+    fn row(topic: &Topic, partitions: &[PartitionDetail]) -> TopicRow {
         let policy = [
             (topic.config.delete, "delete"),
             (topic.config.compact, "compact"),
         ];
+        let missing = partitions.iter().find(|one| one.records.is_none());
         TopicRow {
             name: topic.name.to_string(),
             id: topic.id.to_string(),
-            internal: is_internal(&topic.name),
+            internal: topic.name.starts_with("__"),
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             records: partitions.iter().filter_map(|one| one.records).sum(),
-            records_estimated: partitions.iter().any(|one| one.records_estimated),
+            records_estimated: missing.is_some()
+                || partitions.iter().any(|one| one.records_estimated),
             bytes: partitions.iter().filter_map(|one| one.bytes).sum(),
             cleanup_policy: policy
                 .iter()
@@ -125,25 +123,22 @@ impl QuorumCluster {
                 .collect::<Vec<_>>()
                 .join(","),
             cold: topic.config.remote_storage_enable,
-            problem: topic.partitions().find_map(|(index, _)| {
-                self.log
-                    .describe_remote_partition(TopicPartition::new(topic.id, index))
-            }),
+            problem: missing.and_then(|one| one.problem.clone()),
         }
     }
 
-    async fn partition_details(&self, topic: &Topic, deadline: Duration) -> Vec<PartitionDetail> {
+    fn partition_details(
+        &self,
+        topic: &Topic,
+        figures: Vec<Result<Figures, Error>>,
+    ) -> Vec<PartitionDetail> {
         let mut details = Vec::new();
-        for (index, state) in (0..).map(PartitionIndex).zip(topic.partitions.iter()) {
+        for ((index, state), answer) in topic.partitions().zip(figures) {
             let id = TopicPartition::new(topic.id, index);
-            let handle = self.log.partitions.get(id).ok();
-            let bounds = handle.as_ref().map(PartitionHandle::bounds);
-            let count = match handle.as_ref().zip(bounds) {
-                Some((handle, bounds)) => {
-                    let all = bounds.log_start..bounds.last_stable;
-                    Some(handle.count_records(all, deadline).await)
-                }
-                None => None,
+            let figures = answer.as_ref().ok();
+            let problem = match &answer {
+                Ok(figures) => figures.problem.clone(),
+                Err(error) => Some(error.message.clone()),
             };
             details.push(PartitionDetail {
                 partition: index.0,
@@ -152,44 +147,17 @@ impl QuorumCluster {
                 replicas: state.replicas.iter().map(|id| id.0).collect(),
                 isr: state.isr.iter().map(|id| id.0).collect(),
                 elr: state.elr.iter().map(|id| id.0).collect(),
-                log_start: bounds.map(|bounds| bounds.log_start.0),
-                high_watermark: bounds.map(|bounds| bounds.high_watermark.0),
-                records: count.and_then(|count| i64::try_from(count.records).ok()),
-                records_estimated: count.is_some_and(|count| count.is_estimate),
-                bytes: handle.map(|handle| handle.size()),
-                problem: self
-                    .log
-                    .partitions
-                    .problem(id)
-                    .or_else(|| self.log.describe_remote_partition(id))
+                log_start: figures.map(|one| one.log_start.0),
+                high_watermark: figures.map(|one| one.high_watermark.0),
+                records: figures.and_then(|one| i64::try_from(one.records).ok()),
+                records_estimated: figures.is_some_and(|one| one.records_estimated),
+                bytes: figures.map(|one| one.local_bytes),
+                problem: problem
+                    .or_else(|| self.log.partitions.problem(id))
                     .or_else(|| offline_problem(state)),
             });
         }
         details
-    }
-}
-
-impl QuorumCluster {
-    /// Waits until the partitions on this node use the topic's new options, so that the client's
-    /// next request sees them. A timeout is not an error, because the change is already committed.
-    async fn wait_for_config(&self, name: &str) {
-        let clock = &self.log.runtime.clock;
-        let deadline = clock.elapsed() + CONFIG_APPLY_TIMEOUT;
-        while clock.elapsed() < deadline && !self.is_config_applied(name) {
-            clock.sleep(CONFIG_POLL_INTERVAL).await;
-        }
-    }
-
-    fn is_config_applied(&self, name: &str) -> bool {
-        let image = self.log.quorum.image();
-        let Some(topic) = image.topic_named(name) else {
-            return true;
-        };
-        let here = topic
-            .partitions()
-            .map(|(index, _)| TopicPartition::new(topic.id, index));
-        here.filter_map(|id| self.log.partitions.get(id).ok())
-            .all(|handle| *handle.config() == *topic.config)
     }
 }
 
@@ -232,15 +200,26 @@ impl Cluster for QuorumCluster {
     }
 
     async fn topics(&self) -> Vec<TopicRow> {
-        let deadline = self.log.count_deadline();
-        let image = self.log.quorum.image();
-        let topics: Vec<_> = image.topics().collect();
+        let topics: Vec<_> = self.log.quorum.image().topics().cloned().collect();
+        let figures = self.log.figures(&topics).await;
         let mut rows = Vec::new();
-        for topic in topics {
-            rows.push(self.row(topic, &self.partition_details(topic, deadline).await));
+        for (topic, figures) in topics.iter().zip(figures) {
+            rows.push(Self::row(topic, &self.partition_details(topic, figures)));
         }
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         rows
+    }
+
+    async fn traffic(&self) -> BTreeMap<i32, TopicTotals> {
+        self.log.traffic().await
+    }
+
+    fn outage(&self, topic: &str) -> Option<String> {
+        self.log.outage(topic)
+    }
+
+    async fn refresh(&self) -> bool {
+        self.log.quorum.refresh().await
     }
 
     fn topic_options(&self) -> Vec<EffectiveOption> {
@@ -269,7 +248,7 @@ impl Cluster for QuorumCluster {
                 format!("topic {name:?} does not exist; `millstream topic list` shows all topics"),
             )
         })?;
-        Ok(self.detail(topic, self.log.count_deadline()).await)
+        Ok(self.detail(topic).await)
     }
 
     async fn create_topic(&self, topic: NewTopic) -> Result<TopicDetail, Error> {
@@ -283,6 +262,7 @@ impl Cluster for QuorumCluster {
                 &topic.configs,
             )
             .await?;
+        self.log.wait_for_config(&topic.name).await;
         self.topic(&topic.name).await
     }
 
@@ -316,7 +296,7 @@ impl Cluster for QuorumCluster {
                 .await
                 .map_err(|error| quorum_error(&error))?;
         }
-        self.wait_for_config(name).await;
+        self.log.wait_for_config(name).await;
         self.topic(name).await
     }
 

@@ -11,12 +11,12 @@ use millstream_metadata::producer_ids::AllocateBlock;
 use millstream_metadata::topics::{Create, Ensure, Layout};
 use millstream_partition::{PartitionHandle, Partitions};
 use millstream_quorum::{Error as QuorumError, Handle as Quorum};
+use millstream_router::new_topic_id;
 use millstream_runtime::Runtime;
 use millstream_types::{BrokerEpoch, LeaderEpoch, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use uuid::Builder;
 
 /// Kafka's segment size for internal topics. Small segments keep compaction cheap.
 const INTERNAL_SEGMENT_BYTES: (&str, &str) = ("segment.bytes", "104857600");
@@ -32,11 +32,6 @@ pub struct QuorumController {
     pub transactions_partitions: i32,
     /// `share.coordinator.state.topic.num.partitions`.
     pub share_states_partitions: i32,
-}
-
-/// Generates a random topic id.
-pub fn new_topic_id(runtime: &Runtime) -> TopicId {
-    TopicId(Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid())
 }
 
 /// Options for a new internal topic, the same as in Kafka. The share coordinator deletes old

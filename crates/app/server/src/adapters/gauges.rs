@@ -1,10 +1,9 @@
 //! Gauges that are computed when `/metrics` is read: consumer groups and their lag, and the
 //! controller's counts.
 
-use super::groups::CoordinatorGroups;
-use super::topics::LogTopics;
 use async_trait::async_trait;
-use millstream_operations::{ComputedGauges, GroupDetail, Groups};
+use millstream_operations::{ComputedGauges, GroupDetail};
+use millstream_router::Router;
 use millstream_telemetry::{GaugeDef, Metrics, catalogue};
 use millstream_types::BrokerId;
 use std::collections::BTreeMap;
@@ -15,7 +14,7 @@ type Series = (&'static str, Vec<String>);
 
 /// Refreshes the computed gauges of a node.
 pub struct NodeGauges {
-    log: LogTopics,
+    log: Router,
     metrics: Metrics,
     /// The series that the last refresh exported. Series that a refresh no longer produces are
     /// removed. The lock is held for a whole refresh, so that two concurrent ones do not mix.
@@ -24,7 +23,7 @@ pub struct NodeGauges {
 
 impl NodeGauges {
     /// Creates the gauges of the node behind `log` and records its start time.
-    pub fn new(log: LogTopics, metrics: Metrics) -> Self {
+    pub fn new(log: Router, metrics: Metrics) -> Self {
         metrics
             .gauge(&catalogue::START_TIME, &[])
             .set(log.runtime.clock.now().0 / 1000);
@@ -96,7 +95,7 @@ impl NodeGauges {
     async fn refresh_groups_and_topics(&self) {
         let mut exported = self.exported.lock().await;
         // While a partition of the offsets topic is loading, the last exported values stay.
-        let Ok(groups) = CoordinatorGroups(self.log.clone()).describe_all().await else {
+        let Ok(groups) = self.log.local_groups().await else {
             return;
         };
         let mut now = BTreeMap::new();

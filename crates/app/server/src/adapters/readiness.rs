@@ -2,8 +2,8 @@
 //! state, and its deployments run or have an error. After that, readiness depends only on the disks
 //! and the quorum.
 
-use super::topics::LogTopics;
 use millstream_partition::Error as PartitionError;
+use millstream_router::Router;
 use millstream_task::{Host, State};
 use millstream_types::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ pub struct Startup {
 
 impl Startup {
     /// Begins to observe the start of a node with these deployments.
-    pub fn new(host: Host, log: &LogTopics) -> Self {
+    pub fn new(host: Host, log: &Router) -> Self {
         Self {
             host,
             started_at: log.runtime.clock.elapsed(),
@@ -31,7 +31,7 @@ impl Startup {
     }
 
     /// Returns success if the start is complete, otherwise what it waits for.
-    pub fn check(&self, log: &LogTopics) -> Result<(), String> {
+    pub fn check(&self, log: &Router) -> Result<(), String> {
         if self.is_complete.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -42,7 +42,7 @@ impl Startup {
         Ok(())
     }
 
-    fn check_deployments(&self, log: &LogTopics) -> Result<(), String> {
+    fn check_deployments(&self, log: &Router) -> Result<(), String> {
         let is_home = log.quorum.image().home() == log.quorum.node_id();
         if !is_home
             || log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT
@@ -67,7 +67,7 @@ impl Startup {
 
 /// Returns an error for a partition that this node is about to open or lead. A partition whose log
 /// can't be opened does not count, because waiting does not help it.
-fn check_partitions(log: &LogTopics) -> Result<(), String> {
+fn check_partitions(log: &Router) -> Result<(), String> {
     let image = log.quorum.image();
     let local = log.quorum.node_id();
     if image.broker(local).is_none_or(|broker| broker.fenced) {
@@ -96,7 +96,7 @@ fn check_partitions(log: &LogTopics) -> Result<(), String> {
 }
 
 /// Returns an error while a coordinator has not loaded its part of an internal topic.
-fn check_coordinators(log: &LogTopics) -> Result<(), String> {
+fn check_coordinators(log: &Router) -> Result<(), String> {
     let image = log.quorum.image();
     let local = log.quorum.node_id();
     let coordinator = &log.coordinator;

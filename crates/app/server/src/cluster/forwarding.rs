@@ -8,9 +8,10 @@ use axum::response::Response;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use millstream_admin::{Connection, Home};
-use millstream_metadata::{CLUSTER_LISTENER, Image};
+use millstream_metadata::Image;
 use millstream_peer::{Channel, Client, Stream};
 use millstream_quorum::Handle as Quorum;
+use millstream_router::cluster_address;
 use millstream_runtime::Runtime;
 use millstream_task::Error;
 use millstream_types::{BrokerId, ErrorKind};
@@ -124,16 +125,6 @@ impl HomeFinder {
             });
         Ok(Box::new(ForwardingConnection(sender)))
     }
-}
-
-/// Returns the address of a broker's cluster listener.
-pub fn cluster_address(image: &Image, broker: BrokerId) -> Option<String> {
-    let listener = image
-        .broker(broker)?
-        .listeners
-        .iter()
-        .find(|listener| listener.name == CLUSTER_LISTENER)?;
-    Some(format!("{}:{}", listener.host, listener.port))
 }
 
 struct ForwardingConnection(SendRequest<Body>);

@@ -1,12 +1,12 @@
 //! Services of this node for the other nodes. Each one starts when its part of the node is ready.
 
-use crate::audit::{APPEND_CALL, AuditTopic};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_metadata::access::{ANONYMOUS, AuditEvent, AuditLog, Caller, Outcome, Resource};
 use millstream_net::ExternalConnections;
 use millstream_peer::{Services, Stream};
 use millstream_quorum::{EarlyCalls, Handle as Quorum, Inbound};
+use millstream_router::{CALLS as ROUTER_CALLS, Router};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use tokio_rustls::TlsStream;
@@ -25,7 +25,7 @@ pub struct NodeServices {
     metadata: OnceLock<Quorum>,
     audit_log: OnceLock<Arc<dyn AuditLog>>,
     quorum: OnceLock<Inbound>,
-    audit: OnceLock<Arc<AuditTopic>>,
+    router: OnceLock<Router>,
     kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
     postgres: OnceLock<StreamService>,
@@ -48,9 +48,12 @@ impl NodeServices {
         self.quorum.get_or_init(|| quorum);
     }
 
-    pub fn serve_audit(&self, topic: Arc<AuditTopic>, log: Arc<dyn AuditLog>) {
+    pub fn audit_joins_in(&self, log: Arc<dyn AuditLog>) {
         self.audit_log.get_or_init(|| log);
-        self.audit.get_or_init(|| topic);
+    }
+
+    pub fn serve_router(&self, router: Router) {
+        self.router.get_or_init(|| router);
     }
 
     pub fn serve_kafka(&self, kafka: ExternalConnections) {
@@ -70,12 +73,9 @@ impl NodeServices {
 #[async_trait]
 impl Services for NodeServices {
     async fn call(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
-        if api == APPEND_CALL {
-            let topic = self
-                .audit
-                .get()
-                .ok_or("the node is still starting, or has audit.log.enable=false")?;
-            return topic.append(&body).await.map(|()| Bytes::new());
+        if ROUTER_CALLS.contains(&api) {
+            let router = self.router.get().ok_or("the node is still starting")?;
+            return router.serve(api, body).await;
         }
         let Some(quorum) = self.quorum.get() else {
             self.early_calls.note(api);

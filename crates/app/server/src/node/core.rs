@@ -6,7 +6,6 @@ use crate::adapters::cluster_view::ClusterView;
 use crate::adapters::controller::{QuorumController, track_leadership};
 use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
-use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
 use crate::cluster::{Links, cluster_ports};
 use crate::node::dynamic_options::DynamicListener;
@@ -32,6 +31,7 @@ use millstream_quorum::{
     Config as QuorumConfig, DiskHealth, Handle as Quorum, RemotePeers, Service as QuorumService,
     Unfence,
 };
+use millstream_router::{Deps as RouterDeps, Router};
 use millstream_runtime::{Runtime, fill_reserve, release_for_start};
 use millstream_sasl::jwt::Verifier;
 use millstream_telemetry::Metrics;
@@ -50,8 +50,7 @@ pub struct Core {
     pub quorum: Quorum,
     pub partitions: Partitions,
     pub coordinator: Coordinator,
-    /// Tiered storage.
-    pub tier: Tier,
+    pub router: Router,
     pub authorizer: Authorizer,
     pub connector_types: Arc<ConnectorTypes>,
     /// Validates bearer tokens, if the node has an identity provider.
@@ -127,35 +126,46 @@ impl Core {
             "disk faults",
             watch_disks(quorum.clone(), partitions.clone()),
         );
-        let authorizer = Authorizer::new(settings.access.policy.clone(), None);
-        let connector_types = Arc::new(crate::kinds::connectors::types(Arc::new(QuorumSchemas(
-            quorum.clone(),
-        ))));
-        let core = Self {
+        let deps = RouterDeps {
+            runtime: runtime.clone(),
+            metrics: metrics.clone(),
             quorum,
             partitions,
             coordinator,
             tier,
+        };
+        let router = Router::new(deps, &links.client);
+        links.services.serve_router(router.clone());
+        Ok(Self::new(router, settings, tokens).with_audit(runtime, settings, links))
+    }
+
+    fn new(router: Router, settings: &Settings, tokens: Option<Arc<dyn Verifier>>) -> Self {
+        let authorizer = Authorizer::new(settings.access.policy.clone(), None);
+        let schemas = Arc::new(QuorumSchemas(router.quorum.clone()));
+        let connector_types = Arc::new(crate::kinds::connectors::types(schemas));
+        Self {
+            quorum: router.quorum.clone(),
+            partitions: router.partitions.clone(),
+            coordinator: router.coordinator.clone(),
+            router,
             authorizer,
             connector_types,
             tokens,
             audit: None,
-        };
-        Ok(core.with_audit(runtime, settings, links))
+        }
     }
 
     fn with_audit(self, runtime: &Runtime, settings: &Settings, links: &Links) -> Self {
         let Some(retention) = settings.access.audit else {
             return self;
         };
-        let topic = Arc::new(AuditTopic {
-            topics: self.topics(runtime),
-            client: links.client.separate(),
+        let topic = AuditTopic {
+            topics: self.router.clone(),
             retention,
-        });
-        let audit = Audit::start(runtime, topic.clone());
+        };
+        let audit = Audit::start(runtime, topic);
         let log: Arc<dyn AuditLog> = audit.clone();
-        links.services.serve_audit(topic, log.clone());
+        links.services.audit_joins_in(log.clone());
         Self {
             authorizer: Authorizer::new(settings.access.policy.clone(), Some(log)),
             audit: Some(audit),
@@ -167,16 +177,6 @@ impl Core {
     pub async fn flush_audit(&self) {
         if let Some(audit) = &self.audit {
             audit.close().await;
-        }
-    }
-
-    /// Returns the topic access for tasks.
-    pub fn topics(&self, runtime: &Runtime) -> LogTopics {
-        LogTopics {
-            quorum: self.quorum.clone(),
-            partitions: self.partitions.clone(),
-            coordinator: self.coordinator.clone(),
-            runtime: runtime.clone(),
         }
     }
 

@@ -5,12 +5,9 @@ use super::http::Routers;
 use crate::adapters::cluster::QuorumCluster;
 use crate::adapters::deployments::QuorumDeployments;
 use crate::adapters::gauges::NodeGauges;
-use crate::adapters::groups::CoordinatorGroups;
 #[cfg(feature = "sql")]
-use crate::adapters::log_tables::NodeLogTables;
+use crate::adapters::log_tables::RouterLogTables;
 use crate::adapters::schemas::QuorumSchemas;
-use crate::adapters::tiering::NodeTiering;
-use crate::adapters::topics::LogTopics;
 use crate::cluster::Workers;
 use crate::kinds;
 use crate::{Error, Settings};
@@ -89,7 +86,6 @@ impl Parts {
     /// listener.
     #[cfg(feature = "sql")]
     fn with_sql(&self, api: Api, queries: &millstream_runtime::Tasks) -> Result<Api, Error> {
-        let log = self.core.topics(&api.runtime);
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
             query_tasks: queries.clone(),
@@ -102,11 +98,7 @@ impl Parts {
             cluster: api.cluster.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
-            log_tables: Arc::new(NodeLogTables {
-                cluster: api.cluster.clone(),
-                log,
-                tier: self.core.tier.clone(),
-            }),
+            log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
         self.postgres.replace(
@@ -122,14 +114,14 @@ impl Parts {
         })
     }
 
-    fn traffic(&self, log: &LogTopics, host: &Host) -> Arc<Traffic> {
+    fn traffic(&self, runtime: &Runtime, cluster: Arc<QuorumCluster>, host: &Host) -> Arc<Traffic> {
         let sources = TrafficSources {
-            metrics: self.metrics.clone(),
-            topics: Arc::new(log.clone()),
-            groups: Arc::new(CoordinatorGroups(log.clone())),
+            cluster,
+            topics: Arc::new(self.core.router.clone()),
+            groups: Arc::new(self.core.router.clone()),
             host: host.clone(),
         };
-        Traffic::start(&log.runtime, sources)
+        Traffic::start(runtime, sources)
     }
 
     fn oidc(&self) -> Result<Option<Oidc>, Error> {
@@ -156,7 +148,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         tasks: runtime.tasks.child(),
         ..runtime.clone()
     };
-    let log = core.topics(runtime);
+    let log = core.router.clone();
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let deployments = QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks);
     let store: Arc<dyn DeploymentStore> = Arc::new(deployments);
@@ -193,10 +185,10 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         oidc: parts.oidc()?,
         metrics: metrics.clone(),
         gauges: Arc::new(NodeGauges::new(log.clone(), metrics.clone())),
-        traffic: parts.traffic(&log, &host),
+        traffic: parts.traffic(runtime, cluster.clone(), &host),
         cluster,
         topics,
-        groups: Arc::new(CoordinatorGroups(log.clone())),
+        groups: Arc::new(log.clone()),
         resends: Default::default(),
         lookup: schemas.clone(),
         schemas,
@@ -204,10 +196,7 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         connector_types: core.connector_types.clone(),
         connectors,
         buses,
-        tier: Arc::new(NodeTiering {
-            tier: core.tier.clone(),
-            log,
-        }),
+        tier: Arc::new(log),
         components,
         sql: None,
         component_bytes_max: settings.component_bytes_max,

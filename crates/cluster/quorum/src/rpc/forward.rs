@@ -260,8 +260,17 @@ impl Handle {
         }
     }
 
+    /// Index of the last log entry that this node has applied.
+    #[must_use]
+    pub fn applied_index(&self) -> u64 {
+        self.shared().published.progress.borrow().index.unwrap_or(0)
+    }
+
     /// Waits until this node has applied the log up to `index`.
-    pub(crate) async fn wait_applied(&self, index: u64, limit: Duration) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] after `limit`; [`Error::Stopped`].
+    pub async fn wait_applied(&self, index: u64, limit: Duration) -> Result<(), Error> {
         let mut progress = self.shared().published.progress.subscribe();
         tokio::select! {
             biased;

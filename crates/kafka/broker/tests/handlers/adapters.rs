@@ -5,19 +5,27 @@
 pub mod cluster_view;
 #[path = "../../../../app/server/src/adapters/deployments.rs"]
 pub mod deployments;
-#[path = "../../../../app/server/src/adapters/producer.rs"]
-pub mod producer;
-#[path = "../../../../app/server/src/adapters/topics.rs"]
-#[expect(dead_code, reason = "what only the server uses")]
-pub mod topics;
 
-/// Items that the adapters import from each other.
-pub mod controller {
-    use millstream_runtime::Runtime;
-    use millstream_types::TopicId;
-    use uuid::Builder;
+use crate::node::Node;
+use millstream_peer::{Client, Identity};
+use millstream_router::{Deps, Router};
+use millstream_telemetry::Metrics;
+use millstream_tier::{Config, Tier, TierStore};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-    pub fn new_topic_id(runtime: &Runtime) -> TopicId {
-        TopicId(Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid())
-    }
+/// Creates the router of a single node. No test here uses its cold storage.
+pub fn router(node: &Node) -> Router {
+    let metrics = Metrics::new();
+    let store = TierStore::from_url(env!("CARGO_TARGET_TMPDIR"), &BTreeMap::new()).unwrap();
+    let config = Config::new(PathBuf::from("cold-cache"));
+    let deps = Deps {
+        tier: Tier::new(node.runtime.clone(), &metrics, store, config),
+        metrics,
+        quorum: node.quorum.clone(),
+        partitions: node.partitions.clone(),
+        coordinator: node.coordinator.clone(),
+        runtime: node.runtime.clone(),
+    };
+    Router::new(deps, &Client::new(&node.runtime, Identity::joining(None)))
 }

@@ -1,25 +1,17 @@
 //! Tests of the transactional producers of tasks on a whole node: the server's adapter, partitions
 //! and coordinators.
 
-use crate::adapters::topics::LogTopics;
+use crate::adapters::router;
 use crate::node::Node;
 use futures::future::try_join_all;
 use millstream_partition::PartitionHandle;
 use millstream_record::{Columns, Limits};
+use millstream_router::Router;
 use millstream_task::{CommittedOffset, Topics};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-fn log(node: &Node) -> LogTopics {
-    LogTopics {
-        quorum: node.quorum.clone(),
-        partitions: node.partitions.clone(),
-        coordinator: node.coordinator.clone(),
-        runtime: node.runtime.clone(),
-    }
-}
 
 fn one(value: &str) -> Columns {
     let mut records = Columns::default();
@@ -45,7 +37,7 @@ fn at(partition: TopicPartition, offset: i64) -> CommittedOffset {
 
 /// Returns when a group's committed offset is `offset`. A commit completes before the group's
 /// partition has applied it.
-async fn wait_for_offset(log: &LogTopics, input: TopicPartition, offset: i64) {
+async fn wait_for_offset(log: &Router, input: TopicPartition, offset: i64) {
     for _ in 0..2_000 {
         if log.committed("g", &[input]).await.unwrap() == [Some(Offset(offset))] {
             return;
@@ -94,7 +86,7 @@ async fn consecutive_transactions_commit_records_and_offsets() {
     for topic in ["in", "one", "two"] {
         node.topic(topic, 1, &[]).await;
     }
-    let log = log(&node);
+    let log = router(&node);
     let input = partition(&node, "in");
     let producer = log.producer("p", TIMEOUT).await.unwrap();
     for round in 1..=5 {
@@ -128,7 +120,7 @@ async fn a_new_producer_aborts_and_fences_the_old_one() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[]).await;
-    let log = log(&node);
+    let log = router(&node);
     let input = partition(&node, "in");
     let output = partition(&node, "out");
     let first = log.producer("p", TIMEOUT).await.unwrap();
@@ -152,7 +144,7 @@ async fn a_new_producer_aborts_and_fences_the_old_one() {
 async fn abort_discards_the_open_transaction_and_ignores_unknown_ids() {
     let node = Node::start().await;
     node.topic("out", 1, &[]).await;
-    let log = log(&node);
+    let log = router(&node);
     let output = partition(&node, "out");
     log.abort("p").await.unwrap();
     assert!(
@@ -185,7 +177,7 @@ async fn refused_records_keep_the_transaction_open() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[("max.message.bytes", "200")]).await;
-    let log = log(&node);
+    let log = router(&node);
     let input = partition(&node, "in");
     let output = partition(&node, "out");
     let producer = log.producer("p", TIMEOUT).await.unwrap();
@@ -205,7 +197,7 @@ async fn concurrent_appends_to_one_partition_succeed() {
     let node = Node::start().await;
     node.topic("in", 1, &[]).await;
     node.topic("out", 1, &[]).await;
-    let log = log(&node);
+    let log = router(&node);
     let input = partition(&node, "in");
     let output = partition(&node, "out");
     let producer = log.producer("p", TIMEOUT).await.unwrap();

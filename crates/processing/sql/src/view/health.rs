@@ -3,6 +3,7 @@
 use super::index::MaterializedViews;
 use crate::{Error, StreamSpec};
 use millstream_task::{Deployment, DeploymentKey, DeploymentKind, DeploymentState, Host, State};
+use millstream_types::ErrorKind;
 use std::collections::BTreeSet;
 
 impl MaterializedViews {
@@ -10,7 +11,7 @@ impl MaterializedViews {
     /// out of date on purpose.
     pub(super) fn check_current(&self, name: &str) -> Result<(), Error> {
         let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else {
-            return Ok(());
+            return self.check_inputs_online(name);
         };
         let cause = if failed == name {
             "it".to_owned()
@@ -23,6 +24,40 @@ impl MaterializedViews {
              Correct it, or run `millstream stream pause {failed}` to read the last rows"
         );
         Err(Error::Invalid { reason })
+    }
+
+    /// Checks that all partitions that the view reads, also through other views, have a leader.
+    fn check_inputs_online(&self, name: &str) -> Result<(), Error> {
+        let Some(outage) = self.outage.get() else {
+            return Ok(());
+        };
+        let mut seen = BTreeSet::new();
+        let mut open = vec![name.to_owned()];
+        while let Some(view) = open.pop() {
+            let Some(spec) = self.running_spec(&view) else {
+                continue;
+            };
+            if let Some(cause) = spec.inputs().iter().find_map(|input| outage(input)) {
+                let message = format!(
+                    "the materialized view {name:?} may be out of date, because {cause}. \
+                     Run `millstream stream pause {view}` to read the last rows"
+                );
+                let kind = ErrorKind::Unavailable;
+                return Err(Error::Service { kind, message });
+            }
+            let inputs = spec.inputs().iter();
+            open.extend(inputs.filter(|one| seen.insert((*one).clone())).cloned());
+        }
+        Ok(())
+    }
+
+    fn running_spec(&self, view: &str) -> Option<StreamSpec> {
+        let deployments = self.deployments.get()?.borrow();
+        deployments
+            .iter()
+            .filter(|one| one.key.name == view && one.state == DeploymentState::Running)
+            .find_map(StreamSpec::of)
+            .filter(|spec| spec.view.is_some())
     }
 }
 

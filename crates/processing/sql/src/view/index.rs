@@ -26,11 +26,15 @@ const FOLLOWERS_MAX: usize = 64;
 /// Key and value of a record.
 pub(super) type Entry = (Arc<[u8]>, Arc<[u8]>);
 
+/// Describes why a topic can't be read now.
+type Outage = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
 /// The materialized views of an engine.
 pub(crate) struct MaterializedViews {
     pub(crate) deployments: OnceLock<watch::Receiver<Vec<Deployment>>>,
     /// Source of the status of the views.
     pub(crate) host: OnceLock<Host>,
+    pub(crate) outage: OnceLock<Outage>,
     pub(super) followers: Slots,
     indexes: Mutex<HashMap<TopicId, CachedIndex>>,
     clock: Arc<dyn Clock>,
@@ -55,6 +59,7 @@ impl MaterializedViews {
         Self {
             deployments: OnceLock::new(),
             host: OnceLock::new(),
+            outage: OnceLock::new(),
             followers,
             indexes: Mutex::default(),
             clock,

@@ -1,11 +1,9 @@
 //! Takes the samples of topics, groups and deployments.
 
+use super::Rates;
 use super::series::{Sample, Subject};
-use super::{Rates, Totals};
-use millstream_operations::{GroupDetail, Groups};
+use millstream_operations::{Cluster, GroupDetail, Groups, TopicTotals};
 use millstream_task::{Counts, DeploymentKey, Host, RecordCount, Topics};
-use millstream_telemetry::Metrics;
-use millstream_telemetry::catalogue::{BYTES_IN, BYTES_OUT, MESSAGES_IN};
 use millstream_types::{Offset, PartitionIndex, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +11,7 @@ use std::sync::Arc;
 /// Services whose numbers are sampled.
 pub struct TrafficSources {
     /// Counters of the topics.
-    pub metrics: Metrics,
+    pub cluster: Arc<dyn Cluster>,
     /// Topics, to count the records between two commits.
     pub topics: Arc<dyn Topics>,
     /// Consumer groups and share groups.
@@ -28,27 +26,23 @@ type Commits = BTreeMap<(String, i32), Option<i64>>;
 /// Values of the previous sample, from which the rates follow.
 pub struct Sampler {
     sources: TrafficSources,
+    totals: ClusterTotals,
     commits: BTreeMap<String, Commits>,
     counts: BTreeMap<DeploymentKey, Counts>,
 }
 
 impl Sampler {
-    pub const fn new(sources: TrafficSources) -> Self {
+    pub fn new(sources: TrafficSources) -> Self {
         Self {
             sources,
+            totals: ClusterTotals::default(),
             commits: BTreeMap::new(),
             counts: BTreeMap::new(),
         }
     }
 
-    pub fn topic_totals(&self) -> BTreeMap<String, Totals> {
-        let metrics = &self.sources.metrics;
-        let totals = self.sources.topics.topics().into_iter().map(|topic| {
-            let total = |counter| metrics.counter(counter, &[topic.name.as_str()]).value();
-            let totals = [total(&MESSAGES_IN), total(&BYTES_IN), total(&BYTES_OUT)];
-            (topic.name, totals)
-        });
-        totals.collect()
+    pub async fn topic_totals(&mut self) -> TopicTotals {
+        self.totals.add(self.sources.cluster.traffic().await)
     }
 
     /// Samples everything, `seconds` after the previous call. `rates` has every topic.
@@ -143,6 +137,33 @@ impl Sampler {
     }
 }
 
+/// Sums of the counters of all nodes, which never decrease when a node restarts or is missing.
+#[derive(Default)]
+struct ClusterTotals {
+    nodes: BTreeMap<i32, TopicTotals>,
+    sums: TopicTotals,
+}
+
+impl ClusterTotals {
+    /// Adds the growth on each node that has answered twice in a row, and returns the sums.
+    fn add(&mut self, nodes: BTreeMap<i32, TopicTotals>) -> TopicTotals {
+        self.sums
+            .retain(|topic, _| nodes.values().any(|topics| topics.contains_key(topic)));
+        for (node, topics) in &nodes {
+            let previous = self.nodes.get(node).unwrap_or(topics);
+            for (topic, now) in topics {
+                let before = previous.get(topic).copied().unwrap_or_default();
+                let sums = self.sums.entry(topic.clone()).or_default();
+                for (at, sum) in sums.iter_mut().enumerate() {
+                    *sum += now[at].checked_sub(before[at]).unwrap_or(now[at]);
+                }
+            }
+        }
+        self.nodes = nodes;
+        self.sums.clone()
+    }
+}
+
 /// Makes the group's lag in each topic the topic's lag, if it is the largest one so far.
 fn raise_topic_lags(samples: &mut BTreeMap<Subject, Sample>, group: &GroupDetail) {
     for (topic, lag) in &group.row.topics {
@@ -163,4 +184,22 @@ fn raise_topic_lags(samples: &mut BTreeMap<Subject, Sample>, group: &GroupDetail
 #[expect(clippy::cast_precision_loss, reason = "a chart needs 24 bits")]
 fn per_second(count: u64, seconds: f32) -> f32 {
     count as f32 / seconds.max(0.001)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_restarts_or_returns_causes_no_jump() {
+        let mut totals = ClusterTotals::default();
+        let mut add = |nodes: &[(i32, u64)]| {
+            let report = |&(node, count)| (node, [("t".to_owned(), [count; 3])].into());
+            totals.add(nodes.iter().map(report).collect())["t"][0]
+        };
+        assert_eq!(add(&[(1, 100), (2, 500)]), 0);
+        assert_eq!(add(&[(1, 110), (2, 520)]), 30);
+        assert_eq!(add(&[(1, 3)]), 33);
+        assert_eq!(add(&[(1, 4), (2, 900)]), 34);
+    }
 }

@@ -2,7 +2,7 @@
 //! reads numbered lines.
 
 use crate::adapters::deployments::QuorumDeployments;
-use crate::adapters::topics::LogTopics;
+use crate::adapters::router;
 use crate::node::Node;
 use async_trait::async_trait;
 use millstream_record::Columns;
@@ -43,12 +43,7 @@ pub async fn start(node: &Node) -> Host {
 /// Runs the deployments of these kinds. The connector stores the number of lines that it was told
 /// to be durable in `confirmed`.
 pub async fn start_kinds(node: &Node, kinds: &[DeploymentKind], confirmed: Arc<AtomicU64>) -> Host {
-    let topics = LogTopics {
-        quorum: node.quorum.clone(),
-        partitions: node.partitions.clone(),
-        coordinator: node.coordinator.clone(),
-        runtime: node.runtime.clone(),
-    };
+    let topics = router(node);
     let store = Arc::new(QuorumDeployments::follow(
         node.quorum.clone(),
         &node.runtime.tasks,

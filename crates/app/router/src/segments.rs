@@ -1,12 +1,82 @@
 //! Local and remote segments of a partition, for the table `system.segments`.
 
+use crate::report::Probe;
+use crate::{Failure, Router};
 use millstream_storage::LocalSegment;
+use millstream_task::Error;
 use millstream_tier::Segment;
-use millstream_types::{Offset, TimestampMs};
+use millstream_types::{ErrorKind, Offset, TimestampMs, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::time::Duration;
+
+/// A segment on the leader's disk, in the object store, or in both.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StoredSegment {
+    pub topic: String,
+    pub partition: i32,
+    pub offsets: Range<Offset>,
+    pub bytes: u64,
+    pub max_timestamp: Option<TimestampMs>,
+    /// `hot`, `cold` or `both`.
+    pub state: String,
+    /// Path of the log file in the object store.
+    pub object: Option<String>,
+}
+
+impl Router {
+    /// Lists the segments of all partitions.
+    ///
+    /// # Errors
+    /// A node is missing, so that the list would be incomplete.
+    pub async fn segments(&self) -> Result<Vec<StoredSegment>, Error> {
+        let probes = self.all_partitions().into_iter().map(ListSegments);
+        let mut segments = Vec::new();
+        for answer in self.probe(probes.collect()).await {
+            match answer {
+                Err(deleted) if deleted.kind == ErrorKind::NotFound => {}
+                answer => segments.extend(answer?),
+            }
+        }
+        Ok(segments)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ListSegments(TopicPartition);
+
+impl Probe for ListSegments {
+    const API: u16 = 422;
+    type Answer = Vec<StoredSegment>;
+
+    fn partition(&self) -> TopicPartition {
+        self.0
+    }
+
+    async fn run(&self, node: &Router, _: Duration) -> Result<Self::Answer, Failure> {
+        let Ok(handle) = node.partitions.get(self.0) else {
+            return Ok(Vec::new());
+        };
+        let local = handle.log().local_segments().await;
+        let local = local.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        let manifest = node.tier.manifest(self.0);
+        let cold = manifest.as_ref().map_or(&[][..], |one| &one.segments);
+        let segments = merge(&local, cold).into_iter().map(|row| StoredSegment {
+            topic: handle.topic().to_owned(),
+            partition: self.0.partition.0,
+            offsets: row.base..row.next,
+            bytes: row.bytes,
+            max_timestamp: row.max_timestamp,
+            state: row.state.text().to_owned(),
+            object: row.cold.and_then(|cold| node.tier.log_object(self.0, cold)),
+        });
+        Ok(segments.collect())
+    }
+}
 
 /// Location of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+enum State {
     /// Only on the local disk.
     Hot,
     /// Only in the object store.
@@ -17,7 +87,7 @@ pub enum State {
 
 impl State {
     /// Value in the table.
-    pub const fn text(self) -> &'static str {
+    const fn text(self) -> &'static str {
         match self {
             Self::Hot => "hot",
             Self::Cold => "cold",
@@ -27,24 +97,24 @@ impl State {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row<'a> {
+struct Row<'a> {
     /// First offset.
-    pub base: Offset,
+    base: Offset,
     /// Offset after the last record.
-    pub next: Offset,
+    next: Offset,
     /// Size of the log file.
-    pub bytes: u64,
+    bytes: u64,
     /// Largest timestamp, or `None` if no record has one.
-    pub max_timestamp: Option<TimestampMs>,
-    pub state: State,
+    max_timestamp: Option<TimestampMs>,
+    state: State,
     /// Metadata of the copy in the object store.
-    pub cold: Option<&'a Segment>,
+    cold: Option<&'a Segment>,
 }
 
 /// Merges local and remote segments in offset order. Segments with the same offsets and size are
 /// one row. Others stay separate, because a new leader may have rolled its segments at different
 /// offsets.
-pub fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
+fn merge<'a>(local: &[LocalSegment], cold: &'a [Segment]) -> Vec<Row<'a>> {
     let is_copy = |one: &LocalSegment, other: &Segment| {
         (one.base, one.next, one.size) == (other.base, other.end, other.bytes())
     };

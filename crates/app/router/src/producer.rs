@@ -1,26 +1,25 @@
-//! A transactional producer inside the node. It follows the same rules as a client's producer,
-//! without the network.
+//! A transactional producer inside the node. It follows the same rules as a client's producer.
 
-use super::topics::{LogTopics, coordinator_error, partition_error, refusal_error};
+use crate::Router;
+use crate::appends::{Append, InTransaction};
+use crate::error::coordinator_error;
+use crate::offsets::Commit;
 use async_trait::async_trait;
 use millstream_coordinator::TransactionalProducer;
 use millstream_coordinator::group::CommitRequest;
-use millstream_partition::{AppendOptions, Origin};
 use millstream_record::{BatchBuilder, Codec, Columns};
 use millstream_task::{CommittedOffset, Error, Producer};
-use millstream_txn::{
-    Identity, Partition, VerificationRequest, Version, last_sequence, next_sequence,
-};
-use millstream_types::{LeaderEpoch, Offset, TopicPartition};
+use millstream_txn::{Identity, Version, last_sequence, next_sequence};
+use millstream_types::{ErrorKind, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Owner of a transactional id. Every transaction ends with a new producer epoch, so each one
 /// starts at sequence 0.
-pub struct LogProducer {
-    log: LogTopics,
+pub(crate) struct LogProducer {
+    log: Router,
     id: String,
     current: Mutex<ProducerState>,
 }
@@ -36,7 +35,7 @@ type Sequence = Arc<tokio::sync::Mutex<i32>>;
 
 impl LogProducer {
     /// Fences the previous owner of the id and aborts its open transaction.
-    pub async fn take_over(log: LogTopics, id: String, timeout: Duration) -> Result<Self, Error> {
+    pub async fn take_over(log: Router, id: String, timeout: Duration) -> Result<Self, Error> {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let identity = log
             .coordinator
@@ -81,57 +80,35 @@ impl LogProducer {
 #[async_trait]
 impl Producer for LogProducer {
     async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
-        let handle = self.log.partition(partition).await?;
         let next = self.sequence_of(partition);
         let mut sequence = next.lock().await;
-        let transactional_producer = self.transactional_producer();
-        let Identity { producer, epoch } = transactional_producer.identity;
-        // Batches of tasks must pass the same checks as those of a producer.
-        let invalid = |error| refusal_error(handle.topic(), &error);
+        let Identity { producer, epoch } = self.current.lock().identity;
         let mut builder = BatchBuilder::new(Codec::None)
             .producer(producer, epoch, *sequence)
             .transactional();
         builder.push_columns(records, 0..records.len());
         let batch = builder
             .build(Offset::ZERO, LeaderEpoch::NONE)
-            .map_err(invalid)?;
+            .map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
         let count = batch.last_offset_delta().saturating_add(1);
-        let batches = millstream_record::check(batch.into_bytes(), &handle.validation_rules())
-            .map_err(invalid)?;
-        let guard = handle.verify(&VerificationRequest {
-            producer,
-            epoch,
-            first_sequence: *sequence,
-            bumps: true,
-        });
-        let guard = guard.map_err(|error| coordinator_error(&error.into()))?;
-        if guard.is_some() {
-            let joined = Partition {
-                topic: handle.topic().to_owned(),
-                index: partition.partition.0,
-            };
-            let joined = self
-                .log
-                .coordinator
-                .join_as_admin(&transactional_producer, &BTreeSet::from([joined]))
-                .await;
-            joined.map_err(|error| coordinator_error(&error))?;
-        }
-        let options = AppendOptions {
-            guard,
-            version: Version::EpochBump,
-            ..AppendOptions::new(Origin::Internal)
+        let call = Append {
+            partition,
+            transaction: Some(InTransaction {
+                id: self.id.clone(),
+                producer,
+                epoch,
+                first_sequence: *sequence,
+            }),
+            batch: batch.into_bytes(),
         };
-        let appended = handle
-            .append(batches, options)
-            .await
-            .map_err(|error| partition_error(&error))?;
+        let base_offset = call.send(&self.log).await?;
         *sequence = next_sequence(last_sequence(*sequence, count));
-        Ok(appended.base_offset)
+        Ok(base_offset)
     }
 
     async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
-        let request = CommitRequest::without_member(group, self.log.by_topic(offsets)?);
+        let offsets = Commit::new(&self.log, group, offsets)?.by_topic();
+        let request = CommitRequest::without_member(group, offsets);
         let committed = self
             .log
             .coordinator

@@ -1,0 +1,162 @@
+//! Calls that read a partition. They run on its leader, because a follower can lack acknowledged
+//! records.
+
+use crate::{Call, Failure, Lane, Router};
+use bytes::Bytes;
+use millstream_partition::{Bounds as PartitionBounds, PartitionHandle, TimeQuery};
+use millstream_record::Batch;
+use millstream_task::Bounds;
+use millstream_types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Longest wait for a new leader to learn its high watermark from its followers.
+const HIGH_WATERMARK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit of one read, well below that of a frame between nodes.
+pub(crate) const READ_BYTES_MAX: usize = 16 << 20;
+
+/// Offsets of a partition on its leader.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct LeaderBounds {
+    pub log_start: Offset,
+    pub last_stable: Offset,
+    pub high_watermark: Offset,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl From<PartitionBounds> for LeaderBounds {
+    fn from(bounds: PartitionBounds) -> Self {
+        Self {
+            log_start: bounds.log_start,
+            last_stable: bounds.last_stable,
+            high_watermark: bounds.high_watermark,
+            leader_epoch: bounds.leader_epoch,
+        }
+    }
+}
+
+impl From<LeaderBounds> for Bounds {
+    fn from(bounds: LeaderBounds) -> Self {
+        Self {
+            log_start: bounds.log_start,
+            high_watermark: bounds.last_stable,
+            leader_epoch: bounds.leader_epoch,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Read {
+    pub partition: TopicPartition,
+    pub from: Offset,
+    pub max_bytes: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadBatches {
+    #[serde(skip)]
+    pub batches: Vec<Bytes>,
+    pub bounds: LeaderBounds,
+}
+
+impl Call for Read {
+    const API: u16 = 401;
+    const IS_REPEATABLE: bool = true;
+    const LANE: Lane = Lane::Reads;
+    type Answer = ReadBatches;
+
+    async fn run(&self, node: &Router) -> Result<ReadBatches, Failure> {
+        let handle = node.led(self.partition)?;
+        // A query that has its end from the former leader must not see an earlier one.
+        if self.from >= handle.bounds().last_stable {
+            node.wait_for_high_watermark(&handle).await?;
+        }
+        let (batches, bounds) = handle.read_committed(self.from, self.max_bytes).await?;
+        Ok(ReadBatches {
+            batches: batches.into_iter().map(Batch::into_bytes).collect(),
+            bounds: bounds.into(),
+        })
+    }
+
+    fn answer_batches(answer: &mut ReadBatches) -> Option<&mut Vec<Bytes>> {
+        Some(&mut answer.batches)
+    }
+
+    fn answer_bytes(&self) -> usize {
+        self.max_bytes
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetBounds(pub TopicPartition);
+
+impl Call for GetBounds {
+    const API: u16 = 402;
+    const IS_REPEATABLE: bool = true;
+    type Answer = LeaderBounds;
+
+    async fn run(&self, node: &Router) -> Result<LeaderBounds, Failure> {
+        let handle = node.led(self.0)?;
+        node.wait_for_high_watermark(&handle).await?;
+        handle.check_leads(LeaderEpoch::NONE)?;
+        Ok(handle.bounds().into())
+    }
+}
+
+/// Returns the cleaned offset and the retention of tombstones, if the topic is compacted.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetCompaction(pub TopicPartition);
+
+impl Call for GetCompaction {
+    const API: u16 = 403;
+    const IS_REPEATABLE: bool = true;
+    type Answer = Option<(Offset, Duration)>;
+
+    async fn run(&self, node: &Router) -> Result<Self::Answer, Failure> {
+        let handle = node.led(self.0)?;
+        let config = handle.config();
+        Ok(config.compact.then(|| {
+            let cleaned_to = handle.log().cleaned_to().unwrap_or(Offset::ZERO);
+            let retention_ms = u64::try_from(config.delete_retention_ms).unwrap_or(0);
+            (cleaned_to, Duration::from_millis(retention_ms))
+        }))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OffsetForTime {
+    pub partition: TopicPartition,
+    pub time: TimestampMs,
+}
+
+impl Call for OffsetForTime {
+    const API: u16 = 404;
+    const IS_REPEATABLE: bool = true;
+    type Answer = Option<Offset>;
+
+    async fn run(&self, node: &Router) -> Result<Option<Offset>, Failure> {
+        let handle = node.led(self.partition)?;
+        let found = handle.offset_for_time(TimeQuery::At(self.time), LeaderEpoch::NONE);
+        Ok(found.await?.map(|at| at.offset))
+    }
+}
+
+impl Router {
+    /// After a failover the high watermark is only a lower bound until the followers have fetched
+    /// (KIP-207), so a query or a restore that ended there would miss acknowledged records.
+    async fn wait_for_high_watermark(&self, handle: &PartitionHandle) -> Result<(), Failure> {
+        if handle.check_high_watermark().is_ok() {
+            return Ok(());
+        }
+        let mut changes = handle.high_watermark();
+        let known = async {
+            while handle.check_high_watermark().is_err() && changes.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = known => {}
+            () = self.runtime.clock.sleep(HIGH_WATERMARK_TIMEOUT) => {}
+        }
+        Ok(handle.check_high_watermark()?)
+    }
+}

@@ -1,0 +1,247 @@
+//! The port `Tiering`: each leader offloads and describes its own partitions.
+
+use crate::report::{Probe, partitions_of};
+use crate::{Call, Failure, Router};
+use async_trait::async_trait;
+use millstream_metadata::AUTOMATIC;
+use millstream_metadata::topics::{Create, Layout, Recover};
+use millstream_offload::{PartitionSource, start_at_remote_end};
+use millstream_operations::{TierRow, Tiering};
+use millstream_task::Error;
+use millstream_tier::{Error as TierError, RecoveredPartition};
+use millstream_types::{ErrorKind, Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Longest wait for another node's work on one partition in the object store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+fn tier_error(error: TierError) -> Error {
+    Error::new(error.kind(), error.to_string())
+}
+
+impl Router {
+    /// Returns the partitions of a topic with remote storage.
+    fn cold_partitions(&self, topic: &str) -> Result<Vec<TopicPartition>, Error> {
+        let image = self.quorum.image();
+        let Some(known) = image.topic_named(topic) else {
+            let message = format!("topic {topic:?} does not exist");
+            return Err(Error::new(ErrorKind::NotFound, message));
+        };
+        if !known.config.remote_storage_enable {
+            let message = format!(
+                "topic {topic:?} has no remote storage; `millstream topic alter {topic} --config remote.storage.enable=true` enables it"
+            );
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        Ok(partitions_of(known).collect())
+    }
+}
+
+#[async_trait]
+impl Tiering for Router {
+    async fn status(&self) -> Vec<TierRow> {
+        let mut cold = Vec::new();
+        for topic in self.quorum.image().topics() {
+            if topic.config.remote_storage_enable {
+                cold.extend(partitions_of(topic).map(|id| (topic.name.to_string(), id)));
+            }
+        }
+        cold.sort();
+        let probes = cold.iter().map(|(_, id)| TierStatus(*id)).collect();
+        let answers = self.probe(probes).await;
+        let rows = cold.into_iter().zip(answers).map(|((topic, id), answer)| {
+            answer.unwrap_or_else(|error| TierRow {
+                topic,
+                partition: id.partition.0,
+                error: Some(error.message),
+                ..TierRow::default()
+            })
+        });
+        rows.collect()
+    }
+
+    async fn offload(&self, topic: &str, drop_local: bool) -> Result<(usize, u64, u64), Error> {
+        let mut total = Offloaded::default();
+        for partition in self.cold_partitions(topic)? {
+            let call = Offload {
+                partition,
+                drop_local,
+            };
+            let done = self.at_leader(partition, &call).await?;
+            total.segments += done.segments;
+            total.bytes += done.bytes;
+            total.dropped_bytes += done.dropped_bytes;
+        }
+        Ok((total.segments, total.bytes, total.dropped_bytes))
+    }
+
+    async fn accept_loss(&self, topic: &str) -> Result<i64, Error> {
+        let mut offsets = 0;
+        for partition in self.cold_partitions(topic)? {
+            offsets += self.at_leader(partition, &AcceptLoss(partition)).await?;
+        }
+        Ok(offsets)
+    }
+
+    async fn recover(&self, topic: &str) -> Result<i32, Error> {
+        let recovered = self.tier.recover(topic).await.map_err(tier_error)?;
+        let partitions = i32::try_from(recovered.partitions.len()).unwrap_or(i32::MAX);
+        let create = Create {
+            name: recovered.name.clone(),
+            id: recovered.id,
+            layout: Layout::Counts {
+                partitions,
+                replication_factor: AUTOMATIC,
+                draw: 0,
+            },
+            configs: recovered
+                .configs
+                .iter()
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect(),
+            validate_only: false,
+        };
+        // A leader epoch below the newest one in the manifests would fence the next upload.
+        let leader_epochs = recovered
+            .partitions
+            .iter()
+            .map(|one| (one.partition, one.leader_epoch))
+            .collect();
+        let created = self
+            .quorum
+            .ask(Recover {
+                create,
+                leader_epochs,
+            })
+            .await;
+        created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        for state in recovered.partitions {
+            let call = Restore {
+                partition: TopicPartition::new(recovered.id, state.partition),
+                state: Some(state),
+            };
+            self.at_leader(call.partition, &call).await?;
+        }
+        Ok(partitions)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TierStatus(TopicPartition);
+
+impl Probe for TierStatus {
+    const API: u16 = 423;
+    type Answer = TierRow;
+
+    fn partition(&self) -> TopicPartition {
+        self.0
+    }
+
+    async fn run(&self, node: &Router, _: Duration) -> Result<TierRow, Failure> {
+        let handle = node.partitions.get(self.0)?;
+        let bounds = handle.bounds();
+        let status = node.tier.status_of(self.0);
+        Ok(TierRow {
+            topic: handle.topic().to_owned(),
+            partition: self.0.partition.0,
+            log_start: bounds.log_start.0,
+            local_start: bounds.local_start.0,
+            high_watermark: bounds.high_watermark.0,
+            bytes_hot: handle.size(),
+            bytes_cold: status.as_ref().map_or(0, |status| status.bytes),
+            segments_cold: status.as_ref().map_or(0, |status| status.segments),
+            error: status.and_then(|status| status.error),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Offload {
+    partition: TopicPartition,
+    drop_local: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Offloaded {
+    segments: usize,
+    bytes: u64,
+    dropped_bytes: u64,
+}
+
+impl Call for Offload {
+    const API: u16 = 430;
+    const IS_REPEATABLE: bool = true;
+    const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Answer = Offloaded;
+
+    async fn run(&self, node: &Router) -> Result<Offloaded, Failure> {
+        let handle = node.led(self.partition)?;
+        handle.roll().await?;
+        let source = PartitionSource::new(&node.quorum, &handle);
+        let done = node.tier.offload(&source).await.map_err(tier_error)?;
+        let dropped_bytes = match self.drop_local {
+            true => node.tier.drop_local(&source).await.map_err(tier_error)?,
+            false => 0,
+        };
+        Ok(Offloaded {
+            segments: done.segments,
+            bytes: done.bytes,
+            dropped_bytes,
+        })
+    }
+}
+
+/// Gives up the lost cold records of a partition, and returns the number of their offsets.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AcceptLoss(TopicPartition);
+
+impl Call for AcceptLoss {
+    const API: u16 = 431;
+    const IS_REPEATABLE: bool = false;
+    const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Answer = i64;
+
+    async fn run(&self, node: &Router) -> Result<i64, Failure> {
+        let handle = node.led(self.0)?;
+        let source = PartitionSource::new(&node.quorum, &handle);
+        let mut offsets = 0;
+        for lost in node.tier.accept_loss(&source).await.map_err(tier_error)? {
+            tracing::warn!(partition = %handle.folder().display(), first = lost.start.0, last = lost.end.0 - 1, "the loss of these cold records was accepted; readers skip them");
+            offsets += lost.end - lost.start;
+        }
+        Ok(offsets)
+    }
+}
+
+/// Starts the log of a recovered partition at the end of the remote log, unless it has records.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Restore {
+    partition: TopicPartition,
+    /// Another node reads the state from the object store itself, which also loads the manifest.
+    #[serde(skip)]
+    state: Option<RecoveredPartition>,
+}
+
+impl Call for Restore {
+    const API: u16 = 432;
+    const IS_REPEATABLE: bool = false;
+    const TIMEOUT: Duration = STORE_TIMEOUT;
+    type Answer = ();
+
+    async fn run(&self, node: &Router) -> Result<(), Failure> {
+        let handle = node.led(self.partition)?;
+        let state = match self.state.clone() {
+            Some(state) => Ok(state),
+            None => node.tier.recover_one(handle.topic(), self.partition).await,
+        };
+        let state = state.map_err(tier_error)?;
+        if handle.bounds().log_end > Offset::ZERO {
+            let folder = handle.folder().display();
+            let message = format!("{folder} already has records; it is not changed");
+            return Err(Error::new(ErrorKind::Conflict, message).into());
+        }
+        let restored = start_at_remote_end(&handle, &state).await;
+        Ok(restored.map_err(|error| Error::new(error.kind(), error.to_string()))?)
+    }
+}

@@ -1,0 +1,330 @@
+//! The port `Topics`: names and options come from the metadata, and everything else from calls.
+
+use crate::appends::{Append, Empty, refusal};
+use crate::error::{coordinator_error, refusal_error};
+use crate::figures::Measure;
+use crate::offsets::{Commit, Committed, DeleteOffsets};
+use crate::producer::LogProducer;
+use crate::reads::{GetBounds, GetCompaction, OffsetForTime, READ_BYTES_MAX, Read};
+use crate::report::partitions_of;
+use crate::{Call, Failure, Router};
+use async_trait::async_trait;
+use millstream_metadata::topics::{Create, Delete, Layout, TopicRef};
+use millstream_metadata::{AUTOMATIC, Topic};
+use millstream_partition::validation_rules;
+use millstream_record::{Codec, Columns, encode};
+use millstream_runtime::Runtime;
+use millstream_task::{
+    Bounds, CommittedOffset, Compaction, Error, Fetched, Producer, RecordCount, TopicView, Topics,
+    check_not_internal,
+};
+use millstream_types::{ErrorKind, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Builder;
+
+/// Time for scans to count the records of one partition. Callers of the port count many.
+const PARTITION_COUNT_TIME: Duration = Duration::from_millis(50);
+/// Longest wait for changed topic options to take effect.
+const CONFIG_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Generates a random topic id.
+pub fn new_topic_id(runtime: &Runtime) -> TopicId {
+    TopicId(Builder::from_random_bytes(runtime.random.next_u128().to_be_bytes()).into_uuid())
+}
+
+fn view(topic: &Topic) -> TopicView {
+    TopicView {
+        id: topic.id,
+        name: topic.name.to_string(),
+        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        configs: topic.overrides.clone(),
+    }
+}
+
+impl Router {
+    /// Creates a topic with these numbers of partitions and replicas.
+    pub async fn create_replicated(
+        &self,
+        name: &str,
+        (partitions, replication_factor): (i32, i16),
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error> {
+        let create = Create {
+            name: name.to_owned(),
+            id: new_topic_id(&self.runtime),
+            layout: Layout::Counts {
+                partitions,
+                replication_factor,
+                draw: self.runtime.random.next_u64(),
+            },
+            configs: configs
+                .iter()
+                .map(|(name, value)| (name.clone(), Some(value.clone())))
+                .collect(),
+            validate_only: false,
+        };
+        let created = self.quorum.ask(create).await;
+        let created = created.map_err(|error| Error::new(error.kind(), error.to_string()))?;
+        let first = TopicPartition::new(created.id, PartitionIndex(0));
+        self.at_leader(first, &CheckLeads(first)).await?;
+        self.topic(name).ok_or_else(|| {
+            Error::new(
+                ErrorKind::NotFound,
+                format!("topic {name:?} was deleted immediately after its creation"),
+            )
+        })
+    }
+
+    /// Waits until the partitions of a topic are open and use its current options, so that the
+    /// client's next request sees them. A timeout is no error, because the change is committed.
+    pub async fn wait_for_config(&self, topic: &str) {
+        self.report(&AwaitConfig(topic.to_owned())).await;
+    }
+}
+
+#[async_trait]
+impl Topics for Router {
+    fn topic(&self, name: &str) -> Option<TopicView> {
+        self.quorum
+            .image()
+            .topic_named(name)
+            .map(|topic| view(topic))
+    }
+
+    fn topics(&self) -> Vec<TopicView> {
+        let mut topics: Vec<TopicView> = self
+            .quorum
+            .image()
+            .topics()
+            .map(|topic| view(topic))
+            .collect();
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        topics
+    }
+
+    async fn create(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<TopicView, Error> {
+        self.create_replicated(name, (partitions, AUTOMATIC), configs)
+            .await
+    }
+
+    async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
+        let deleted = self
+            .quorum
+            .ask(Delete {
+                topic: TopicRef::Id(topic.id),
+            })
+            .await;
+        deleted
+            .map(drop)
+            .map_err(|error| Error::new(error.kind(), error.to_string()))
+    }
+
+    async fn empty(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        // Records of open transactions stay, because they would be missing after their commit.
+        let end = self.bounds(partition).await?.high_watermark;
+        self.at_leader(partition, &Empty { partition, end }).await
+    }
+
+    fn check_writable(&self, name: &str) -> Result<(), Error> {
+        check_not_internal(name)?;
+        let refusal = millstream_broker::view_refusal(&self.quorum.image(), name);
+        refusal.map_or(Ok(()), |message| {
+            Err(Error::new(ErrorKind::Invalid, message))
+        })
+    }
+
+    async fn compaction(&self, partition: TopicPartition) -> Result<Option<Compaction>, Error> {
+        let state = self.at_leader(partition, &GetCompaction(partition)).await?;
+        Ok(state.map(|(cleaned_to, tombstone_retention)| Compaction {
+            cleaned_to,
+            tombstone_retention,
+        }))
+    }
+
+    async fn bounds(&self, partition: TopicPartition) -> Result<Bounds, Error> {
+        let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
+        Ok(bounds.into())
+    }
+
+    async fn log_end(&self, partition: TopicPartition) -> Result<Offset, Error> {
+        let bounds = self.at_leader(partition, &GetBounds(partition)).await?;
+        Ok(bounds.high_watermark)
+    }
+
+    async fn count(
+        &self,
+        partition: TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<RecordCount, Error> {
+        let probe = Measure {
+            partition,
+            offsets,
+            count_time: PARTITION_COUNT_TIME,
+        };
+        let figures = self.probe(vec![probe]).await.pop();
+        let figures = figures.ok_or_else(|| self.offline(partition))??;
+        Ok(RecordCount {
+            records: figures.records,
+            is_estimate: figures.records_estimated,
+        })
+    }
+
+    async fn read(
+        &self,
+        partition: TopicPartition,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Fetched, Error> {
+        let call = Read {
+            partition,
+            from,
+            max_bytes: max_bytes.min(READ_BYTES_MAX),
+        };
+        let read = self.at_leader(partition, &call).await?;
+        Ok(Fetched {
+            batches: read.batches,
+            bounds: read.bounds.into(),
+        })
+    }
+
+    async fn readable(&self, partition: TopicPartition, from: Offset) -> Result<(), Error> {
+        self.until_readable((partition, from)).await
+    }
+
+    async fn append(&self, partition: TopicPartition, records: &Columns) -> Result<Offset, Error> {
+        let batch = encode(records, Codec::None);
+        let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
+        let call = Append {
+            partition,
+            transaction: None,
+            batch: batch.into_bytes(),
+        };
+        call.send(self).await
+    }
+
+    async fn refusals(&self, topic: &str, records: &Columns) -> Vec<(usize, String)> {
+        let image = self.quorum.image();
+        // The append reports a missing topic.
+        let Some(known) = image.topic_named(topic) else {
+            return Vec::new();
+        };
+        let rules = validation_rules(&known.config, self.runtime.clock.now());
+        (0..records.len())
+            .filter_map(|at| Some((at, refusal(records, at, &rules)?)))
+            .map(|(at, error)| (at, refusal_error(topic, &error).message))
+            .collect()
+    }
+
+    fn retention_ms(&self, topic: &TopicView) -> Option<i64> {
+        let image = self.quorum.image();
+        let config = &image.topic(topic.id)?.config;
+        (config.delete && !config.log_append_time && config.retention_ms >= 0)
+            .then_some(config.retention_ms)
+    }
+
+    async fn offset_for_time(
+        &self,
+        partition: TopicPartition,
+        time: TimestampMs,
+    ) -> Result<Option<Offset>, Error> {
+        self.at_leader(partition, &OffsetForTime { partition, time })
+            .await
+    }
+
+    async fn commit(&self, group: &str, offsets: &[CommittedOffset]) -> Result<(), Error> {
+        let call = Commit::new(self, group, offsets)?;
+        self.at_coordinator(group, &call).await
+    }
+
+    /// The id is the same on every node, so that the node that takes over a task ends its open
+    /// transaction.
+    async fn producer(&self, id: &str, timeout: Duration) -> Result<Arc<dyn Producer>, Error> {
+        let producer = LogProducer::take_over(self.clone(), id.to_owned(), timeout).await?;
+        Ok(Arc::new(producer))
+    }
+
+    async fn abort(&self, id: &str) -> Result<(), Error> {
+        let aborted = self.coordinator.abort_as_admin(id).await;
+        aborted.map_err(|error| coordinator_error(&error))
+    }
+
+    async fn committed(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<Offset>>, Error> {
+        let image = self.quorum.image();
+        let offsets = self
+            .at_coordinator(group, &Committed(group.to_owned()))
+            .await?;
+        let find = |one: &TopicPartition| {
+            let of_topic = offsets.get(&*image.topic(one.topic)?.name)?;
+            of_topic.get(&one.partition).copied()
+        };
+        Ok(partitions.iter().map(find).collect())
+    }
+
+    async fn delete_group(&self, group: &str) -> Result<(), Error> {
+        let Some(partition) = self.offsets_partition(group) else {
+            return Ok(());
+        };
+        self.at_leader(partition, &DeleteOffsets(group.to_owned()))
+            .await
+    }
+}
+
+/// Succeeds once the leader has opened the partition.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CheckLeads(TopicPartition);
+
+impl Call for CheckLeads {
+    const API: u16 = 408;
+    const IS_REPEATABLE: bool = true;
+    type Answer = ();
+
+    async fn run(&self, node: &Router) -> Result<(), Failure> {
+        node.led(self.0).map(drop)
+    }
+}
+
+/// Waits until the replicas of a topic on a node are open and use the topic's options.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AwaitConfig(String);
+
+impl Call for AwaitConfig {
+    const API: u16 = 409;
+    const IS_REPEATABLE: bool = true;
+    const TIMEOUT: Duration = CONFIG_APPLY_TIMEOUT;
+    type Answer = ();
+
+    async fn run(&self, node: &Router) -> Result<(), Failure> {
+        let is_pending = |topic: &Arc<Topic>| {
+            partitions_of(topic).any(|id| match node.partitions.get(id) {
+                Ok(handle) => *handle.config() != *topic.config,
+                Err(error) => matches!(error, millstream_partition::Error::NotOpen { .. }),
+            })
+        };
+        let clock = &node.runtime.clock;
+        let deadline = clock.elapsed() + CONFIG_APPLY_TIMEOUT;
+        while clock.elapsed() < deadline
+            && node
+                .quorum
+                .image()
+                .topic_named(&self.0)
+                .is_some_and(is_pending)
+        {
+            clock.sleep(CONFIG_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
