@@ -9,6 +9,7 @@ mod reboot;
 mod recovery;
 mod rolling_restart;
 mod workload;
+mod router;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};
