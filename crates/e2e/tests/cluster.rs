@@ -1,5 +1,6 @@
 //! Three nodes: the home node is killed under load, and another node takes over.
 
+mod coordinators;
 mod faults;
 mod history;
 mod hosts;

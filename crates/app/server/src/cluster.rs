@@ -1,6 +1,7 @@
 //! Connections to the other nodes of the cluster: the cluster listener, joining, and the ports that
 //! other nodes serve.
 
+mod coordinator_nodes;
 mod credentials;
 mod forming;
 mod forwarding;
@@ -10,6 +11,7 @@ mod links;
 mod ports;
 mod services;
 
+pub use coordinator_nodes::CoordinatorNodes;
 pub use credentials::{new_token, read_token};
 pub use forming::init_cluster;
 pub use forwarding::{HomeFinder, cluster_address};

@@ -205,8 +205,9 @@ fn serve_kafka_to_nodes(
     metrics: &Metrics,
     settings: &Settings,
     links: &Links,
-    broker: Arc<dyn millstream_net::Handler>,
+    broker: Arc<millstream_broker::Service>,
 ) -> Result<(), Error> {
+    links.services.serve_coordinators(broker.clone());
     let mut config = ListenerConfig::new(CLUSTER_LISTENER, links.bound.to_string());
     config.frame_bytes_max = settings.broker_number("socket.request.max.bytes")?;
     links

@@ -3,7 +3,8 @@
     transactional.py copy BOOTSTRAP IN OUT GROUP ID COUNT     copies COUNT records of partition 0 of IN in transactions of
                                                               ten. Aborts and repeats every third. Prints
                                                               {"committed": N, "aborted": M}.
-    transactional.py leave BOOTSTRAP OUT ID                   writes ten records in a transaction and leaves it open
+    transactional.py leave BOOTSTRAP OUT ID [N]               writes ten records to N partitions (1 by default) in a
+                                                              transaction and leaves it open
     transactional.py abort BOOTSTRAP OUT ID                   writes ten records in a transaction and aborts it
     transactional.py reuse BOOTSTRAP OUT ID                   aborts a record whose response is lost, and then tries
                                                               until it has committed the record "new"
@@ -78,11 +79,11 @@ def copy(bootstrap, source, target, group, name, count):
     write(committed=committed, aborted=aborted)
 
 
-def opened(bootstrap, target, name):
+def opened(bootstrap, target, name, partitions=1):
     producer = begin(bootstrap, name)
     producer.begin_transaction()
     for number in range(RECORDS):
-        producer.produce(target, f"left {number}", partition=0)
+        producer.produce(target, f"left {number}", partition=number % partitions)
     if producer.flush(30):
         sys.exit("not delivered")
     return producer
@@ -93,8 +94,8 @@ def abort(bootstrap, target, name):
     write(aborted=RECORDS)
 
 
-def leave(bootstrap, target, name):
-    opened(bootstrap, target, name)
+def leave(bootstrap, target, name, partitions="1"):
+    opened(bootstrap, target, name, int(partitions))
     write(left=RECORDS)
     sys.stdout.flush()
     # A regular exit of the client would abort the transaction.

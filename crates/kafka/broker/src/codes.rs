@@ -323,7 +323,14 @@ impl From<millstream_coordinator::Error> for Failure {
             E::Busy { .. } | E::Damaged { .. } | E::Controller(_) => {
                 ResponseError::CoordinatorNotAvailable
             }
-            E::NotSynced { .. } => ResponseError::CoordinatorNotAvailable,
+            // The codes that `RecordTooLarge` and `WrongReply` have on their own node.
+            E::Remote {
+                kind: ErrorKind::Exhausted | ErrorKind::Internal,
+                ..
+            } => ResponseError::UnknownServerError,
+            E::NotSynced { .. } | E::NotServed { .. } | E::Remote { .. } => {
+                ResponseError::CoordinatorNotAvailable
+            }
             E::ReservedGroup { .. } => ResponseError::GroupAuthorizationFailed,
             E::ReservedTransactionalId { .. } => ResponseError::TransactionalIdAuthorizationFailed,
             E::WrongReply { .. } => ResponseError::UnknownServerError,

@@ -15,10 +15,11 @@ use crate::handlers::{delegation_tokens, sasl};
 use crate::meters::Meters;
 use crate::quotas::{Client, Mutations, QuotaType, Quotas};
 use crate::shares::{
-    Registry, RegistryPorts, ShareFetchResponseBuilder, ShareSessions, watch_locks,
+    Registry, RegistryPorts, SHARE_CALL, ShareFetchResponseBuilder, ShareSessions, watch_locks,
 };
 use async_trait::async_trait;
-use millstream_coordinator::Handle as Coordinator;
+use bytes::Bytes;
+use millstream_coordinator::{COORDINATOR_CALL, Handle as Coordinator, MARKER_CALL};
 use millstream_metadata::access::Authorizer;
 use millstream_metadata::{CLUSTER_LISTENER, Image};
 use millstream_net::{Answer, ConnectionContext, Frame, Handler, Part};
@@ -48,6 +49,9 @@ pub struct Deps {
     /// Validates the tokens of OAUTHBEARER.
     pub tokens: Option<Arc<dyn Verifier>>,
 }
+
+/// Numbers of the calls from coordinators and share partitions on other nodes.
+pub const NODE_CALLS: [u16; 3] = [COORDINATOR_CALL, MARKER_CALL, SHARE_CALL];
 
 /// Handles Kafka requests. Clones share their state; each listener has one.
 #[derive(Clone)]
@@ -195,6 +199,17 @@ impl Service {
             software: Mutex::default(),
             meters,
         })))
+    }
+
+    /// Answers one of the [`NODE_CALLS`].
+    ///
+    /// # Errors
+    /// The call is malformed, or its partition cannot be written now.
+    pub async fn serve_node(&self, api: u16, body: Bytes) -> Result<Bytes, String> {
+        match api {
+            SHARE_CALL => self.0.shares.serve(body).await,
+            _ => self.0.coordinator.serve_node(&body).await,
+        }
     }
 }
 

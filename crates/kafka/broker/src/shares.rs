@@ -16,6 +16,7 @@ mod locks;
 mod open_partition;
 mod options;
 mod registry;
+mod remote;
 mod response;
 mod scan;
 mod session;
@@ -26,6 +27,7 @@ pub(crate) use locks::watch_locks;
 pub(crate) use open_partition::OpenPartition;
 pub(crate) use options::ShareOptions;
 pub(crate) use registry::{Registry, RegistryPorts};
+pub(crate) use remote::SHARE_CALL;
 pub(crate) use response::{ShareFetchResponseBuilder, endpoint, leader};
 pub(crate) use session::{
     Context as SessionContext, FINAL_EPOCH, Member, Partition, Refused, Request as SessionRequest,

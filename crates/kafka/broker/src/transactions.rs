@@ -129,9 +129,8 @@ impl Broker {
             .join_transaction(&transactional_producer, &partitions)
             .await;
         let answer = answer.map_err(|error| refusal(error.into(), call.version));
-        // A node that lost its leadership has lost the coordinator too. The append then tells the
-        // client to look for the new leader, whereas the coordinator's error would make the client
-        // retry on this node.
+        // If this node has lost its leadership meanwhile, the append tells the client to look for
+        // the new leader, whereas the coordinator's error would make the client retry here.
         let answered = own
             .into_iter()
             .filter(|one| answer.is_ok() || one.handle.check_leads(LeaderEpoch::NONE).is_ok());

@@ -46,3 +46,13 @@ pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// `add.partitions.to.txn.retry.backoff.ms`.
 pub(crate) const ADD_RETRY_MAX: Duration = Duration::from_millis(100);
 pub(crate) const ADD_RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// Time limit of a call to another node, and of one that holds up a client's connection.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const CLIENT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which a waiting call checks that its receiver is still the leader.
+pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before an internal request looks for its coordinator again.
+pub(crate) const ROUTE_BACKOFF: Duration = Duration::from_millis(20);
+/// Number of sequence numbers that a node remembers of each other node.
+pub(crate) const ORDER_SLOTS: i64 = 4_096;

@@ -1,7 +1,7 @@
 //! Errors of coordinator requests.
 
 use crate::ControllerError;
-use millstream_types::{ErrorKind, PartitionIndex};
+use millstream_types::{BrokerId, ErrorKind, PartitionIndex};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -126,6 +126,17 @@ pub enum Error {
     /// A log of a transaction that must survive a power failure could not be synced.
     #[error("could not sync the transaction of {id:?}: {why}")]
     NotSynced { id: String, why: String },
+    /// COORDINATOR_NOT_AVAILABLE: a node did not answer, or does not serve the request now. The
+    /// outcome is unknown.
+    #[error("node {node} did not serve a request of the coordinators: {why}")]
+    NotServed { node: BrokerId, why: String },
+    /// Any other error of a coordinator on another node.
+    #[error("node {node}: {why}")]
+    Remote {
+        node: BrokerId,
+        kind: ErrorKind,
+        why: String,
+    },
     /// A broken invariant: the reply does not match the request.
     #[error(
         "the coordinator sent the wrong kind of reply to {expected}; this is a bug in Millstream"
@@ -148,13 +159,38 @@ impl Error {
             | Self::NoTransactionsTopic { .. }
             | Self::ShareLoadInProgress { .. }
             | Self::NoShareTopic { .. }
+            | Self::NotServed { .. }
             | Self::NotSynced { .. } => ErrorKind::Unavailable,
             Self::Damaged { .. } => ErrorKind::Corrupt,
             Self::Busy { .. } => ErrorKind::Throttled,
             Self::Controller(error) => error.kind,
             Self::ReservedGroup { .. } | Self::ReservedTransactionalId { .. } => ErrorKind::Invalid,
             Self::WrongReply { .. } => ErrorKind::Internal,
+            Self::Remote { kind, .. } => *kind,
         }
+    }
+
+    /// Returns whether the error ends once a coordinator is elected, known and loaded.
+    pub(crate) fn is_coordinator_change(&self) -> bool {
+        self.kind() == ErrorKind::NotLeader
+            || matches!(
+                self,
+                Self::LoadInProgress { .. }
+                    | Self::TxnLoadInProgress { .. }
+                    | Self::ShareLoadInProgress { .. }
+                    | Self::NoOffsetsTopic { .. }
+                    | Self::NoTransactionsTopic { .. }
+                    | Self::NoShareTopic { .. }
+                    | Self::NotServed { .. }
+            )
+    }
+
+    /// Returns whether the previous transaction is still completing.
+    pub(crate) const fn is_concurrent(&self) -> bool {
+        matches!(
+            self,
+            Self::Transaction(millstream_txn::Error::ConcurrentTransactions { .. })
+        )
     }
 }
 

@@ -1,15 +1,17 @@
 //! The partitions of one internal topic that this node leads, each with its slot, log and tasks.
 
-use crate::config::INTERNAL_WAIT;
+use crate::config::{INTERNAL_WAIT, ROUTE_BACKOFF};
 use crate::driver::Driver;
 use crate::error::Error;
 use crate::partitioner::partition_of;
 use crate::port::{Controller, CoordinatorLog};
+use crate::remote::{Remote, Request, Target};
 use crate::shard::{JobRunner, Shard, Unavailable};
 use crate::slot::Slot;
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::PartitionIndex;
 use parking_lot::RwLock;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -27,6 +29,7 @@ pub(crate) type SlotAndLog<S> = (Arc<Slot<S>>, Arc<dyn CoordinatorLog>);
 pub(crate) struct ShardPorts {
     pub(crate) runtime: Runtime,
     pub(crate) controller: Arc<dyn Controller>,
+    pub(crate) remote: Arc<Remote>,
     /// Incremented when a partition is loaded, added or removed.
     pub(crate) changes: Arc<watch::Sender<u64>>,
 }
@@ -156,6 +159,49 @@ impl<S: Shard> LedPartitions<S> {
             () = self.ports.runtime.clock.sleep(INTERNAL_WAIT) => {}
         }
         self.slot_of(name)?.query(name, |_, _| ())
+    }
+
+    /// Returns `None` unless another node coordinates `name`.
+    pub(crate) fn remote_coordinator(&self, name: &str) -> Option<Target<'static>> {
+        let partitions = self.ports.controller.internal_topic(S::TOPIC)?;
+        self.ports
+            .remote
+            .target(S::TOPIC, partition_of(name, partitions))
+    }
+
+    /// Runs `here` if this node coordinates `name`, and otherwise sends `request` to the node that
+    /// does. Creates the topic if necessary. Repeats the request for a limited time while the
+    /// coordinator changes, also after an unknown outcome, and while a transaction completes.
+    pub(crate) async fn route<T: DeserializeOwned, F: Future<Output = Result<T, Error>>>(
+        &self,
+        name: &str,
+        request: impl Fn() -> Request,
+        here: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        let ShardPorts {
+            runtime,
+            remote,
+            changes,
+            ..
+        } = &self.ports;
+        let index = self.partition_of(name).await?;
+        let deadline = runtime.clock.elapsed() + INTERNAL_WAIT;
+        let mut changes = changes.subscribe();
+        loop {
+            let answer = match remote.target(S::TOPIC, index) {
+                Some(target) => Box::pin(remote.call(target, request())).await,
+                None => here().await,
+            };
+            let may_pass = |error: &Error| error.is_coordinator_change() || error.is_concurrent();
+            if !answer.as_ref().is_err_and(may_pass) || runtime.clock.elapsed() >= deadline {
+                return answer;
+            }
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = runtime.clock.sleep(ROUTE_BACKOFF) => {}
+            }
+        }
     }
 
     /// Partition that holds `name`. Creates the topic if it does not exist.

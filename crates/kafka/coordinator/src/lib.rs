@@ -19,6 +19,7 @@ mod partition_log;
 mod partitioner;
 mod port;
 mod producers;
+mod remote;
 mod reserved;
 mod service;
 mod shard;
@@ -35,6 +36,10 @@ pub use millstream_group as group;
 pub use partitioner::{
     OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, java_string_hash, partition_of,
 };
-pub use port::{Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants};
+pub use port::{
+    Controller, ControllerError, CoordinatorLog, Leader, LogError, MarkerError, Marking, Nodes,
+    Participants,
+};
+pub use remote::{COORDINATOR_CALL, MARKER_CALL};
 pub use service::{Ports, Service};
 pub use transactions::TransactionalProducer;

@@ -1,10 +1,12 @@
 //! Writes the markers at the end of a transaction, with retries until each partition has its
-//! marker.
+//! marker. Each attempt makes one call to every other node that leads some of the partitions.
 
 use crate::config::{MARKER_BACKOFF, MARKER_BACKOFF_MAX};
+use crate::error::Error;
 use crate::led_partitions::LedPartitions;
 use crate::partitioner::OFFSETS_TOPIC;
-use crate::port::{CoordinatorLog, MarkerError, Participants};
+use crate::port::{CoordinatorLog, Leader, MarkerError, Marking, Participants};
+use crate::remote::{Remote, Request, Stamp, Target};
 use crate::reserved;
 use crate::shard::{JobRunner, TransactionalWrite};
 use crate::slot::Slot;
@@ -13,8 +15,29 @@ use futures::future::{BoxFuture, join_all};
 use millstream_group::{Producer, Reply, WriteError};
 use millstream_runtime::Clock;
 use millstream_txn::{Ending, Marker, Partition, Shard, Version};
-use millstream_types::PartitionIndex;
+use millstream_types::{BrokerId, LeaderEpoch, PartitionIndex};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Work for the leader of each partition in a transaction.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Step {
+    marker: Option<(Marker, Version)>,
+    /// Set if the log must be synced, after the marker if there is one.
+    syncs: bool,
+}
+
+impl Step {
+    pub(crate) const SYNC: Self = Self {
+        marker: None,
+        syncs: true,
+    };
+}
+
+/// A partition, and the epoch of its leader.
+type Led = (Partition, LeaderEpoch);
+type Outcome = Result<(), MarkerError>;
 
 /// Writes markers to all partitions. A marker for the offsets topic goes through the queue of its
 /// group shard, so that the shard knows all earlier offsets when the transaction ends.
@@ -22,31 +45,133 @@ use std::sync::Arc;
 pub(crate) struct Markers {
     pub(crate) groups: Arc<LedPartitions<millstream_group::Shard>>,
     pub(crate) participants: Arc<dyn Participants>,
+    pub(crate) remote: Arc<Remote>,
 }
 
 impl Markers {
-    pub(crate) async fn mark(
+    /// Queues a marker for a partition that this node leads.
+    pub(crate) fn mark(
         &self,
         partition: &Partition,
+        leader_epoch: LeaderEpoch,
         marker: &Marker,
         version: Version,
-    ) -> Result<(), MarkerError> {
+    ) -> Result<Marking, MarkerError> {
         if partition.topic == OFFSETS_TOPIC {
-            self.write_offsets_marker(PartitionIndex(partition.index), marker, version)
-                .await
+            self.mark_offsets(PartitionIndex(partition.index), marker, version)
         } else {
-            self.participants.mark(partition, marker, version).await
+            self.participants
+                .mark(partition, leader_epoch, marker, version)
         }
     }
 
-    async fn write_offsets_marker(
+    /// Runs a step once on the leaders of `partitions`. It succeeds for deleted partitions.
+    pub(crate) async fn on_leaders(
+        &self,
+        step: Step,
+        partitions: BTreeSet<Partition>,
+    ) -> Vec<(Partition, Outcome)> {
+        let nodes = &self.remote.nodes;
+        let leader_of = |one: &Partition| nodes.leader(&one.topic, PartitionIndex(one.index));
+        // Another node may have added a partition of a topic that is too new for this node.
+        let deleted = if partitions.iter().any(|one| leader_of(one).is_none()) {
+            nodes.catch_up().await.map_err(MarkerError::Retry)
+        } else {
+            Ok(())
+        };
+        let mut outcomes = Vec::with_capacity(partitions.len());
+        let mut by_node: BTreeMap<BrokerId, Vec<Led>> = BTreeMap::new();
+        for partition in partitions {
+            match leader_of(&partition) {
+                None => outcomes.push((partition, deleted.clone())),
+                Some(Leader { node, .. }) if node == BrokerId::NONE => {
+                    let why = "the partition has no leader".to_owned();
+                    outcomes.push((partition, Err(MarkerError::Retry(why))));
+                }
+                Some(Leader { node, epoch }) => {
+                    by_node.entry(node).or_default().push((partition, epoch))
+                }
+            }
+        }
+        let calls = by_node
+            .iter()
+            .map(|(node, led)| self.on_node(*node, step, led));
+        let answers = join_all(calls).await;
+        for (led, answer) in by_node.into_values().zip(answers) {
+            outcomes.extend(led.into_iter().map(|(partition, _)| partition).zip(answer));
+        }
+        outcomes
+    }
+
+    /// Runs a step for the coordinator on another node. A producer can keep its epoch, so a late
+    /// copy of a marker would end its next transaction.
+    pub(crate) async fn serve(
+        &self,
+        stamp: Stamp,
+        step: Step,
+        led: &[Led],
+    ) -> Result<Vec<Outcome>, Error> {
+        let begin = || self.begin(step, led);
+        let begun = match step.marker {
+            Some((marker, _)) => self
+                .remote
+                .unless_overtaken(stamp, marker.producer.0, begin)?,
+            None => begin(),
+        };
+        Ok(join_all(begun).await)
+    }
+
+    async fn on_node(&self, node: BrokerId, step: Step, led: &[Led]) -> Vec<Outcome> {
+        let Some((first, epoch)) = led.first().filter(|_| node != self.remote.nodes.local()) else {
+            return join_all(self.begin(step, led)).await;
+        };
+        let target = Target {
+            topic: &first.topic,
+            index: PartitionIndex(first.index),
+            leader: Leader {
+                node,
+                epoch: *epoch,
+            },
+        };
+        let request = Request::Participants(step, led.to_vec());
+        let answer = self.remote.call(target, request).await;
+        answer.unwrap_or_else(|error| vec![Err(MarkerError::Retry(error.to_string())); led.len()])
+    }
+
+    /// Queues the markers of a step on this node. The futures complete the step.
+    fn begin<'a>(&'a self, step: Step, led: &'a [Led]) -> Vec<BoxFuture<'a, Outcome>> {
+        let begin_one = |(partition, epoch): &'a Led| {
+            let index = PartitionIndex(partition.index);
+            let queued = if self.remote.leads(&partition.topic, index, *epoch) {
+                let mark = |(marker, version)| self.mark(partition, *epoch, &marker, version);
+                step.marker.map(mark).transpose()
+            } else {
+                let why = format!("the node does not lead the partition in epoch {epoch}");
+                Err(MarkerError::Retry(why))
+            };
+            let complete = async move {
+                if let Some(marking) = queued? {
+                    marking.await?;
+                }
+                if step.syncs {
+                    self.participants.sync(partition).await?;
+                }
+                Ok(())
+            };
+            complete.boxed()
+        };
+        led.iter().map(begin_one).collect()
+    }
+
+    fn mark_offsets(
         &self,
         index: PartitionIndex,
         marker: &Marker,
         version: Version,
-    ) -> Result<(), MarkerError> {
-        let retry =
-            |why: &str| MarkerError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"));
+    ) -> Result<Marking, MarkerError> {
+        let retry = move |why: &str| {
+            MarkerError::Retry(format!("partition {index} of {OFFSETS_TOPIC}: {why}"))
+        };
         let slot = self
             .groups
             .slot(index)
@@ -59,7 +184,8 @@ impl Markers {
         let receiver = slot.begin_transactional("", transactional, |shard, waiter, _| {
             shard.end_transaction(producer, waiter)
         });
-        match receiver.map_err(|error| retry(&error.to_string()))?.await {
+        let receiver = receiver.map_err(|error| retry(&error.to_string()))?;
+        let outcome = receiver.map(move |reply| match reply {
             Ok(Reply::Ended(Ok(()))) => Ok(()),
             Ok(Reply::Ended(Err(WriteError::CoordinatorFenced))) => Err(MarkerError::Superseded(
                 format!("partition {index} of {OFFSETS_TOPIC} has seen a later coordinator"),
@@ -70,7 +196,8 @@ impl Markers {
                 )))
             }
             Ok(_) | Err(_) => Err(retry("the marker could not be written")),
-        }
+        });
+        Ok(outcome.boxed())
     }
 
     /// Writes the marker to every partition of a transaction, and reports each success to the slot.
@@ -88,46 +215,37 @@ impl Markers {
             tracing::warn!(transactional_id = %ending.id, %error, "could not sync the outcome of a transaction; trying again");
             clock.sleep(MARKER_BACKOFF_MAX).await;
         }
-        let marking = ending
-            .partitions
-            .iter()
-            .map(|partition| self.end_one(&ending, partition, &slot, &*clock));
-        join_all(marking).await;
-    }
-
-    async fn end_one(
-        &self,
-        ending: &Ending,
-        partition: &Partition,
-        slot: &Slot<Shard>,
-        clock: &dyn Clock,
-    ) {
         let Ending {
             id,
             marker,
             version,
-            ..
+            partitions: mut left,
         } = ending;
-        let Partition { topic, index } = partition;
+        let step = Step {
+            marker: Some((marker, version)),
+            syncs: reserved::is_durable(&id),
+        };
         let mut backoff = MARKER_BACKOFF;
         loop {
-            let mut marked = self.mark(partition, marker, *version).await;
-            if marked.is_ok() && reserved::is_durable(id) {
-                marked = self.participants.sync(partition).await;
+            for (partition, outcome) in self.on_leaders(step, std::mem::take(&mut left)).await {
+                let Partition { topic, index } = &partition;
+                match outcome {
+                    Ok(()) => slot.decide(|shard, now| shard.marked(&id, &marker, &partition, now)),
+                    Err(MarkerError::Refused(why) | MarkerError::Superseded(why)) => {
+                        tracing::error!(transactional_id = %id, topic, partition = index, why, "a partition rejected a transaction marker; the coordinator gives up on this partition");
+                    }
+                    Err(MarkerError::Retry(why)) => {
+                        // A few retries are normal while a leader moves.
+                        if backoff == MARKER_BACKOFF_MAX {
+                            tracing::warn!(transactional_id = %id, topic, partition = index, why, "could not write a transaction marker; trying again");
+                        }
+                        left.insert(partition);
+                    }
+                }
             }
-            match marked {
-                Ok(()) => {
-                    slot.decide(|shard, now| shard.marked(id, marker, partition, now));
-                    slot.wake.notify_one();
-                    return;
-                }
-                Err(MarkerError::Refused(why) | MarkerError::Superseded(why)) => {
-                    tracing::error!(transactional_id = %id, topic, partition = index, why, "a partition rejected a transaction marker; the coordinator gives up on this partition");
-                    return;
-                }
-                Err(MarkerError::Retry(why)) => {
-                    tracing::warn!(transactional_id = %id, topic, partition = index, why, "could not write a transaction marker; trying again");
-                }
+            slot.wake.notify_one();
+            if left.is_empty() {
+                return;
             }
             clock.sleep(backoff).await;
             backoff = MARKER_BACKOFF_MAX.min(backoff * 2);

@@ -2,14 +2,16 @@
 //! outlives its coordinator and can inject faults.
 
 use crate::port::{
-    Controller, ControllerError, CoordinatorLog, LogError, MarkerError, Participants,
+    Controller, ControllerError, CoordinatorLog, Leader, LogError, MarkerError, Marking, Nodes,
+    Participants,
 };
 use async_trait::async_trait;
+use bytes::Bytes;
 use millstream_record::{Batch, Limits, split};
 use millstream_txn::{
     Guard, Marker, Partition, Producers, Sequenced, VerificationRequest, Version,
 };
-use millstream_types::{LeaderEpoch, Offset, TimestampMs};
+use millstream_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -279,19 +281,52 @@ impl MemoryParticipants {
     }
 }
 
-#[async_trait]
 impl Participants for MemoryParticipants {
-    async fn mark(
+    fn mark(
         &self,
         partition: &Partition,
+        _leader_epoch: LeaderEpoch,
         marker: &Marker,
         _version: Version,
-    ) -> Result<(), MarkerError> {
+    ) -> Result<Marking, MarkerError> {
         let mut marked = self.0.lock();
         if let Some(fault) = marked.faults.pop_front() {
             return Err(fault);
         }
         marked.markers.push((partition.clone(), *marker));
+        Ok(Box::pin(async { Ok(()) }))
+    }
+}
+
+/// A cluster of one node, which leads every partition.
+pub struct SingleNode;
+
+#[async_trait]
+impl Nodes for SingleNode {
+    fn local(&self) -> BrokerId {
+        BrokerId(0)
+    }
+
+    fn local_epoch(&self) -> BrokerEpoch {
+        BrokerEpoch::NONE
+    }
+
+    fn leader(&self, _: &str, _: PartitionIndex) -> Option<Leader> {
+        Some(Leader {
+            node: self.local(),
+            epoch: LeaderEpoch::NONE,
+        })
+    }
+
+    fn may_fence(&self, _: BrokerId, _: &str) -> bool {
+        true
+    }
+
+    async fn catch_up(&self) -> Result<(), String> {
         Ok(())
+    }
+
+    async fn call(&self, node: BrokerId, _: u16, _: Bytes, _: Duration) -> Result<Bytes, String> {
+        Err(format!("there is no node {node}"))
     }
 }

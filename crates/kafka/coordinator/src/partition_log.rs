@@ -1,6 +1,6 @@
 //! Adapter that uses a partition of this broker as the log of an internal topic.
 
-use crate::port::{CoordinatorLog, LogError, MarkerError, Participants};
+use crate::port::{CoordinatorLog, LogError, MarkerError, Marking, Participants};
 use async_trait::async_trait;
 use millstream_partition::{
     AppendOptions, Error, Isolation, Origin, PartitionHandle, Partitions, ReadRequest,
@@ -103,26 +103,23 @@ impl CoordinatorLog for PartitionHandle {
 
 #[async_trait]
 impl Participants for Partitions {
-    async fn mark(
+    fn mark(
         &self,
         partition: &Partition,
+        leader_epoch: LeaderEpoch,
         marker: &Marker,
         version: Version,
-    ) -> Result<(), MarkerError> {
-        let Partition { topic, index } = partition;
-        let retry = |error: Error| MarkerError::Retry(error.to_string());
-        let Some(handle) = self.named(topic, PartitionIndex(*index)).map_err(retry)? else {
-            return Ok(());
+    ) -> Result<Marking, MarkerError> {
+        let named = self.named(&partition.topic, PartitionIndex(partition.index));
+        let Some(handle) = named.map_err(marker_error)? else {
+            return Ok(Box::pin(async { Ok(()) }));
         };
-        match handle.end_transaction(marker, version).await {
-            Ok(_) => Ok(()),
-            Err(Error::Producer {
-                source: source @ millstream_txn::Error::CoordinatorFenced { .. },
-                ..
-            }) => Err(MarkerError::Superseded(source.to_string())),
-            Err(Error::Producer { source, .. }) => Err(MarkerError::Refused(source.to_string())),
-            Err(error) => Err(retry(error)),
-        }
+        let queued = handle
+            .begin_marker(marker, version, leader_epoch)
+            .map_err(marker_error)?;
+        Ok(Box::pin(async move {
+            queued.done().await.map(drop).map_err(marker_error)
+        }))
     }
 
     async fn sync(&self, partition: &Partition) -> Result<(), MarkerError> {
@@ -132,6 +129,17 @@ impl Participants for Partitions {
             Some(handle) => handle.sync_if_alone().await.map_err(retry),
             None => Ok(()),
         }
+    }
+}
+
+fn marker_error(error: Error) -> MarkerError {
+    match error {
+        Error::Producer {
+            source: source @ millstream_txn::Error::CoordinatorFenced { .. },
+            ..
+        } => MarkerError::Superseded(source.to_string()),
+        Error::Producer { source, .. } => MarkerError::Refused(source.to_string()),
+        error => MarkerError::Retry(error.to_string()),
     }
 }
 

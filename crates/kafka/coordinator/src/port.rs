@@ -1,11 +1,15 @@
-//! Ports of the coordinator: the logs of its internal topics, the controller, and the partitions in
-//! transactions.
+//! Ports of the coordinator: the logs of its internal topics, the controller, the partitions in
+//! transactions, and the other nodes.
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use millstream_record::Batch;
 use millstream_txn::{Guard, Marker, Partition, VerificationRequest, Version};
-use millstream_types::{ErrorKind, LeaderEpoch, Offset};
+use millstream_types::{BrokerEpoch, BrokerId, ErrorKind, LeaderEpoch, Offset, PartitionIndex};
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
+use std::time::Duration;
 
 /// Log of an internal topic's partition that this node leads.
 #[async_trait]
@@ -98,7 +102,7 @@ pub enum LogError {
 }
 
 /// Reason why a partition did not accept a marker.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MarkerError {
     /// A temporary error.
     #[error("{0}")]
@@ -111,19 +115,24 @@ pub enum MarkerError {
     Superseded(String),
 }
 
-/// Partitions that transactions write to, on any broker.
+/// A queued marker. The future returns after the marker is committed.
+pub type Marking = BoxFuture<'static, Result<(), MarkerError>>;
+
+/// Partitions on this node that transactions write to.
 #[async_trait]
 pub trait Participants: Send + Sync + 'static {
-    /// Writes a marker to a partition. Succeeds if the partition no longer exists.
+    /// Queues a marker behind all earlier writes to a partition that this node leads in
+    /// `leader_epoch`; `NONE` stands for any epoch. Succeeds if the partition no longer exists.
     ///
     /// # Errors
     /// The variant tells whether to retry.
-    async fn mark(
+    fn mark(
         &self,
         partition: &Partition,
+        leader_epoch: LeaderEpoch,
         marker: &Marker,
         version: Version,
-    ) -> Result<(), MarkerError>;
+    ) -> Result<Marking, MarkerError>;
 
     /// Like [`CoordinatorLog::sync`], for a partition. Succeeds if the partition no longer exists.
     ///
@@ -163,4 +172,47 @@ pub trait Controller: Send + Sync + 'static {
     /// # Errors
     /// The request to the controller failed. The call can be repeated.
     async fn allocate_producer_ids(&self) -> Result<Range<i64>, ControllerError>;
+}
+
+/// Leadership of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Leader {
+    /// `NONE` while the partition has no leader.
+    pub node: BrokerId,
+    pub epoch: LeaderEpoch,
+}
+
+/// The nodes of the cluster, according to the metadata on this node.
+#[async_trait]
+pub trait Nodes: Send + Sync + 'static {
+    /// Id of this node.
+    fn local(&self) -> BrokerId;
+
+    /// Epoch of this node's registration.
+    fn local_epoch(&self) -> BrokerEpoch;
+
+    /// Returns `None` if this node knows no such partition.
+    fn leader(&self, topic: &str, index: PartitionIndex) -> Option<Leader>;
+
+    /// Returns whether tasks on `node` may fence the producer of the transactional id `id`. A node
+    /// that has lost a deployment must not fence its successor.
+    fn may_fence(&self, node: BrokerId, id: &str) -> bool;
+
+    /// Waits until this node has all metadata that were committed before the call.
+    ///
+    /// # Errors
+    /// The controller did not answer.
+    async fn catch_up(&self) -> Result<(), String>;
+
+    /// Calls another node. Calls with different numbers `api` never wait for each other.
+    ///
+    /// # Errors
+    /// The call failed, or no answer came within `limit`. The node may still handle the request.
+    async fn call(
+        &self,
+        node: BrokerId,
+        api: u16,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, String>;
 }

@@ -5,8 +5,9 @@ use crate::config::Config;
 use crate::handle::Handle;
 use crate::led_partitions::{LedPartitions, ShardPorts};
 use crate::markers::Markers;
-use crate::port::{Controller, Participants};
+use crate::port::{Controller, Nodes, Participants};
 use crate::producers::ProducerIdSource;
+use crate::remote::Remote;
 use crate::shard::{GroupContext, GroupJobRunner, Pruner};
 use millstream_group::{ClusterWatch, GroupState};
 use millstream_runtime::Runtime;
@@ -25,8 +26,11 @@ impl Service {
             controller,
             participants,
             cluster,
+            nodes,
         } = ports;
+        let remote = Arc::new(Remote::new(nodes, runtime.clock.clone()));
         let shard_ports = ShardPorts {
+            remote: remote.clone(),
             runtime: runtime.clone(),
             controller: controller.clone(),
             changes: Arc::new(watch::channel(0).0),
@@ -54,6 +58,7 @@ impl Service {
         let markers = Markers {
             groups: groups.clone(),
             participants,
+            remote: remote.clone(),
         };
         let transactions =
             LedPartitions::new(shard_ports, config.transactions, Arc::new(markers.clone()));
@@ -62,6 +67,7 @@ impl Service {
             transactions,
             shares,
             markers,
+            remote,
             producer_ids: ProducerIdSource::new(controller.clone()),
             controller,
             commits: metrics.counter(&catalogue::OFFSET_COMMITS, &[]),
@@ -80,6 +86,8 @@ pub struct Ports {
     pub participants: Arc<dyn Participants>,
     /// Topics for the subscriptions of groups, and settings of individual groups.
     pub cluster: Arc<dyn ClusterWatch>,
+    /// Leaders and coordinators on other nodes.
+    pub nodes: Arc<dyn Nodes>,
 }
 
 /// State that all handles share.
@@ -88,6 +96,7 @@ pub(crate) struct Inner {
     pub(crate) transactions: LedPartitions<millstream_txn::Shard>,
     pub(crate) shares: Arc<LedPartitions<millstream_group::share::StateShard>>,
     pub(crate) markers: Markers,
+    pub(crate) remote: Arc<Remote>,
     pub(crate) producer_ids: ProducerIdSource,
     pub(crate) controller: Arc<dyn Controller>,
     /// Number of committed offsets.

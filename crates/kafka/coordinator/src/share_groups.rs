@@ -5,17 +5,17 @@ use crate::config::{PERSISTER_CONCURRENCY, PERSISTER_TIMEOUT};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::led_partitions::LedPartitions;
+use crate::remote::ShareRequest;
 use crate::reserved;
 use crate::slot::Slot;
 use futures::{StreamExt, stream};
-use millstream_group::share::{ShareKey, StateEffects, StateReply, StateShard};
+use millstream_group::share::{ShareKey, StateShard};
 use millstream_group::{
     AlterShares, AlteredTopic, ConsumerDescription, DeletedTopic, Error as GroupError,
     HeartbeatResponse, Partitions, PersisterRequest, PersisterResponse, Reply, Shard as Groups,
     ShareHeartbeatRequest,
 };
 use millstream_runtime::Clock;
-use millstream_types::{Now, Waiter};
 use std::sync::Arc;
 
 impl Handle {
@@ -145,10 +145,8 @@ pub(crate) async fn run_persister_request(
             let initialize = |(key, start): (ShareKey, i64)| {
                 let shares = shares.clone();
                 async move {
-                    let stored = store(&shares, &key, |shard, waiter, now| {
-                        shard.initialize(&key, (state_epoch, start), waiter, now)
-                    })
-                    .await;
+                    let change = ShareRequest::Initialize { state_epoch, start };
+                    let stored = shares.change(&key, change).await;
                     (key, stored)
                 }
             };
@@ -192,10 +190,7 @@ async fn delete(
     let delete = |key: ShareKey| {
         let shares = shares.clone();
         async move {
-            let stored = store(&shares, &key, |shard, waiter, now| {
-                shard.delete(&key, waiter, now)
-            })
-            .await;
+            let stored = shares.change(&key, ShareRequest::Delete).await;
             (key, stored)
         }
     };
@@ -261,25 +256,4 @@ async fn collect_with_timeout(
         }
     }
     response
-}
-
-async fn store(
-    shares: &LedPartitions<StateShard>,
-    key: &ShareKey,
-    decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
-) -> Result<(), Error> {
-    let name = key.to_string();
-    shares.wait_until_loaded(&name).await?;
-    let receiver = shares.slot_of(&name)?.begin(&name, decide)?;
-    match receiver.await {
-        Ok(StateReply::Stored(stored)) => Ok(stored?),
-        Ok(StateReply::Read(_)) => Err(Error::WrongReply {
-            expected: "a stored share partition",
-        }),
-        // The slot was unloaded while the request was waiting.
-        Err(_) => Err(GroupError::NotCoordinator {
-            group: key.group.to_string(),
-        }
-        .into()),
-    }
 }

@@ -3,13 +3,15 @@
 
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::led_partitions::LedPartitions;
+use crate::partitioner::{SHARE_STATE_TOPIC, java_string_hash};
 use crate::port::CoordinatorLog;
+use crate::remote::{Request, ShareRequest, Stamp};
 use millstream_group::Error as GroupError;
-use millstream_group::share::{
-    ShareKey, ShareState, StateEffects, StateReply, StateShard, Summary, WriteState,
-};
-use millstream_types::{Now, PartitionIndex, Waiter};
+use millstream_group::share::{ShareKey, ShareState, StateReply, StateShard, Summary, WriteState};
+use millstream_types::PartitionIndex;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 impl Handle {
     /// Starts to lead partition `index` of `__share_group_state`. Its share partitions are
@@ -40,13 +42,45 @@ impl Handle {
         self.inner.shares.partition_of(&key.to_string()).await
     }
 
-    /// Waits until this node serves the state of `key`. Internal callers use it before the methods
-    /// below. Creates the topic if it does not exist.
+    /// Like [`Self::read_share`], with the share coordinator on any node. Creates the topic if
+    /// necessary, and waits for the coordinator.
     ///
     /// # Errors
-    /// Reason why the state is not served here after the timeout.
-    pub async fn wait_for_share(&self, key: &ShareKey) -> Result<(), Error> {
-        self.inner.shares.wait_until_loaded(&key.to_string()).await
+    /// As [`Self::read_share`].
+    pub async fn load_share(&self, key: &ShareKey, leader_epoch: i32) -> Result<ShareState, Error> {
+        let request = || Request::ReadShare {
+            key: key.into(),
+            leader_epoch,
+        };
+        let here = || self.read_share(key, leader_epoch);
+        self.inner
+            .shares
+            .route(&key.to_string(), request, here)
+            .await
+    }
+
+    /// Like [`Self::write_share`], with the share coordinator on any node.
+    ///
+    /// # Errors
+    /// As [`Self::write_share`].
+    pub async fn store_share(&self, key: &ShareKey, write: WriteState) -> Result<(), Error> {
+        self.inner
+            .shares
+            .change(key, ShareRequest::Write(write))
+            .await
+    }
+
+    /// Like [`Self::share_summary`], with the share coordinator on any node.
+    ///
+    /// # Errors
+    /// No coordinator has served the state in time.
+    pub async fn find_share_summary(&self, key: &ShareKey) -> Result<Summary, Error> {
+        let request = || Request::ShareSummary(key.into());
+        let here = || async { self.share_summary(key) };
+        self.inner
+            .shares
+            .route(&key.to_string(), request, here)
+            .await
     }
 
     /// InitializeShareGroupState, for one share partition: resets its state to start at `start`, or
@@ -60,10 +94,8 @@ impl Handle {
         state_epoch: i32,
         start: i64,
     ) -> Result<(), Error> {
-        self.store(key, |shard, waiter, now| {
-            shard.initialize(key, (state_epoch, start), waiter, now)
-        })
-        .await
+        let change = ShareRequest::Initialize { state_epoch, start };
+        self.inner.shares.change_here(key, change).await
     }
 
     /// ReadShareGroupState, for one share partition. Fences leaders with an epoch below
@@ -72,12 +104,12 @@ impl Handle {
     /// # Errors
     /// `NoShareState`, `FencedShareLeader`, or an error that the state is not served here.
     pub async fn read_share(&self, key: &ShareKey, leader_epoch: i32) -> Result<ShareState, Error> {
-        match self
-            .share_request(key, |shard, waiter, now| {
-                shard.read(key, leader_epoch, waiter, now)
-            })
-            .await?
-        {
+        let name = key.to_string();
+        let slot = self.inner.shares.slot_of(&name)?;
+        let receiver = slot.begin(&name, |shard, waiter, now| {
+            shard.read(key, leader_epoch, waiter, now)
+        })?;
+        match await_reply(key, receiver).await? {
             StateReply::Read(read) => Ok(*read?),
             StateReply::Stored(_) => Err(Error::WrongReply {
                 expected: "a share partition's state",
@@ -91,10 +123,8 @@ impl Handle {
     /// `NoShareState`, `FencedShareLeader`, `FencedStateEpoch`, or an error that the state is not
     /// served here.
     pub async fn write_share(&self, key: &ShareKey, write: &WriteState) -> Result<(), Error> {
-        self.store(key, |shard, waiter, now| {
-            shard.write(key, write.clone(), waiter, now)
-        })
-        .await
+        let change = ShareRequest::Write(write.clone());
+        self.inner.shares.change_here(key, change).await
     }
 
     /// DeleteShareGroupState, for one share partition. Succeeds if there is no state. Returns after
@@ -103,8 +133,8 @@ impl Handle {
     /// # Errors
     /// The state is not served here.
     pub async fn delete_share(&self, key: &ShareKey) -> Result<(), Error> {
-        self.store(key, |shard, waiter, now| shard.delete(key, waiter, now))
-            .await
+        let change = ShareRequest::Delete;
+        self.inner.shares.change_here(key, change).await
     }
 
     /// ReadShareGroupStateSummary, for one share partition. The summary has no start offset if
@@ -120,32 +150,74 @@ impl Handle {
             .query(&name, |shard, _| shard.summary(key))
     }
 
-    async fn store(
+    /// Changes state for another node. A late copy of a change would undo newer ones.
+    pub(crate) async fn serve_share_change(
         &self,
+        stamp: Stamp,
         key: &ShareKey,
-        decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
+        change: ShareRequest,
     ) -> Result<(), Error> {
-        match self.share_request(key, decide).await? {
-            StateReply::Stored(stored) => Ok(stored?),
-            StateReply::Read(_) => Err(Error::WrongReply {
-                expected: "a stored share partition",
-            }),
-        }
+        let remote = &self.inner.remote;
+        let name = key.to_string();
+        let index = self.inner.shares.slot_of(&name)?.index();
+        let receiver = remote.unless_overtaken(stamp, java_string_hash(&name).into(), || {
+            if !remote.leads(SHARE_STATE_TOPIC, index, stamp.leader_epoch) {
+                return Err(remote.not_served("the call is for another leader epoch"));
+            }
+            self.inner.shares.begin_change(key, change)
+        })??;
+        await_stored(key, receiver).await
+    }
+}
+
+impl LedPartitions<StateShard> {
+    /// Changes the state of a share partition at its coordinator, on any node.
+    pub(crate) async fn change(&self, key: &ShareKey, change: ShareRequest) -> Result<(), Error> {
+        let request = || Request::ChangeShare(key.into(), change.clone());
+        let here = || self.change_here(key, change.clone());
+        self.route(&key.to_string(), request, here).await
     }
 
-    async fn share_request(
+    async fn change_here(&self, key: &ShareKey, change: ShareRequest) -> Result<(), Error> {
+        await_stored(key, self.begin_change(key, change)?).await
+    }
+
+    fn begin_change(
         &self,
         key: &ShareKey,
-        decide: impl FnOnce(&mut StateShard, Waiter, Now) -> StateEffects,
-    ) -> Result<StateReply, Error> {
+        change: ShareRequest,
+    ) -> Result<oneshot::Receiver<StateReply>, Error> {
         let name = key.to_string();
-        let receiver = self.inner.shares.slot_of(&name)?.begin(&name, decide)?;
-        // The slot was unloaded while the request was waiting.
-        receiver.await.map_err(|_| {
-            GroupError::NotCoordinator {
-                group: key.group.to_string(),
+        let slot = self.slot_of(&name)?;
+        slot.begin(&name, |shard, waiter, now| match change {
+            ShareRequest::Initialize { state_epoch, start } => {
+                shard.initialize(key, (state_epoch, start), waiter, now)
             }
-            .into()
+            ShareRequest::Write(write) => shard.write(key, write, waiter, now),
+            ShareRequest::Delete => shard.delete(key, waiter, now),
         })
     }
+}
+
+async fn await_stored(
+    key: &ShareKey,
+    receiver: oneshot::Receiver<StateReply>,
+) -> Result<(), Error> {
+    match await_reply(key, receiver).await? {
+        StateReply::Stored(stored) => Ok(stored?),
+        StateReply::Read(_) => Err(Error::WrongReply {
+            expected: "a stored share partition",
+        }),
+    }
+}
+
+async fn await_reply(
+    key: &ShareKey,
+    receiver: oneshot::Receiver<StateReply>,
+) -> Result<StateReply, Error> {
+    // The slot was unloaded while the request was waiting.
+    receiver.await.map_err(|_| {
+        let group = key.group.to_string();
+        GroupError::NotCoordinator { group }.into()
+    })
 }

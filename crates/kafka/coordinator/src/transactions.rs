@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::partitioner::OFFSETS_TOPIC;
 use crate::port::{CoordinatorLog, MarkerError};
+use crate::remote::Request;
 use crate::reserved;
 use crate::shard::TransactionalWrite;
 use millstream_group::{ByTopic, CommitRequest, PartitionResult, Producer};
@@ -13,12 +14,13 @@ use millstream_txn::{
     AddRequest, Effects, EndRequest, Error as TxnError, Identity, InitRequest, ListFilter, Marker,
     NO_SEQUENCE, Now, Outcome, Partition, Shard, Transaction, VerificationRequest, Version, Waiter,
 };
-use millstream_types::PartitionIndex;
+use millstream_types::{LeaderEpoch, PartitionIndex};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Transactional producer of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionalProducer {
     /// Transactional id.
     pub id: String,
@@ -154,7 +156,8 @@ impl Handle {
 
     /// Verifies partitions before their first write in a transaction. Adds the partitions if the
     /// client relies on brokers to add them (KIP-890); otherwise checks that the client has added
-    /// them. Waits briefly for the end of the previous transaction.
+    /// them. Waits briefly for the end of the previous transaction. The coordinator can be on any
+    /// node.
     ///
     /// # Errors
     /// The same as in Kafka, and `NotAdded`.
@@ -163,7 +166,20 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
     ) -> Result<(), Error> {
-        check_id(&transactional_producer.id)?;
+        let id = &transactional_producer.id;
+        check_id(id)?;
+        let Some(target) = self.inner.transactions.remote_coordinator(id) else {
+            return self.join_here(transactional_producer, partitions).await;
+        };
+        let request = Request::Join(transactional_producer.clone(), partitions.clone());
+        Box::pin(self.inner.remote.call(target, request)).await
+    }
+
+    pub(crate) async fn join_here(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        partitions: &BTreeSet<Partition>,
+    ) -> Result<(), Error> {
         self.retry_while_concurrent(&transactional_producer.id, ADD_RETRY_MAX, || {
             self.try_join(transactional_producer, partitions)
         })
@@ -291,8 +307,8 @@ impl Handle {
         self.offsets_reply(&group, receiver).await
     }
 
-    /// WriteTxnMarkers, for one partition: from a coordinator, or from an operator who ends a
-    /// hanging transaction.
+    /// WriteTxnMarkers, for one partition of this node: from an operator who ends a hanging
+    /// transaction.
     ///
     /// # Errors
     /// The variant tells whether to retry.
@@ -302,7 +318,10 @@ impl Handle {
         marker: &Marker,
         version: Version,
     ) -> Result<(), MarkerError> {
-        self.inner.markers.mark(partition, marker, version).await
+        self.inner
+            .markers
+            .mark(partition, LeaderEpoch::NONE, marker, version)?
+            .await
     }
 
     /// DescribeTransactions, for one id.

@@ -1,14 +1,17 @@
 //! Transaction requests from tasks of this node. Unlike requests from clients, they wait while the
-//! previous transaction completes instead of returning an error.
+//! previous transaction completes instead of returning an error, and they reach coordinators on
+//! any node. The methods that end in `_here` run on the node of the coordinator.
 
 use crate::config::{ADD_RETRY_BACKOFF, INTERNAL_WAIT};
 use crate::error::Error;
 use crate::handle::Handle;
+use crate::markers::Step;
+use crate::remote::Request;
 use crate::reserved;
 use crate::transactions::TransactionalProducer;
-use futures::future::try_join_all;
 use millstream_group::CommitRequest;
 use millstream_txn::{Error as TxnError, Identity, Outcome, Partition, TransactionState};
+use millstream_types::BrokerId;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::time::Duration;
@@ -20,9 +23,27 @@ impl Handle {
     /// # Errors
     /// As [`Handle::init_transactional`].
     pub async fn init_as_admin(&self, id: &str, timeout_ms: i32) -> Result<Identity, Error> {
-        self.inner.transactions.wait_until_loaded(id).await?;
-        self.retry_while_concurrent(id, INTERNAL_WAIT, || {
-            self.init_unchecked(id, timeout_ms, None)
+        let request = || Request::Init {
+            id: id.to_owned(),
+            timeout_ms,
+        };
+        let here = || self.init_here(self.nodes().local(), id, timeout_ms);
+        self.inner.transactions.route(id, request, here).await
+    }
+
+    pub(crate) async fn init_here(
+        &self,
+        sender: BrokerId,
+        id: &str,
+        timeout_ms: i32,
+    ) -> Result<Identity, Error> {
+        self.retry_while_concurrent(id, INTERNAL_WAIT, || async {
+            // The sender retries, because the metadata of this node may be the older ones.
+            if !self.nodes().may_fence(sender, id) {
+                let why = format!("node {sender} does not run the deployment of {id:?}");
+                return Err(self.inner.remote.not_served(why));
+            }
+            self.init_unchecked(id, timeout_ms, None).await
         })
         .await
     }
@@ -36,11 +57,19 @@ impl Handle {
         if !self.inner.transactions.has_topic() {
             return Ok(());
         }
-        self.inner.transactions.wait_until_loaded(id).await?;
+        let request = || Request::Abort { id: id.to_owned() };
+        let here = || self.abort_here(self.nodes().local(), id);
+        self.inner.transactions.route(id, request, here).await
+    }
+
+    pub(crate) async fn abort_here(&self, sender: BrokerId, id: &str) -> Result<(), Error> {
         match self.describe_transaction(id) {
             Err(Error::Transaction(TxnError::TransactionalIdNotFound { .. })) => Ok(()),
             Err(error) => Err(error),
-            Ok(known) => self.init_as_admin(id, known.timeout_ms).await.map(|_| ()),
+            Ok(known) => self
+                .init_here(sender, id, known.timeout_ms)
+                .await
+                .map(|_| ()),
         }
     }
 
@@ -49,6 +78,17 @@ impl Handle {
     /// # Errors
     /// As [`Handle::join_transaction`].
     pub async fn join_as_admin(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        partitions: &BTreeSet<Partition>,
+    ) -> Result<(), Error> {
+        let id = &transactional_producer.id;
+        let request = || Request::JoinAsAdmin(transactional_producer.clone(), partitions.clone());
+        let here = || self.join_as_admin_here(transactional_producer, partitions);
+        self.inner.transactions.route(id, request, here).await
+    }
+
+    pub(crate) async fn join_as_admin_here(
         &self,
         transactional_producer: &TransactionalProducer,
         partitions: &BTreeSet<Partition>,
@@ -76,11 +116,20 @@ impl Handle {
         transactional_producer: &TransactionalProducer,
     ) -> Result<Identity, Error> {
         let id = &transactional_producer.id;
+        let request = || Request::CommitDurably(transactional_producer.clone());
+        let here = || self.commit_durably_here(transactional_producer);
+        self.inner.transactions.route(id, request, here).await
+    }
+
+    pub(crate) async fn commit_durably_here(
+        &self,
+        transactional_producer: &TransactionalProducer,
+    ) -> Result<Identity, Error> {
+        let id = &transactional_producer.id;
         let partitions = self.describe_transaction(id)?.partitions;
-        let participants = &self.inner.markers.participants;
-        try_join_all(partitions.iter().map(|one| participants.sync(one)))
-            .await
-            .map_err(|error| not_synced(id, &error))?;
+        for (_, synced) in self.inner.markers.on_leaders(Step::SYNC, partitions).await {
+            synced.map_err(|error| not_synced(id, &error))?;
+        }
         let end = || self.end_transaction(transactional_producer, Outcome::Commit);
         let identity = self.retry_while_concurrent(id, INTERNAL_WAIT, end).await?;
         self.retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) })
@@ -102,16 +151,37 @@ impl Handle {
         offsets: CommitRequest,
     ) -> Result<Identity, Error> {
         let id = &transactional_producer.id;
-        self.inner.groups.wait_until_loaded(&offsets.group).await?;
-        let commit =
-            || self.commit_in_transaction_unchecked(transactional_producer, offsets.clone());
+        let request = || Request::CommitOffsets(transactional_producer.clone(), offsets.clone());
+        let here = || self.commit_offsets_here(transactional_producer, offsets.clone());
+        self.inner
+            .groups
+            .route(&offsets.group, request, here)
+            .await?;
+        let request = || Request::Commit(transactional_producer.clone());
+        let here = || self.commit_here(transactional_producer);
+        self.inner.transactions.route(id, request, here).await
+    }
+
+    pub(crate) async fn commit_offsets_here(
+        &self,
+        transactional_producer: &TransactionalProducer,
+        offsets: CommitRequest,
+    ) -> Result<(), Error> {
         let answers = self
-            .retry_while_concurrent(id, INTERNAL_WAIT, commit)
+            .commit_in_transaction_unchecked(transactional_producer, offsets)
             .await?;
         answers
             .into_iter()
             .flat_map(|topic| topic.partitions)
             .try_for_each(|partition| partition.result)?;
+        Ok(())
+    }
+
+    pub(crate) async fn commit_here(
+        &self,
+        transactional_producer: &TransactionalProducer,
+    ) -> Result<Identity, Error> {
+        let id = &transactional_producer.id;
         let identity = self
             .retry_while_concurrent(id, INTERNAL_WAIT, || {
                 self.end_transaction(transactional_producer, Outcome::Commit)
@@ -121,6 +191,10 @@ impl Handle {
             .retry_while_concurrent(id, INTERNAL_WAIT, || async { self.check_ended(id) })
             .await
         {
+            if error.is_coordinator_change() {
+                // The repeated request waits for the markers at the next coordinator.
+                return Err(error);
+            }
             tracing::warn!(transactional_id = %id, %error, "a transaction is committed, but some partitions do not have its marker yet");
         }
         Ok(identity)
@@ -155,10 +229,7 @@ impl Handle {
             tokio::pin!(state_changed);
             state_changed.as_mut().enable();
             let answer = attempt().await;
-            let is_busy = matches!(
-                answer,
-                Err(Error::Transaction(TxnError::ConcurrentTransactions { .. }))
-            );
+            let is_busy = answer.as_ref().is_err_and(Error::is_concurrent);
             if !is_busy || clock.elapsed().saturating_sub(started) >= limit {
                 return answer;
             }

@@ -72,6 +72,7 @@ async fn run(seed: u64) -> Vec<(&'static str, usize)> {
         "leader epochs",
         usize::try_from(cluster.state(cluster::DATA[0]).leader_epoch.0).unwrap(),
     ));
+    counts.push(("calls", *cluster.calls.lock()));
     counts.extend(cluster.faults.lock().iter().map(|(_, kind, _)| (*kind, 1)));
     (0..cluster::BROKERS).for_each(|host_index| cluster.kill(host_index));
     counts
@@ -104,6 +105,7 @@ fn histories_of_clusters_with_faults_are_clean() {
         ("committed", 5),
         ("aborted", 2),
         ("offsets", 10),
+        ("calls", 10),
         ("leader epochs", 3),
     ] {
         assert!(

@@ -2,6 +2,7 @@
 //! faults and lost leadership.
 
 mod reserved_groups;
+mod several_nodes;
 
 use bytes::Bytes;
 use millstream_coordinator::group::{
@@ -9,7 +10,9 @@ use millstream_coordinator::group::{
     GroupOverrides, GroupState, HeartbeatRequest, JoinRequest, JoinResponse, LeaveRequest,
     LeavingMember, ListFilter, OffsetCommit, OffsetDeleteRequest, Protocol, SyncRequest, Topic,
 };
-use millstream_coordinator::memory::{Fault, MemoryController, MemoryLog, MemoryParticipants};
+use millstream_coordinator::memory::{
+    Fault, MemoryController, MemoryLog, MemoryParticipants, SingleNode,
+};
 use millstream_coordinator::{
     Config, Controller, Error, Handle, LogError, OFFSETS_TOPIC, Ports, Service,
 };
@@ -153,6 +156,7 @@ fn ports(controller: &MemoryController) -> Ports {
     Ports {
         controller: Arc::new(controller.clone()),
         participants: Arc::new(MemoryParticipants::default()),
+        nodes: Arc::new(SingleNode),
         cluster: Arc::new(OneTopic),
     }
 }

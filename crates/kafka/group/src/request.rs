@@ -14,6 +14,7 @@ pub use share::{
 use crate::GroupState;
 use bytes::Bytes;
 use millstream_types::{LeaderEpoch, Offset, TopicId};
+use serde::{Deserialize, Serialize};
 
 /// Member id in requests of members without one.
 pub const UNKNOWN_MEMBER: &str = "";
@@ -152,7 +153,7 @@ pub struct LeaveResult {
 }
 
 /// Values per partition, grouped by topic name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ByTopic<T> {
     /// Name of the topic. Kafka's layout stores offsets under it.
     pub topic: String,
@@ -160,7 +161,7 @@ pub struct ByTopic<T> {
 }
 
 /// One offset to commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetCommit {
     pub partition: i32,
     /// Next offset that the group reads.
@@ -174,7 +175,7 @@ pub struct OffsetCommit {
 }
 
 /// OffsetCommit.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CommitRequest {
     pub group: String,
     /// Member id, empty for commits without membership.

@@ -1,18 +1,18 @@
 //! Tiered storage of this node: periodically copies closed segments of topics with remote storage
 //! to the object store, and reads them from there.
 
+use crate::cleanup::Cleanup;
 use crate::{Error, PartitionSource};
 use async_trait::async_trait;
 use bytes::Bytes;
-use millstream_metadata::{Image, Topic};
+use millstream_metadata::Image;
 use millstream_partition::{
     AbortedTxn, ColdError, ColdReader, OffsetAt, PartitionHandle, Partitions,
 };
 use millstream_quorum::Handle as Quorum;
 use millstream_runtime::Runtime;
 use millstream_tier::{Error as TierError, RecoveredPartition, Tier};
-use millstream_types::{Offset, TimestampMs, TopicId, TopicPartition};
-use std::collections::BTreeMap;
+use millstream_types::{Offset, TimestampMs, TopicPartition};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,41 +100,24 @@ impl ColdStorage {
         Ok(())
     }
 
-    /// Copies and deletes segments periodically while this node is the home, until it stops.
-    /// Followers drop the local segments that their leader has dropped.
+    /// Copies and deletes segments of the partitions that this node leads, periodically until it
+    /// stops. Followers drop the local segments that their leader has dropped.
     pub fn spawn(&self, quorum: &Quorum, partitions: &Partitions) {
-        let cold = self.clone();
-        let quorum = quorum.clone();
-        let partitions = partitions.clone();
-        self.runtime.tasks.spawn_until_stopped("cold storage", async move {
-            // The store may still hold objects of topics whose remote storage was turned off before
-            // this start.
-            let off =
-                |topic: &&Arc<Topic>| topic.config.remote_log_delete_on_disable && !topic.config.remote_storage_enable;
-            let mut known: BTreeMap<TopicId, String> = names_by_id(quorum.image().topics().filter(off));
-            let mut images = quorum.watch();
-            // The manifests were loaded at startup.
-            let mut was_home = true;
-            loop {
-                let image = images.borrow_and_update().clone();
-                let is_home = image.home() == quorum.node_id();
-                if is_home {
-                    if !was_home {
-                        cold.reload(&image).await;
-                    }
-                    cold.upload_round(&quorum, &partitions).await;
-                    cold.delete_abandoned(&quorum.image(), &partitions, &mut known).await;
-                }
-                cold.follow_leaders(&quorum, &partitions).await;
-                was_home = is_home;
-                tokio::select! {
-                    biased;
-                    () = cold.runtime.clock.sleep(cold.interval) => {}
-                    is_stopped = async { images.wait_for(|image| image.home() == quorum.node_id()).await.is_err() },
-                        if !is_home => if is_stopped { return },
-                }
-            }
-        });
+        let tasks = &self.runtime.tasks;
+        let rounds = self.clone().run_rounds(quorum.clone(), partitions.clone());
+        tasks.spawn_until_stopped("cold storage", rounds);
+        let reloads = self.clone().reload_for_new_leaders(partitions.clone());
+        tasks.spawn_until_stopped("manifests of new leaders", reloads);
+    }
+
+    async fn run_rounds(self, quorum: Quorum, partitions: Partitions) {
+        let mut cleanup = Cleanup::new(&self.tier, &quorum, &partitions);
+        loop {
+            self.upload_round(&quorum, &partitions).await;
+            cleanup.run().await;
+            self.follow_leaders(&quorum, &partitions).await;
+            self.runtime.clock.sleep(self.interval).await;
+        }
     }
 
     async fn restore(
@@ -152,19 +135,32 @@ impl ColdStorage {
         Ok(recovered)
     }
 
-    /// Reads all manifests again, because another node has written them since.
-    async fn reload(&self, image: &Image) {
-        remote_partitions(image)
-            .iter()
-            .for_each(|(id, _)| self.tier.forget(*id));
-        self.load(image).await;
+    async fn reload_for_new_leaders(self, partitions: Partitions) {
+        let mut changes = partitions.changes();
+        while changes.changed().await.is_ok() {
+            let tier = &self.tier;
+            let led = partitions
+                .all()
+                .into_iter()
+                .filter(is_led_with_remote_storage);
+            let reload = |handle: PartitionHandle| async move {
+                let epoch = handle.bounds().leader_epoch;
+                // The next round repeats a failed read, and reports its error.
+                let _ = tier.lead(handle.topic(), handle.id(), epoch).await;
+            };
+            tokio::select! {
+                biased;
+                _ = futures::future::join_all(led.map(reload)) => {}
+                () = self.runtime.clock.sleep(LOAD_LIMIT) => {}
+            }
+        }
     }
 
     async fn upload_round(&self, quorum: &Quorum, partitions: &Partitions) {
         for handle in partitions
             .all()
             .into_iter()
-            .filter(|handle| handle.config().remote_storage_enable && handle.bounds().is_leader)
+            .filter(is_led_with_remote_storage)
         {
             // The tier records the error in its status and delays the next attempt.
             if let Err(error) = self
@@ -194,66 +190,10 @@ impl ColdStorage {
             }
         }
     }
+}
 
-    /// Deletes the remote segments of topics that were deleted, or whose remote storage was turned
-    /// off, while this node ran.
-    async fn delete_abandoned(
-        &self,
-        image: &Image,
-        partitions: &Partitions,
-        known: &mut BTreeMap<TopicId, String>,
-    ) {
-        let is_off = |id: &TopicId| {
-            image
-                .topic(*id)
-                .is_none_or(|topic| !topic.config.remote_storage_enable)
-        };
-        let gone: Vec<(TopicId, String)> = known
-            .iter()
-            .filter(|(id, _)| is_off(id))
-            .map(|(id, name)| (*id, name.clone()))
-            .collect();
-        for (id, name) in gone {
-            match self.disable_remote_storage(id, &name, partitions).await {
-                Ok(true) => drop(known.remove(&id)),
-                Ok(false) => {}
-                Err(error) => {
-                    tracing::warn!(topic = %name, %error, "could not delete objects of a topic without remote storage; retrying")
-                }
-            }
-        }
-        known.extend(names_by_id(
-            image
-                .topics()
-                .filter(|topic| topic.config.remote_storage_enable),
-        ));
-    }
-
-    /// Moves the log start of a topic to its local log and deletes its remote segments. Does
-    /// nothing until all its logs have applied the change of `remote.storage.enable`.
-    async fn disable_remote_storage(
-        &self,
-        id: TopicId,
-        name: &str,
-        partitions: &Partitions,
-    ) -> Result<bool, Error> {
-        let logs: Vec<PartitionHandle> = partitions
-            .all()
-            .into_iter()
-            .filter(|handle| handle.id().topic == id)
-            .collect();
-        if logs
-            .iter()
-            .any(|handle| handle.config().remote_storage_enable)
-        {
-            return Ok(false);
-        }
-        for handle in logs {
-            handle.start_at_local_start().await?;
-        }
-        self.tier.delete_topic(name, id).await?;
-        Ok(true)
-    }
+fn is_led_with_remote_storage(handle: &PartitionHandle) -> bool {
+    handle.config().remote_storage_enable && handle.bounds().is_leader
 }
 
 /// Returns whether the files of a log were lost. Such a log is empty, or starts at its checkpointed
@@ -291,13 +231,6 @@ pub async fn start_at_remote_end(
             .await?;
     }
     handle.reload().await
-}
-
-/// Maps topic ids to names.
-fn names_by_id<'a>(topics: impl Iterator<Item = &'a Arc<Topic>>) -> BTreeMap<TopicId, String> {
-    topics
-        .map(|topic| (topic.id, topic.name.to_string()))
-        .collect()
 }
 
 /// Lists the partitions of topics with remote storage, with their topic names.

@@ -2,6 +2,7 @@
 //! This crate decides which partitions upload or follow their leader, and when a lost log continues
 //! from the object store.
 
+mod cleanup;
 mod cold_storage;
 mod error;
 mod source;

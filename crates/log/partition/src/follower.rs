@@ -1,7 +1,7 @@
 //! The follower's half of replication: copies the logs of other leaders.
 //!
 //! ```text
-//!   roles --follow--> Fetcher (one per leader) --fetch--> LeaderSession
+//!   roles --follow--> Fetcher (per leader and lane) --fetch--> LeaderSession
 //!                        |
 //!                        +--> replicate: append | truncate after a divergence | restart at the leader's log start
 //! ```
@@ -17,7 +17,7 @@ mod truncation;
 use crate::partition::Partition;
 use crate::port::{FetchPosition, Leaders};
 use crate::writer;
-use fetcher::{Fetcher, Inbox};
+use fetcher::{Fetcher, Inboxes};
 use millstream_runtime::{Runtime, Tasks};
 use millstream_types::{BrokerId, LeaderEpoch, TopicPartition};
 use parking_lot::Mutex;
@@ -25,13 +25,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Fetchers of this broker, one per leader.
+/// Each lane has its own connection to a leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Local,
+    /// Replicas of tiered topics outside the ISR. The leader may read their records from a slow
+    /// object store, which must not delay the replicas that producers wait for.
+    Cold,
+}
+
+impl Lane {
+    fn of(partition: &Partition) -> Self {
+        let is_tiered = partition.log.config().remote_storage_enable;
+        let replica = partition.replica.lock();
+        if is_tiered && !replica.assignment().isr.contains(&replica.local()) {
+            Self::Cold
+        } else {
+            Self::Local
+        }
+    }
+}
+
+/// Fetchers of this broker, one per leader and lane.
 pub(crate) struct Fetchers {
     /// `None` on a node that cannot be part of a cluster.
     leaders: Option<Arc<dyn Leaders>>,
     runtime: Runtime,
     tasks: Tasks,
-    inboxes: Mutex<BTreeMap<BrokerId, Arc<Inbox>>>,
+    inboxes: Mutex<BTreeMap<BrokerId, Arc<Inboxes>>>,
 }
 
 impl Fetchers {
@@ -51,15 +72,17 @@ impl Fetchers {
         };
         let mut inboxes = self.inboxes.lock();
         inboxes.entry(leader).or_insert_with(|| {
-            let inbox = Arc::new(Inbox::default());
-            let fetcher = Fetcher::new(
-                leader,
-                leaders.clone(),
-                &self.runtime,
-                &self.tasks,
-                inbox.clone(),
-            );
-            self.tasks.spawn("replica fetcher", fetcher.run());
+            let inbox = Arc::new(Inboxes::default());
+            for lane in [Lane::Local, Lane::Cold] {
+                let fetcher = Fetcher::new(
+                    (leader, lane),
+                    leaders.clone(),
+                    &self.runtime,
+                    &self.tasks,
+                    &inbox,
+                );
+                self.tasks.spawn("replica fetcher", fetcher.run());
+            }
             inbox
         });
         for (other, inbox) in &*inboxes {
@@ -77,6 +100,13 @@ impl Fetchers {
         }
     }
 
+    /// Lets the fetchers of a leader check their lanes, after an ISR or an option has changed.
+    pub(crate) fn review_lanes(&self, leader: BrokerId) {
+        if let Some(inboxes) = self.inboxes.lock().get(&leader) {
+            inboxes.review_lanes();
+        }
+    }
+
     /// Stops copying the partition.
     pub(crate) fn forget(&self, partition: TopicPartition) {
         self.inboxes
@@ -87,7 +117,7 @@ impl Fetchers {
 }
 
 /// Removes everything after the first missing record of a replica, so that it is copied again.
-async fn fetch_missing(partition: Arc<Partition>, inbox: Arc<Inbox>) {
+async fn fetch_missing(partition: Arc<Partition>, inbox: Arc<Inboxes>) {
     if let Err(error) = replicate::remove_after_missing(&partition).await {
         tracing::warn!(partition = %partition.name, %error, "could not remove the records after missing ones, which the leader may have");
     }

@@ -338,7 +338,10 @@ pub(crate) fn apply_assignment(shared: &Shared, partition: &Arc<Partition>) -> b
             }
             true
         }
-        Some(Change::None | Change::Members) | None => false,
+        Some(Change::None | Change::Members) | None => {
+            shared.fetchers.review_lanes(assignment.leader);
+            false
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 //! aborted transactions.
 
 use crate::{
-    AbortedTxn, AppendOptions, Appended, Bounds, Error, Isolation, Origin, PartitionHandle,
-    ReadRequest,
+    AbortedTxn, AppendOptions, Appended, Appending, Bounds, Error, Isolation, Origin,
+    PartitionHandle, ReadRequest,
 };
 use millstream_record::{Batch, BatchBuilder, Codec};
 use millstream_txn::{Guard, Marker, SnapshotEntry, VerificationRequest, Version};
@@ -33,15 +33,28 @@ impl PartitionHandle {
         marker: &Marker,
         version: Version,
     ) -> Result<Appended, Error> {
+        self.begin_marker(marker, version, LeaderEpoch::NONE)?
+            .done()
+            .await
+    }
+
+    /// Queues the marker of [`PartitionHandle::end_transaction`] for a leader in `leader_epoch`.
+    ///
+    /// # Errors
+    /// As [`PartitionHandle::begin_append`].
+    pub fn begin_marker(
+        &self,
+        marker: &Marker,
+        version: Version,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Appending, Error> {
         let batch = marker_batch(marker, self.0.runtime.clock.now());
-        self.append(
-            vec![batch],
-            AppendOptions {
-                version,
-                ..AppendOptions::new(Origin::Coordinator)
-            },
-        )
-        .await
+        let options = AppendOptions {
+            leader_epoch,
+            version,
+            ..AppendOptions::new(Origin::Coordinator)
+        };
+        self.begin_append(vec![batch], options)
     }
 
     /// Producers with state in this partition, by id (DescribeProducers).

@@ -4,6 +4,7 @@
 mod cluster;
 mod compaction;
 mod history;
+mod lanes;
 mod restarts;
 mod stuck_disk;
 

@@ -33,7 +33,26 @@ impl Shared {
         self.read_highest(partition).await
     }
 
+    /// Reads the manifest once per leader epoch, because other leaders may have written it since.
+    /// A commit on top of an old manifest could reuse a number that was deleted, and stay unseen.
+    /// The caller holds the writer lock.
+    pub(crate) async fn lead(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Error> {
+        if !partition.is_loaded_in(epoch) {
+            let _loader = partition.loader.lock().await;
+            partition.begin_epoch(epoch, self.fetch_highest(partition).await?);
+        }
+        Ok(())
+    }
+
     async fn read_highest(&self, partition: &Partition) -> Result<Arc<Manifest>, Error> {
+        Ok(partition.set_manifest(self.fetch_highest(partition).await?))
+    }
+
+    async fn fetch_highest(&self, partition: &Partition) -> Result<Manifest, Error> {
         let folder = self.manifests(partition);
         let read = async {
             match self.highest(&folder).await? {
@@ -67,7 +86,7 @@ impl Shared {
         {
             partition.matches_local_log.store(false, Ordering::Release);
         }
-        Ok(partition.set_manifest(manifest))
+        Ok(manifest)
     }
 
     /// Highest manifest number in `folder`.

@@ -44,6 +44,7 @@ impl Tier {
         source: &dyn SegmentSource,
     ) -> Result<Offloaded, Error> {
         let shared = &self.0;
+        shared.lead(partition, source.leader_epoch()).await?;
         let mut manifest = self.check_continues_store(partition, source).await?;
         shared.describe(&source.topic()).await?;
         let mut done = Offloaded::default();

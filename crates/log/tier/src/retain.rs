@@ -9,7 +9,8 @@ use crate::plan;
 use crate::source::SegmentSource;
 use crate::state::Partition;
 use crate::tier::{Shared, Tier};
-use millstream_types::{Offset, TopicId};
+use millstream_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use object_store::path::Path;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -26,6 +27,25 @@ pub struct MaintenanceOutcome {
 }
 
 impl Tier {
+    /// Reads the manifest of a partition that this node has begun to lead, so that readers need not
+    /// wait for the next maintenance round. Does nothing later in the same leader epoch.
+    ///
+    /// # Errors
+    /// See [`Tier::load`].
+    pub async fn lead(
+        &self,
+        topic: &str,
+        id: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Error> {
+        let partition = self.0.register(topic, id);
+        if partition.is_loaded_in(epoch) {
+            return Ok(());
+        }
+        let _writer = partition.writer.lock().await;
+        self.0.lead(&partition, epoch).await
+    }
+
     /// Runs one maintenance round: uploads segments, applies `retention.*` and `local.retention.*`,
     /// and occasionally deletes unreferenced objects. After a failure it does nothing until the
     /// retry delay is over. Call it every few seconds for each led partition whose topic has
@@ -56,6 +76,7 @@ impl Tier {
     pub async fn drop_local(&self, source: &dyn SegmentSource) -> Result<u64, Error> {
         let partition = self.0.register(&source.topic().name, source.partition());
         let _writer = partition.writer.lock().await;
+        self.0.lead(&partition, source.leader_epoch()).await?;
         let Some(end) = self.0.manifest(&partition).await?.end() else {
             return Ok(0);
         };
@@ -99,12 +120,35 @@ impl Tier {
             .lock()
             .retain(|partition, _| partition.topic != id);
         let prefix = self.0.store.store.prefix();
-        let mut deleted = 0;
-        for folder in [
+        self.delete_folders(&[
             layout::topic_manifests(prefix, name, id),
             layout::topic_prefix(prefix, name, id),
-        ] {
-            for object in self.0.store.list(&folder).await? {
+        ])
+        .await
+    }
+
+    /// Like [`Tier::delete_topic`], for the leader of one partition. The topic's own manifests go
+    /// with its first partition.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn delete_partition(&self, name: &str, id: TopicPartition) -> Result<usize, Error> {
+        self.0.topics.lock().remove(&id.topic);
+        self.forget(id);
+        let prefix = self.0.store.store.prefix();
+        let mut folders = Vec::new();
+        if id.partition.0 == 0 {
+            folders.push(layout::topic_manifests(prefix, name, id.topic));
+        }
+        folders.push(layout::manifests(prefix, name, id));
+        folders.push(layout::partition_prefix(prefix, name, id));
+        self.delete_folders(&folders).await
+    }
+
+    async fn delete_folders(&self, folders: &[Path]) -> Result<usize, Error> {
+        let mut deleted = 0;
+        for folder in folders {
+            for object in self.0.store.list(folder).await? {
                 self.0.store.delete(&object.location).await?;
                 deleted += 1;
             }

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::manifest::Manifest;
 use millstream_storage::folder_name;
-use millstream_types::{Offset, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ pub struct Partition {
 struct State {
     /// `None` until the manifest was read.
     manifest: Option<Arc<Manifest>>,
+    /// Newest leader epoch of this node in which it has read the manifest.
+    led_in: Option<LeaderEpoch>,
     error: Option<String>,
     failures: u32,
     next_attempt: Duration,
@@ -82,6 +84,18 @@ impl Partition {
             Some(known) if known.number > manifest.number => known.clone(),
             _ => state.manifest.insert(Arc::new(manifest)).clone(),
         }
+    }
+
+    pub fn is_loaded_in(&self, epoch: LeaderEpoch) -> bool {
+        self.state.lock().led_in == Some(epoch)
+    }
+
+    /// Replaces the manifest even by one with a lower number: another leader may have deleted the
+    /// cold data and begun again.
+    pub fn begin_epoch(&self, epoch: LeaderEpoch, manifest: Manifest) {
+        let mut state = self.state.lock();
+        state.manifest = Some(Arc::new(manifest));
+        state.led_in = Some(epoch);
     }
 
     pub fn is_due(&self, now: Duration) -> bool {

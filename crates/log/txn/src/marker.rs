@@ -8,13 +8,14 @@
 //! ```
 
 use millstream_types::{ProducerEpoch, ProducerId};
+use serde::{Deserialize, Serialize};
 
 const VERSION: i16 = 0;
 const KEY_BYTES: usize = 4;
 const VALUE_BYTES: usize = 6;
 
 /// Outcome of a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Outcome {
     /// Readers of committed records skip the transaction's records.
     Abort,
@@ -31,7 +32,7 @@ impl Outcome {
 }
 
 /// Marker that the transaction coordinator writes to a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
     /// Producer of the transaction.
     pub producer: ProducerId,
@@ -87,7 +88,7 @@ impl Marker {
 }
 
 /// Kafka's feature `transaction.version`, as a client's request version implies it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Version {
     /// Versions 0 and 1: a producer keeps its epoch across transactions and adds partitions itself.
     Classic,

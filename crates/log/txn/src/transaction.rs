@@ -5,10 +5,11 @@ use crate::Error;
 use crate::marker::{Outcome, Version};
 use crate::state::TransactionState;
 use millstream_types::{ProducerEpoch, ProducerId, TimestampMs};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A partition with the name of its topic, as in Kafka's record layout.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Partition {
     pub topic: String,
     pub index: i32,
@@ -23,7 +24,7 @@ pub(crate) const fn is_exhausted(epoch: ProducerEpoch) -> bool {
 }
 
 /// Producer id and epoch of a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub producer: ProducerId,
     pub epoch: ProducerEpoch,

@@ -3,6 +3,7 @@
 use crate::audit::{APPEND_CALL, AuditTopic};
 use async_trait::async_trait;
 use bytes::Bytes;
+use millstream_broker::{NODE_CALLS, Service as Broker};
 use millstream_metadata::access::{ANONYMOUS, AuditEvent, AuditLog, Caller, Outcome, Resource};
 use millstream_net::ExternalConnections;
 use millstream_peer::{Services, Stream};
@@ -26,6 +27,7 @@ pub struct NodeServices {
     audit_log: OnceLock<Arc<dyn AuditLog>>,
     quorum: OnceLock<Inbound>,
     audit: OnceLock<Arc<AuditTopic>>,
+    broker: OnceLock<Arc<Broker>>,
     kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
     postgres: OnceLock<StreamService>,
@@ -53,6 +55,10 @@ impl NodeServices {
         self.audit.get_or_init(|| topic);
     }
 
+    pub fn serve_coordinators(&self, broker: Arc<Broker>) {
+        self.broker.get_or_init(|| broker);
+    }
+
     pub fn serve_kafka(&self, kafka: ExternalConnections) {
         self.kafka.get_or_init(|| kafka);
     }
@@ -76,6 +82,10 @@ impl Services for NodeServices {
                 .get()
                 .ok_or("the node is still starting, or has audit.log.enable=false")?;
             return topic.append(&body).await.map(|()| Bytes::new());
+        }
+        if NODE_CALLS.contains(&api) {
+            let broker = self.broker.get().ok_or("the node is still starting")?;
+            return Box::pin(broker.serve_node(api, body)).await;
         }
         let Some(quorum) = self.quorum.get() else {
             self.early_calls.note(api);

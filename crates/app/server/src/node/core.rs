@@ -8,7 +8,7 @@ use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::adapters::topics::LogTopics;
 use crate::audit::{Audit, AuditTopic};
-use crate::cluster::{Links, cluster_ports};
+use crate::cluster::{CoordinatorNodes, Links, cluster_ports};
 use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
@@ -111,6 +111,7 @@ impl Core {
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
+            nodes: Arc::new(CoordinatorNodes::new(&quorum, &links.client)),
             cluster: Arc::new(ClusterView::new(&quorum)),
         };
         let coordinator = CoordinatorService::start(

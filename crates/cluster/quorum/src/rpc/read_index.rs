@@ -43,7 +43,10 @@ impl Handle {
     }
 
     /// Waits until the image has every entry that was committed before this call.
-    async fn catch_up(&self) -> Result<(), String> {
+    ///
+    /// # Errors
+    /// No majority has answered in time.
+    pub async fn catch_up(&self) -> Result<(), String> {
         let index = match self
             .known_controller()
             .ok_or("this node knows no controller")?

@@ -41,7 +41,9 @@ impl Broker {
             topics: topics.collect(),
         };
         let altered = self.coordinator.alter_share_offsets(altered).await;
-        self.shares.close_group(&request.group_id);
+        self.shares
+            .close_groups(vec![request.group_id.to_string()])
+            .await;
         match altered {
             Ok(topics) => {
                 call.access.audit(Resource::group(&request.group_id));

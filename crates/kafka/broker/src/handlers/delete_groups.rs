@@ -29,7 +29,7 @@ impl Broker {
                 .with_error_code(failure.code.code())
         });
         let deleted = self.coordinator.delete(&names).await;
-        names.iter().for_each(|name| self.shares.close_group(name));
+        self.shares.close_groups(names).await;
         let results = deleted.into_iter().map(|(group, deleted)| {
             if deleted.is_ok() {
                 call.access.audit(Resource::group(&group));

@@ -36,7 +36,9 @@ impl Broker {
             .coordinator
             .delete_share_offsets(&request.group_id, Some(topics))
             .await;
-        self.shares.close_group(&request.group_id);
+        self.shares
+            .close_groups(vec![request.group_id.to_string()])
+            .await;
         match deleted {
             Ok(topics) => {
                 call.access.audit(Resource::group(&request.group_id));

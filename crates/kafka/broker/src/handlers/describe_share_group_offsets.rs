@@ -125,15 +125,12 @@ impl Broker {
     }
 
     async fn share_offset(&self, key: ShareKey) -> (Partition, i64) {
-        if let Err(error) = self.coordinator.wait_for_share(&key).await {
-            return (refused(key.partition, error.into()), UNKNOWN);
-        }
-        match self.coordinator.share_summary(&key) {
+        match self.coordinator.find_share_summary(&key).await {
             Ok(summary) => {
                 let answer = without_offset(key.partition).with_start_offset(summary.start);
                 (
                     answer.with_leader_epoch(summary.leader_epoch),
-                    self.share_lag(&key, &summary),
+                    self.share_lag(&key, &summary).await,
                 )
             }
             Err(error) => (refused(key.partition, error.into()), UNKNOWN),
@@ -142,7 +139,7 @@ impl Broker {
 
     /// Number of unacknowledged records between the group's start offset and the end of the
     /// partition. It is negative if the start offset was set beyond the end.
-    fn share_lag(&self, key: &ShareKey, summary: &Summary) -> i64 {
+    async fn share_lag(&self, key: &ShareKey, summary: &Summary) -> i64 {
         if summary.start == UNKNOWN || i64::from(summary.complete) == UNKNOWN {
             return UNKNOWN;
         }
@@ -150,12 +147,9 @@ impl Broker {
             topic: key.topic,
             partition: PartitionIndex(key.partition),
         };
-        let end = self
-            .partitions
-            .get(partition)
-            .map(|partition| partition.bounds().high_watermark.0);
+        let end = self.shares.end_offset(partition).await;
         end.map_or(UNKNOWN, |end| {
-            end - summary.start - i64::from(summary.complete)
+            end.0 - summary.start - i64::from(summary.complete)
         })
     }
 }

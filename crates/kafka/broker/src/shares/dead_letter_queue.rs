@@ -16,17 +16,14 @@ use millstream_metadata::{AUTOMATIC, Topic};
 use millstream_partition::{Isolation, PartitionHandle, ReadRequest};
 use millstream_protocol::ResponseError;
 use millstream_record::{Batch, Limits};
-use millstream_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use millstream_types::{LeaderEpoch, Offset, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Topic option that allows dead letters in the topic.
 const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// Maximum size of one read in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// Time limit for a new topic to open.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes dead letters for the archived records in `dead_letters`. Returns after they are stored.
 pub(super) async fn write_dead_letters(
@@ -51,19 +48,18 @@ pub(super) async fn write_dead_letters(
         }
     };
     for one in dead_letters {
-        let mut on_their_way =
-            DeadLetterWriter::new(opened, &target, registry.runtime.clock.now().0);
+        let mut on_their_way = DeadLetterWriter::new(registry, opened, &target);
         write(&mut on_their_way, &opened.log, one, letters.copies).await?;
     }
     Ok(())
 }
 
-/// Returns the partition for dead letters. The inner error describes a configuration mistake.
+/// Returns the topic for dead letters. The inner error describes a configuration mistake.
 async fn target(
     registry: &Registry,
     opened: &OpenPartition,
     letters: &DeadLetterOptions,
-) -> Result<Result<PartitionHandle, String>, Failure> {
+) -> Result<Result<Arc<Topic>, String>, Failure> {
     let name = &letters.topic;
     let prefix = registry.dead_letter_topic_prefix();
     if !name.starts_with(&prefix) {
@@ -90,14 +86,7 @@ async fn target(
             "the topic {name:?} does not accept dead letters: set its {ALLOWED} to true"
         )));
     }
-    let partitions = i32::try_from(topic.partitions.len())
-        .unwrap_or(i32::MAX)
-        .max(1);
-    let index = PartitionIndex(opened.key.partition.rem_euclid(partitions));
-    Ok(Ok(registry
-        .partitions
-        .ready(TopicPartition::new(topic.id, index), OPEN_TIMEOUT)
-        .await?))
+    Ok(Ok(topic))
 }
 
 async fn create_topic(registry: &Registry, name: &str) -> Result<Arc<Topic>, Failure> {

@@ -7,10 +7,11 @@
 
 use crate::codes::Failure;
 use crate::shares::open_partition::{OpenPartition, Outcome};
+use crate::shares::registry::Registry;
 use millstream_group::share::{Cause, DeadLetterRange};
-use millstream_partition::{AppendOptions, Origin, PartitionHandle};
-use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, check, encode};
-use millstream_types::ErrorKind;
+use millstream_metadata::Topic;
+use millstream_record::{BATCH_HEADER_BYTES, Codec, Columns, encode};
+use millstream_types::{PartitionIndex, TopicPartition};
 
 /// Maximum size of a batch in bytes, unless a single dead letter is larger or the topic's limit is
 /// lower.
@@ -24,7 +25,8 @@ const ORIGIN: usize = 6;
 /// Writer of dead letters for one share partition.
 pub(super) struct DeadLetterWriter<'a> {
     opened: &'a OpenPartition,
-    target: &'a PartitionHandle,
+    registry: &'a Registry,
+    target: &'a Topic,
     now_ms: i64,
     /// Dead letters that are not written yet.
     waiting: Columns,
@@ -33,12 +35,18 @@ pub(super) struct DeadLetterWriter<'a> {
 }
 
 impl<'a> DeadLetterWriter<'a> {
-    pub(super) fn new(opened: &'a OpenPartition, target: &'a PartitionHandle, now_ms: i64) -> Self {
-        let bytes_max = target.validation_rules().batch_bytes_max.min(BATCH_BYTES);
+    pub(super) fn new(
+        registry: &'a Registry,
+        opened: &'a OpenPartition,
+        target: &'a Topic,
+    ) -> Self {
+        let topic_max = usize::try_from(target.config.max_message_bytes).unwrap_or(0);
+        let bytes_max = topic_max.min(BATCH_BYTES);
         Self {
             opened,
+            registry,
             target,
-            now_ms,
+            now_ms: registry.runtime.clock.now().0,
             waiting: Columns::default(),
             bytes: BATCH_HEADER_BYTES,
             bytes_max,
@@ -131,7 +139,7 @@ impl<'a> DeadLetterWriter<'a> {
         let topic = self.opened.log.topic();
         let partition = self.opened.key.partition;
         let offset = String::from_utf8_lossy(origin[2].1.unwrap_or_default());
-        let letters = self.target.topic();
+        let letters = &*self.target.name;
         match outcome {
             Ok(()) => {
                 tracing::warn!(%group, topic, partition, %offset, letters, refused, "a dead letter has only the position of its record, because the dead-letter topic rejected the record");
@@ -145,21 +153,14 @@ impl<'a> DeadLetterWriter<'a> {
 
     /// Writes dead letters. The inner error explains why the topic refuses them permanently.
     async fn write(&self, letters: &Columns) -> Result<Result<(), String>, Failure> {
-        let checked = encode(letters, Codec::None)
-            .and_then(|one| check(one.into_bytes(), &self.target.validation_rules()));
-        let batches = match checked {
-            Ok(batches) => batches,
+        let batch = match encode(letters, Codec::None) {
+            Ok(batch) => batch.into_bytes(),
             Err(refused) => return Ok(Err(refused.to_string())),
         };
-        match self
-            .target
-            .append(batches, AppendOptions::new(Origin::Internal))
-            .await
-        {
-            Ok(_) => Ok(Ok(())),
-            Err(error) if error.kind() == ErrorKind::Invalid => Ok(Err(error.to_string())),
-            Err(error) => Err(error.into()),
-        }
+        let partitions = i32::try_from(self.target.partitions.len()).unwrap_or(i32::MAX);
+        let index = PartitionIndex(self.opened.key.partition.rem_euclid(partitions.max(1)));
+        let target = TopicPartition::new(self.target.id, index);
+        self.registry.append_dead_letters(target, batch).await
     }
 }
 

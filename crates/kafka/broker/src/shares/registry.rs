@@ -183,7 +183,7 @@ impl Registry {
     }
 
     /// Closes the share partitions of a group whose stored states were changed or deleted.
-    pub(crate) fn close_group(&self, group: &str) {
+    pub(super) fn close_group(&self, group: &str) {
         for opened in self
             .all()
             .iter()
@@ -210,13 +210,9 @@ impl Registry {
         options: &ShareOptions,
     ) -> Result<Arc<OpenPartition>, Failure> {
         let leader_epoch = log.bounds().leader_epoch;
-        self.coordinator
-            .wait_for_share(key)
-            .await
-            .map_err(persister_failure)?;
         let state = self
             .coordinator
-            .read_share(key, leader_epoch.0)
+            .load_share(key, leader_epoch.0)
             .await
             .map_err(persister_failure)?;
         let start = match state.start {

@@ -7,7 +7,6 @@ use crate::shares::open_partition::{OpenPartition, Outcome};
 use crate::shares::registry::Registry;
 use millstream_group::Error as GroupError;
 use millstream_group::share::{StateWrite, WriteState};
-use millstream_types::ErrorKind;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -92,7 +91,7 @@ impl Registry {
         let Some(state) = merge_writes(opened, &sound) else {
             return;
         };
-        let stored = self.store(opened, &state).await;
+        let stored = self.store(opened, state).await;
         if let Err(failure) = &stored {
             let topic = opened.log.topic();
             let partition = opened.key.partition;
@@ -102,19 +101,8 @@ impl Registry {
         self.complete_writes(opened, sound, &stored);
     }
 
-    async fn store(&self, opened: &OpenPartition, write: &WriteState) -> Outcome {
-        let key = &opened.key;
-        let mut stored = self.coordinator.write_share(key, write).await;
-        // The coordinator is unavailable for a moment. Failing the write would only make members
-        // repeat the same acknowledgements, so it is retried once.
-        if stored.as_ref().is_err_and(|error| {
-            matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::NotLeader)
-        }) {
-            stored = match self.coordinator.wait_for_share(key).await {
-                Ok(()) => self.coordinator.write_share(key, write).await,
-                Err(error) => Err(error),
-            };
-        }
+    async fn store(&self, opened: &OpenPartition, write: WriteState) -> Outcome {
+        let stored = self.coordinator.store_share(&opened.key, write).await;
         if let Err(millstream_coordinator::Error::Group(
             GroupError::FencedShareLeader { .. }
             | GroupError::FencedStateEpoch { .. }

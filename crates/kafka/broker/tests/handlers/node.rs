@@ -308,6 +308,7 @@ fn start_coordinator(
     let ports = Ports {
         controller,
         participants: Arc::new(partitions.clone()),
+        nodes: Arc::new(millstream_coordinator::memory::SingleNode),
         cluster,
     };
     let coordinator = millstream_coordinator::Service::start(

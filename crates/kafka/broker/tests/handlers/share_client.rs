@@ -182,7 +182,10 @@ pub async fn share_node(
 ) -> Node {
     let node = Node::on(3, disk.clone(), options).await;
     node.topic("t", 1, topic).await;
-    node.coordinator.wait_for_share(&key(&node)).await.unwrap();
+    node.coordinator
+        .find_share_summary(&key(&node))
+        .await
+        .unwrap();
     node.coordinator
         .initialize_share(&key(&node), 1, 0)
         .await

@@ -4,6 +4,7 @@ use crate::cluster_simulation::cluster::{Cluster, OFFSETS, TRANSACTIONS, broker_
 use crate::cluster_simulation::controller::HEARTBEAT_INTERVAL;
 use crate::cluster_simulation::network::{CALL_LIMIT, Host, text};
 use async_trait::async_trait;
+use bytes::Bytes;
 use millstream_coordinator::{self as coordinator, group};
 use millstream_metadata::brokers::{Heartbeat, Register};
 use millstream_metadata::{
@@ -12,7 +13,9 @@ use millstream_metadata::{
 use millstream_partition::{ClusterPorts, Config, Controller, Deps, Folders, Layout, Partitions};
 use millstream_runtime::{Clock, Random, Runtime};
 use millstream_telemetry::Metrics;
-use millstream_types::{BrokerEpoch, DirectoryId, TopicId, TopicPartition};
+use millstream_types::{
+    BrokerEpoch, BrokerId, DirectoryId, PartitionIndex, TopicId, TopicPartition,
+};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -161,6 +164,7 @@ impl Process {
             controller: Arc::new(self.cluster.producer_ids.clone()),
             participants: Arc::new(partitions.clone()),
             cluster: Arc::new(NoSubscriptions),
+            nodes: self.clone(),
         };
         let coordinator =
             coordinator::Service::start(runtime, coordinator::Config::default(), ports, &metrics);
@@ -222,6 +226,64 @@ impl Controller for Process {
 
     fn broker_epoch(&self) -> BrokerEpoch {
         *self.epoch.get().unwrap()
+    }
+}
+
+#[async_trait]
+impl coordinator::Nodes for Process {
+    fn local(&self) -> BrokerId {
+        broker_id(self.host.host_index)
+    }
+
+    fn local_epoch(&self) -> BrokerEpoch {
+        self.broker_epoch()
+    }
+
+    fn leader(&self, topic: &str, index: PartitionIndex) -> Option<coordinator::Leader> {
+        let image = self.image.borrow();
+        let state = image.topic_named(topic)?.partition(index)?;
+        Some(coordinator::Leader {
+            node: state.leader,
+            epoch: state.leader_epoch,
+        })
+    }
+
+    fn may_fence(&self, _: BrokerId, _: &str) -> bool {
+        true
+    }
+
+    async fn catch_up(&self) -> Result<(), String> {
+        let commits = self.cluster.controller.log.borrow().0;
+        let mut applied = self.applied.subscribe();
+        let waited = applied.wait_for(|applied| *applied >= commits).await;
+        waited.map(drop).map_err(text)
+    }
+
+    /// Every call arrives a second time, up to three seconds later.
+    async fn call(
+        &self,
+        node: BrokerId,
+        _: u16,
+        body: Bytes,
+        _: Duration,
+    ) -> Result<Bytes, String> {
+        let broker = self.cluster.broker(node)?;
+        *self.cluster.calls.lock() += 1;
+        let serve = |delay_ms| {
+            let broker = broker.clone();
+            let body = body.clone();
+            async move {
+                broker.host.sleep(Duration::from_millis(delay_ms)).await;
+                broker.coordinator.serve_node(&body).await
+            }
+        };
+        let copy = serve(self.cluster.random.below(3_000));
+        broker
+            .host
+            .tasks
+            .spawn_until_stopped("late copy", async move { drop(copy.await) });
+        let hosts = (&self.host, &broker.host);
+        self.cluster.network.call(hosts, serve(0)).await
     }
 }
 

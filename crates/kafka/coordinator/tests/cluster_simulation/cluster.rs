@@ -9,7 +9,7 @@ use millstream_coordinator::memory::MemoryController;
 use millstream_coordinator::{Controller as _, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use millstream_metadata::brokers::FormCluster;
 use millstream_metadata::topics::{Create, Layout};
-use millstream_metadata::{AUTOMATIC, Partition};
+use millstream_metadata::{AUTOMATIC, Partition, PartitionChange, Record};
 use millstream_partition::{Bounds, PartitionHandle};
 use millstream_runtime::{Random, SeededRandom, SimDisk};
 use millstream_types::{BrokerId, ClusterId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -60,6 +60,8 @@ pub struct Cluster {
     pub producer_ids: MemoryController,
     pub machines: [Mutex<Machine>; BROKERS],
     pub min_isr: u64,
+    /// Number of calls between the coordinators of different brokers.
+    pub calls: Mutex<usize>,
     /// Time, kind and host index of each fault so far.
     pub faults: Mutex<Vec<(Duration, &'static str, usize)>>,
 }
@@ -90,6 +92,7 @@ impl Cluster {
             producer_ids,
             machines,
             min_isr,
+            calls: Mutex::default(),
             faults,
         });
         (0..BROKERS).for_each(|host_index| cluster.run(host_index));
@@ -110,6 +113,7 @@ impl Cluster {
                     .unwrap(),
             );
         }
+        cluster.spread_leaders();
         cluster
     }
 
@@ -136,6 +140,26 @@ impl Cluster {
         self.controller
             .decide(&millstream_metadata::topics::Ensure(create))
             .unwrap();
+    }
+
+    /// Gives the data partitions and the transaction coordinator three different leaders. All
+    /// replicas must be in sync.
+    pub fn spread_leaders(&self) {
+        for (host_index, id) in [TRANSACTIONS, DATA[0], DATA[1]].into_iter().enumerate() {
+            let state = self.state(id);
+            let leader = broker_id(host_index);
+            if state.leader != leader && !state.offline.contains(&leader) {
+                self.controller
+                    .commit(&[Record::PartitionChange(PartitionChange {
+                        topic: id.topic,
+                        partition: id.partition,
+                        partition_epoch: state.partition_epoch + 1,
+                        leader: Some((leader, state.leader_epoch.next())),
+                        isr: None,
+                        replicas: None,
+                    })]);
+            }
+        }
     }
 
     /// Starts the process of a machine, or resumes a frozen process.

@@ -3,7 +3,7 @@
 
 use crate::cluster_simulation::network::{Host, State, text};
 use millstream_metadata::brokers::{Fence, Heartbeat};
-use millstream_metadata::{Command, Image};
+use millstream_metadata::{Command, Image, Record};
 use millstream_runtime::Clock;
 use millstream_types::BrokerId;
 use parking_lot::Mutex;
@@ -50,12 +50,16 @@ impl Controller {
     pub fn decide<C: Command>(&self, command: &C) -> Result<(C::Answer, u64), String> {
         let decision = command.decide(&self.image()).map_err(text)?;
         if !decision.records.is_empty() {
-            self.log.send_modify(|(commits, image)| {
-                Arc::make_mut(image).replay_all(&decision.records).unwrap();
-                *commits += 1;
-            });
+            self.commit(&decision.records);
         }
         Ok((decision.answer, self.log.borrow().0))
+    }
+
+    pub fn commit(&self, records: &[Record]) {
+        self.log.send_modify(|(commits, image)| {
+            Arc::make_mut(image).replay_all(records).unwrap();
+            *commits += 1;
+        });
     }
 
     pub fn heartbeat(&self, from: &Arc<Host>, heartbeat: Heartbeat) {

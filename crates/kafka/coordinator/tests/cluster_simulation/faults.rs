@@ -26,6 +26,9 @@ pub async fn inject(cluster: &Arc<Cluster>) {
     };
     while cluster.network.clock.elapsed() < DURATION {
         faults.pause(5_000).await;
+        if cluster.is_healthy(|_| true) {
+            cluster.spread_leaders();
+        }
         for _ in 0..=faults.random.below(4) {
             // Half of the faults hit the broker that leads.
             let home = usize::try_from(cluster.controller.image().home().0).unwrap();

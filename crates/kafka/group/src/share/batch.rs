@@ -1,7 +1,9 @@
 //! Adjacent records with the same delivery state, as stored and sent.
 
+use serde::{Deserialize, Serialize};
+
 /// Delivery state of a record. Stored and sent: never renumber.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Delivery {
     /// Any member can acquire the record.
     Available,
@@ -45,7 +47,7 @@ impl Delivery {
 }
 
 /// Adjacent records with the same delivery state and count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateBatch {
     /// First offset.
     pub first: i64,

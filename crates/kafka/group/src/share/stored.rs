@@ -6,6 +6,7 @@
 use super::batch::{StateBatch, overlay};
 use crate::Error;
 use millstream_types::{TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
@@ -64,7 +65,7 @@ impl FromStr for ShareKey {
 }
 
 /// Complete state of a share partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareState {
     /// Number of earlier snapshots.
     pub snapshot_epoch: i32,
@@ -122,7 +123,7 @@ impl StateChange {
 }
 
 /// WriteShareGroupState for one share partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteState {
     /// State epoch that the leader knows.
     pub state_epoch: i32,
@@ -136,7 +137,7 @@ pub struct WriteState {
 }
 
 /// State of a share partition without its delivery states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// Incremented by every initialization.
     pub state_epoch: i32,

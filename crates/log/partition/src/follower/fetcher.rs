@@ -1,7 +1,7 @@
-//! Fetches records from one leader for all partitions that follow it.
+//! Fetches records from one leader for all partitions of one lane that follow it.
 
-use super::position;
 use super::replicate::{self, Failure};
+use super::{Lane, position};
 use crate::partition::Partition;
 use crate::port::{
     FetchPosition, LeaderSession, Leaders, ReplicaFetch, ReplicaFetched, ReplicaRefused,
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -36,19 +37,50 @@ const ROLE_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after another failure of a partition: Kafka's `replica.fetch.backoff.ms`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
+/// Inboxes of the two fetchers of one leader.
+#[derive(Default)]
+pub(super) struct Inboxes {
+    local: Arc<Inbox>,
+    cold: Arc<Inbox>,
+}
+
+impl Inboxes {
+    /// Adds or removes a partition. Both fetchers get it, and the one of its lane keeps it.
+    pub(super) fn put(&self, id: TopicPartition, partition: Option<Arc<Partition>>) {
+        self.local.put(id, partition.clone());
+        self.cold.put(id, partition);
+    }
+
+    pub(super) fn review_lanes(&self) {
+        self.local.reviews_lanes.store(true, Ordering::Release);
+        self.cold.reviews_lanes.store(true, Ordering::Release);
+    }
+}
+
 /// Messages to the fetcher.
 #[derive(Default)]
-pub(super) struct Inbox {
+struct Inbox {
     /// Partitions to add, or to remove (`None`).
     changes: Mutex<BTreeMap<TopicPartition, Option<Arc<Partition>>>>,
     /// Partitions whose slow write has completed.
     done: Mutex<Vec<(Followed, Applied)>>,
+    /// Set if a partition may belong to the other lane now.
+    reviews_lanes: AtomicBool,
     changed: Notify,
 }
 
 impl Inbox {
-    pub(super) fn put(&self, id: TopicPartition, partition: Option<Arc<Partition>>) {
+    fn put(&self, id: TopicPartition, partition: Option<Arc<Partition>>) {
         self.changes.lock().insert(id, partition);
+        self.changed.notify_one();
+    }
+
+    /// Adds a partition from the other lane, unless a change of its role is waiting.
+    fn take_over(&self, partition: Arc<Partition>) {
+        self.changes
+            .lock()
+            .entry(partition.id)
+            .or_insert(Some(partition));
         self.changed.notify_one();
     }
 
@@ -81,7 +113,9 @@ pub(super) struct Fetcher {
     is_unreachable: bool,
     runtime: Runtime,
     tasks: Tasks,
+    lane: Lane,
     inbox: Arc<Inbox>,
+    other_lane: Arc<Inbox>,
     followed: BTreeMap<TopicPartition, Followed>,
 }
 
@@ -90,12 +124,16 @@ type Applying = FuturesUnordered<Pin<Box<dyn Future<Output = Applied> + Send>>>;
 
 impl Fetcher {
     pub(super) fn new(
-        leader: BrokerId,
+        (leader, lane): (BrokerId, Lane),
         leaders: Arc<dyn Leaders>,
         runtime: &Runtime,
         tasks: &Tasks,
-        inbox: Arc<Inbox>,
+        inboxes: &Inboxes,
     ) -> Self {
+        let (inbox, other_lane) = match lane {
+            Lane::Local => (inboxes.local.clone(), inboxes.cold.clone()),
+            Lane::Cold => (inboxes.cold.clone(), inboxes.local.clone()),
+        };
         let runtime = runtime.clone();
         let tasks = tasks.clone();
         let session = None;
@@ -108,7 +146,9 @@ impl Fetcher {
             is_unreachable,
             runtime,
             tasks,
+            lane,
             inbox,
+            other_lane,
             followed,
         }
     }
@@ -129,6 +169,8 @@ impl Fetcher {
 
     fn take_changes(&mut self) {
         let done = std::mem::take(&mut *self.inbox.done.lock());
+        let mut reviews_lanes = self.inbox.reviews_lanes.swap(false, Ordering::AcqRel);
+        reviews_lanes |= !done.is_empty();
         for (followed, applied) in done {
             // The leader may have changed twice meanwhile.
             if let Entry::Vacant(vacant) = self.followed.entry(applied.0) {
@@ -137,6 +179,7 @@ impl Fetcher {
             }
         }
         let changes = std::mem::take(&mut *self.inbox.changes.lock());
+        reviews_lanes |= !changes.is_empty();
         for (id, partition) in changes {
             let followed = partition.and_then(|partition| {
                 let position = position(&partition, self.leader)?;
@@ -155,6 +198,21 @@ impl Fetcher {
                 None => drop(self.followed.remove(&id)),
             }
         }
+        if reviews_lanes {
+            self.hand_over();
+        }
+    }
+
+    /// Passes partitions to the other lane. This happens only between two fetches: a waiting fetch
+    /// could report an old position to the leader after the other lane has reported a newer one.
+    fn hand_over(&mut self) {
+        self.followed.retain(|_, followed| {
+            let stays = Lane::of(&followed.partition) == self.lane;
+            if !stays {
+                self.other_lane.take_over(followed.partition.clone());
+            }
+            stays
+        });
     }
 
     /// Fetches from the leader. The result is empty if the leader cannot be reached or all

@@ -53,6 +53,8 @@ pub struct SharedState {
     cut: Mutex<BTreeSet<(BrokerId, BrokerId)>>,
     /// Number of answers whose records will be damaged on their way.
     pub damaged_answers: Mutex<usize>,
+    /// Partition whose reads hang on the leader, like those from a slow object store.
+    pub hanging: Mutex<Option<TopicPartition>>,
     pub synced_topics: Mutex<BTreeMap<BrokerId, BTreeSet<TopicId>>>,
 }
 
@@ -77,6 +79,7 @@ impl Cluster {
             running: Mutex::default(),
             cut: Mutex::default(),
             damaged_answers: Mutex::default(),
+            hanging: Mutex::default(),
             synced_topics: Mutex::default(),
         });
         let disks = brokers
@@ -531,6 +534,9 @@ impl Session {
         let mut fetched = Vec::new();
         for position in &request.partitions {
             let id = position.partition;
+            while *self.world.hanging.lock() == Some(id) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
             let fetch = FollowerFetch {
                 broker: self.follower,
                 broker_epoch: BrokerEpoch(1),

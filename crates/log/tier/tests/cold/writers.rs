@@ -39,7 +39,7 @@ async fn an_overtaken_writer_continues_from_the_newer_manifest() {
     harness.segments(1, 10).await;
     let first = harness.new_tier("first");
     let second = harness.new_tier("second");
-    first.load(TOPIC, id()).await.unwrap();
+    first.lead(TOPIC, id(), LeaderEpoch(0)).await.unwrap();
     second.offload(&harness.source).await.unwrap();
     harness.segments(1, 10).await;
     // This writer does not know about the first segment, uploads both, and adds the missing one.
@@ -52,11 +52,25 @@ async fn an_overtaken_writer_continues_from_the_newer_manifest() {
 }
 
 #[tokio::test]
+async fn a_returning_leader_reads_the_manifest_again() {
+    let harness = Harness::new(&[]).await;
+    harness.segments(1, 10).await;
+    harness.tier.offload(&harness.source).await.unwrap();
+    harness.segments(2, 10).await;
+    let other = harness.new_tier("other");
+    other.offload(&harness.source).await.unwrap();
+    let log = &harness.source.log;
+    log.assign_epoch(LeaderEpoch(2)).await.unwrap();
+    let done = harness.tier.offload(&harness.source).await.unwrap();
+    assert_eq!((done.segments, done.end), (0, Some(Offset(90))));
+}
+
+#[tokio::test]
 async fn a_stale_leader_is_fenced() {
     let harness = Harness::new(&[]).await;
     harness.segments(1, 10).await;
     let old = harness.new_tier("old");
-    old.load(TOPIC, id()).await.unwrap();
+    old.lead(TOPIC, id(), LeaderEpoch(0)).await.unwrap();
     harness
         .source
         .log

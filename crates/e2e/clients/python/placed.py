@@ -1,0 +1,14 @@
+"""Topics whose partitions have one replica each, on given nodes.
+
+    placed.py BOOTSTRAP     creates a topic for each line {"topic": ..., "nodes": [ID, ...], "config": {...}}
+"""
+import json
+import sys
+
+from confluent_kafka.admin import AdminClient, NewTopic
+
+admin = AdminClient({"bootstrap.servers": sys.argv[1]})
+topics = [NewTopic(line["topic"], len(line["nodes"]), replica_assignment=[[node] for node in line["nodes"]],
+                   config=line.get("config", {})) for line in map(json.loads, sys.stdin)]
+for created in admin.create_topics(topics, operation_timeout=60).values():
+    created.result()

@@ -1,0 +1,100 @@
+//! Deletes the objects of topics that were deleted, or whose remote storage was turned off.
+//!
+//! Every node deletes a deleted topic, because each may have a folder of its own as the store.
+//! Remote storage can be turned on again, so in that case only the leader of a partition deletes
+//! its objects, between two rounds of its own uploads.
+
+use crate::Error;
+use millstream_partition::Partitions;
+use millstream_quorum::Handle as Quorum;
+use millstream_tier::Tier;
+use millstream_types::{LeaderEpoch, TopicId, TopicPartition};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) struct Cleanup<'a> {
+    tier: &'a Tier,
+    quorum: &'a Quorum,
+    partitions: &'a Partitions,
+    /// Names of the topics that may have objects.
+    known: BTreeMap<TopicId, Arc<str>>,
+    /// Partitions without remote storage whose objects this node has deleted as their leader.
+    emptied: BTreeMap<TopicPartition, LeaderEpoch>,
+}
+
+impl<'a> Cleanup<'a> {
+    pub(crate) fn new(tier: &'a Tier, quorum: &'a Quorum, partitions: &'a Partitions) -> Self {
+        // Remote storage may have been turned off before this start.
+        let known = quorum
+            .image()
+            .topics()
+            .filter(|topic| topic.config.remote_log_delete_on_disable)
+            .map(|topic| (topic.id, topic.name.clone()))
+            .collect();
+        Self {
+            tier,
+            quorum,
+            partitions,
+            known,
+            emptied: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) async fn run(&mut self) {
+        let image = self.quorum.image();
+        for topic in image.topics() {
+            if topic.config.remote_storage_enable {
+                self.known.insert(topic.id, topic.name.clone());
+                self.emptied.retain(|id, _| id.topic != topic.id);
+            }
+        }
+        for (id, name) in self.known.clone() {
+            let outcome = match image.topic(id) {
+                None => self.delete_topic(id, &name).await,
+                Some(topic) if topic.config.remote_storage_enable => Ok(()),
+                Some(_) => self.empty_led_partitions(id).await,
+            };
+            if let Err(error) = outcome {
+                tracing::warn!(topic = %name, %error, "could not delete objects of a topic without remote storage; retrying");
+            }
+        }
+    }
+
+    async fn delete_topic(&mut self, id: TopicId, name: &str) -> Result<(), Error> {
+        let is_open = self.partitions.all().iter().any(|log| log.id().topic == id);
+        // A recovery from the store creates the topic again with the same id.
+        if is_open
+            || self.quorum.catch_up().await.is_err()
+            || self.quorum.image().topic(id).is_some()
+        {
+            return Ok(());
+        }
+        self.tier.delete_topic(name, id).await?;
+        self.known.remove(&id);
+        self.emptied.retain(|partition, _| partition.topic != id);
+        Ok(())
+    }
+
+    /// Moves the log start of each led partition to its local log, and deletes its remote segments.
+    async fn empty_led_partitions(&mut self, topic: TopicId) -> Result<(), Error> {
+        for log in self.partitions.all() {
+            let id = log.id();
+            if id.topic != topic || log.config().remote_storage_enable {
+                continue;
+            }
+            let bounds = log.bounds();
+            let epoch = bounds.leader_epoch;
+            if !bounds.is_leader {
+                self.tier.forget(id);
+            } else if self.emptied.get(&id) != Some(&epoch)
+                && self.quorum.confirm_leadership(id, epoch).await
+                && !log.config().remote_storage_enable
+            {
+                log.start_at_local_start().await?;
+                self.tier.delete_partition(log.topic(), id).await?;
+                self.emptied.insert(id, epoch);
+            }
+        }
+        Ok(())
+    }
+}
