@@ -7,7 +7,7 @@ use crate::adapters::controller::{QuorumController, track_leadership};
 use crate::adapters::quotas::BrokerQuotas;
 use crate::adapters::schemas::QuorumSchemas;
 use crate::audit::{Audit, AuditTopic};
-use crate::cluster::{Leadership, Links, cluster_ports};
+use crate::cluster::{CoordinatorNodes, Leadership, Links, cluster_ports};
 use crate::node::dynamic_options::DynamicListener;
 use crate::node::{advertised, copied_folders};
 use crate::settings::{SettingsError, absolute};
@@ -107,6 +107,7 @@ impl Core {
         let ports = CoordinatorPorts {
             controller: Arc::new(controller(runtime, settings, &quorum)?),
             participants: Arc::new(partitions.clone()),
+            nodes: Arc::new(CoordinatorNodes::new(&quorum, &links.client)),
             cluster: Arc::new(ClusterView::new(&quorum)),
         };
         let coordinator = CoordinatorService::start(
