@@ -9,8 +9,8 @@ mod power_failure;
 mod reboot;
 mod recovery;
 mod rolling_restart;
-mod workload;
 mod router;
+mod workload;
 
 use crate::crash::driver::{Driver, Sent};
 use crate::tour::{markdown, network};

@@ -4,6 +4,7 @@ use crate::error::refusal_error;
 use crate::{Call, Failure, Lane, Router};
 use bytes::Bytes;
 use millstream_coordinator::{Error as CoordinatorError, TransactionalProducer};
+use millstream_metadata::owners::Ownership;
 use millstream_partition::{AppendOptions, Error as PartitionError, Origin, PartitionHandle};
 use millstream_record::{Codec, Columns, ValidationRules, encode};
 use millstream_replica::Error as ReplicaError;
@@ -28,6 +29,7 @@ const HEADER_OVERHEAD_BYTES: usize = 10;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Append {
     pub partition: TopicPartition,
+    pub sender: Option<Ownership>,
     pub transaction: Option<InTransaction>,
     #[serde(skip)]
     pub batch: Bytes,
@@ -64,6 +66,7 @@ impl Call for Append {
 
     async fn run(&self, node: &Router) -> Result<Offset, Failure> {
         let handle = node.led(self.partition)?;
+        node.check_sender(self.sender.as_ref())?;
         // Batches of tasks must pass the same checks as those of a producer, such as the size limit
         // and the required keys of compacted topics.
         let batches = millstream_record::check(self.batch.clone(), &handle.validation_rules())

@@ -11,6 +11,7 @@
 mod appends;
 mod call;
 mod error;
+mod fencing;
 mod figures;
 mod groups;
 mod links;

@@ -4,6 +4,7 @@ use crate::error::{coordinator_error, unavailable};
 use crate::{Call, Failure, Router};
 use millstream_coordinator::group::{ByTopic, OffsetCommit};
 use millstream_coordinator::{OFFSETS_TOPIC, partition_of};
+use millstream_metadata::owners::Ownership;
 use millstream_task::{CommittedOffset, Error};
 use millstream_types::{ErrorKind, LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,7 @@ fn no_offsets_topic() -> Error {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Commit {
     group: String,
+    sender: Option<Ownership>,
     offsets: Vec<NamedOffset>,
 }
 
@@ -92,6 +94,7 @@ impl Commit {
         };
         Ok(Self {
             group: group.to_owned(),
+            sender: router.sender()?,
             offsets: offsets.iter().map(named).collect::<Result<_, Error>>()?,
         })
     }
@@ -124,6 +127,7 @@ impl Call for Commit {
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
         node.check_coordinates(&self.group)?;
+        node.check_sender(self.sender.as_ref())?;
         Ok(node
             .coordinator
             .commit_as_admin(&self.group, self.by_topic())
@@ -157,7 +161,7 @@ impl Call for Committed {
 
 /// Deletes the group of a deployment, if it exists.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct DeleteOffsets(pub String);
+pub(crate) struct DeleteOffsets(pub String, pub Option<Ownership>);
 
 impl Call for DeleteOffsets {
     const API: u16 = 412;
@@ -166,6 +170,7 @@ impl Call for DeleteOffsets {
 
     async fn run(&self, node: &Router) -> Result<(), Failure> {
         node.check_coordinates(&self.0)?;
+        node.check_sender(self.1.as_ref())?;
         match node.coordinator.delete_as_admin(&self.0).await {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             outcome => Ok(outcome?),

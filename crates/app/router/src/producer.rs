@@ -93,6 +93,7 @@ impl Producer for LogProducer {
         let count = batch.last_offset_delta().saturating_add(1);
         let call = Append {
             partition,
+            sender: self.log.sender()?,
             transaction: Some(InTransaction {
                 id: self.id.clone(),
                 producer,

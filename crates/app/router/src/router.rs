@@ -5,6 +5,7 @@ use crate::links::Links;
 use crate::waits::Waits;
 use crate::{Call, Failure};
 use millstream_coordinator::Handle as Coordinator;
+use millstream_metadata::owners::Ownership;
 use millstream_partition::{PartitionHandle, Partitions};
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
@@ -38,7 +39,7 @@ pub struct Deps {
 
 /// The partitions and groups of the whole cluster. Clones share their connections.
 #[derive(Clone)]
-pub struct Router(pub(crate) Arc<Shared>);
+pub struct Router(pub(crate) Arc<Shared>, pub(crate) Option<Arc<Ownership>>);
 
 pub(crate) struct Shared {
     deps: Deps,
@@ -58,11 +59,14 @@ impl Router {
     /// Creates the router. Its connections run on the tokio runtime of the caller.
     #[must_use]
     pub fn new(deps: Deps, client: &Client) -> Self {
-        Self(Arc::new(Shared {
-            links: Links::new(client, &deps.runtime.tasks),
-            waits: Waits::default(),
-            deps,
-        }))
+        Self(
+            Arc::new(Shared {
+                links: Links::new(client, &deps.runtime.tasks),
+                waits: Waits::default(),
+                deps,
+            }),
+            None,
+        )
     }
 
     /// Runs a call on the leader of a partition, and waits during a failover.

@@ -118,6 +118,7 @@ impl Topics for Router {
     }
 
     async fn delete(&self, topic: &TopicView) -> Result<(), Error> {
+        self.confirm_sender().await?;
         let deleted = self
             .quorum
             .ask(Delete {
@@ -206,6 +207,7 @@ impl Topics for Router {
         let batch = batch.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
         let call = Append {
             partition,
+            sender: self.sender()?,
             transaction: None,
             batch: batch.into_bytes(),
         };
@@ -249,11 +251,13 @@ impl Topics for Router {
     /// The id is the same on every node, so that the node that takes over a task ends its open
     /// transaction.
     async fn producer(&self, id: &str, timeout: Duration) -> Result<Arc<dyn Producer>, Error> {
+        self.sender()?;
         let producer = LogProducer::take_over(self.clone(), id.to_owned(), timeout).await?;
         Ok(Arc::new(producer))
     }
 
     async fn abort(&self, id: &str) -> Result<(), Error> {
+        self.sender()?;
         let aborted = self.coordinator.abort_as_admin(id).await;
         aborted.map_err(|error| coordinator_error(&error))
     }
@@ -278,7 +282,7 @@ impl Topics for Router {
         let Some(partition) = self.offsets_partition(group) else {
             return Ok(());
         };
-        self.at_leader(partition, &DeleteOffsets(group.to_owned()))
+        self.at_leader(partition, &DeleteOffsets(group.to_owned(), self.sender()?))
             .await
     }
 }

@@ -22,8 +22,8 @@ use self::core::Core;
 use self::dynamic_options::{DynamicListener, Reconfigurer};
 use self::http::HttpServing;
 use self::http_listeners::HttpListeners;
-use self::workers::Parts;
-use crate::cluster::{HomeFinder, HomeNode, Links};
+use self::workers::{Parts, Workers};
+use crate::cluster::{Links, is_cluster};
 use crate::settings::ListenerLimits;
 use crate::{Error, Settings};
 use millstream_connect::Environment;
@@ -58,7 +58,7 @@ pub struct Bound {
 pub struct Node {
     runtime: Runtime,
     core: Core,
-    home: HomeNode,
+    workers: Workers,
     serving: Vec<Serving>,
     http: HttpServing,
     bound: Bound,
@@ -114,27 +114,23 @@ impl Node {
         core.leadership().start_balancer(&runtime, &settings);
         let serve = |listener| millstream_net::serve(listener, &runtime, &metrics, broker.clone());
         let serving = listeners.into_iter().map(serve).collect();
-        let finder = home_finder(&runtime, &core, &links);
-        #[cfg(feature = "sql")]
-        let sessions = postgres::Sessions::new(&core, &settings, &broker, finder.clone())?;
         let parts = Parts {
             #[cfg(feature = "sql")]
-            postgres: sessions.clone(),
+            postgres_access: core.access("postgres", &runtime, &settings, &broker)?,
             access: core.access("http", &runtime, &settings, &broker)?,
             core: core.clone(),
             settings,
             metrics,
             environment,
-            peers: links.client.identity().clone(),
-            home: Arc::new(finder),
         };
-        let create = Box::new(move |runtime: &Runtime| workers::create(runtime, &parts));
-        let home = HomeNode::start(&core.quorum, &runtime, create, &routers)?;
+        let workers = workers::start(&runtime, &parts, &links)?;
+        routers.replace(&workers.routers);
         links
             .services
             .serve_http(Box::new(http.for_nodes(&routers)));
         #[cfg(feature = "sql")]
-        let postgres = sessions.serve(postgres, &links);
+        let postgres =
+            postgres.map(|one| one.serve(&runtime, &parts.settings, workers.postgres.clone()));
         #[cfg(not(feature = "sql"))]
         let postgres = None;
         core.unfence().await?;
@@ -147,7 +143,7 @@ impl Node {
         Ok(Self {
             runtime,
             core,
-            home,
+            workers,
             serving,
             http,
             bound,
@@ -171,18 +167,22 @@ impl Node {
     /// The first error. The next start then runs the necessary recovery.
     pub async fn stop(self) -> Result<(), Error> {
         self.core.leadership().begin_drain().await;
+        if is_cluster(&self.core.quorum.image()) {
+            // The tasks commit while this node owns them. They move as soon as it is fenced.
+            self.workers.host.stop().await;
+        }
         self.core.leadership().resign().await;
         // The connections to the other nodes end before the quorum stops.
         self.core.quorum.transfer_leadership().await;
         // Responses with the rows of a query would otherwise use up the time that connections have
         // to finish.
-        self.home.cancel_queries();
+        self.workers.queries.stop();
         let kafka = self
             .serving
             .iter()
             .map(|serving| serving.stop_and_wait(CONNECTIONS_STOP_TIMEOUT));
         futures::future::join(futures::future::join_all(kafka), self.http.stop_and_wait()).await;
-        if !self.home.stop().await {
+        if !self.workers.host.stop().await {
             tracing::warn!(
                 "some tasks did not finish their batch in time; they repeat it at the next start"
             );
@@ -217,14 +217,6 @@ fn serve_kafka_to_nodes(
         .services
         .serve_kafka(ExternalConnections::new(config, runtime, metrics, broker));
     Ok(())
-}
-
-fn home_finder(runtime: &Runtime, core: &Core, links: &Links) -> HomeFinder {
-    HomeFinder {
-        quorum: core.quorum.clone(),
-        client: links.client.clone(),
-        runtime: runtime.clone(),
-    }
 }
 
 async fn bind(

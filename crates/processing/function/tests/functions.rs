@@ -648,7 +648,7 @@ async fn a_dry_run_has_an_outcome_per_record_and_writes_nothing() {
         history: Vec::new(),
         author: None,
         pause_reason: None,
-preferred_node: None,
+        preferred_node: None,
     };
     let mut records = Columns::default();
     for value in [event(1, "700.5"), "not JSON".to_owned(), event(2, "1.5")] {

@@ -91,7 +91,7 @@ impl Host {
             kinds: Mutex::default(),
             entries: Mutex::default(),
             author_rights: OnceLock::new(),
-owners: OnceLock::new(),
+            owners: OnceLock::new(),
             reconcile_needed: Notify::new(),
             tasks,
         };
@@ -191,7 +191,7 @@ owners: OnceLock::new(),
             },
             |entry| entry.board(),
         );
-Some(board.status())
+        Some(board.status())
     }
 
     /// Follows the store until the host stops. Each deployment follows it on its own, so that one
@@ -248,12 +248,12 @@ Some(board.status())
         let context = &self.inner.context;
         loop {
             context.runtime.clock.sleep(GAUGES_INTERVAL).await;
-let mut own = self.status();
-self.count_lags(&mut own).await;
-for status in own {
-let entry = self.inner.entries.lock().get(&status.key).cloned();
-if let Some(entry) = entry {
-instruments::update_gauges(&context.metrics, &status);
+            let mut own = self.status();
+            self.count_lags(&mut own).await;
+            for status in own {
+                let entry = self.inner.entries.lock().get(&status.key).cloned();
+                if let Some(entry) = entry {
+                    instruments::update_gauges(&context.metrics, &status);
                     let mut gauges = entry.source_gauges.lock();
                     gauges.update(&context.metrics, &status.key.name, status.progress.as_ref());
                 }
@@ -264,9 +264,12 @@ instruments::update_gauges(&context.metrics, &status);
     /// Starts, stops or removes a deployment to match the store, and returns its key.
     async fn reconcile(&self, key: DeploymentKey) -> DeploymentKey {
         let known = self.inner.entries.lock().get(&key).cloned();
-if let Some(entry) = known { self.inner.remove_if_gone(&entry).await; }
-if let Some(Ok(entry)) = self.inner.stored(&key).map(|stored| self.entry(&stored)) {
-self.inner.reconcile(&entry).await; }
+        if let Some(entry) = known {
+            self.inner.remove_if_gone(&entry).await;
+        }
+        if let Some(Ok(entry)) = self.inner.stored(&key).map(|stored| self.entry(&stored)) {
+            self.inner.reconcile(&entry).await;
+        }
         key
     }
 }

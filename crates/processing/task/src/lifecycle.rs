@@ -39,7 +39,7 @@ pub(crate) fn deploy(current: Option<&Deployment>, key: DeploymentKey, spec: Val
             history: Vec::new(),
             author: None,
             pause_reason: None,
-preferred_node: None,
+            preferred_node: None,
         };
     };
     let mut next = current.clone();

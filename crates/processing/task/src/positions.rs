@@ -48,7 +48,10 @@ impl Positions {
 
     /// Returns positions that share this cache, and reach the log through another port.
     pub fn with_topics(&self, topics: Arc<dyn Topics>) -> Self {
-        Self { topics, cache: self.cache.clone() }
+        Self {
+            topics,
+            cache: self.cache.clone(),
+        }
     }
 
     /// Returns the stored position of a task, after reading all new records of the topic.

@@ -207,12 +207,12 @@ impl Runner {
     ) -> Result<(), Halt> {
         let mut backoff = Backoff::default();
         let mut is_first = true;
-let clock = &self.context.runtime.clock;
-let mut timeout = self.context.config.transaction_timeout;
+        let clock = &self.context.runtime.clock;
+        let mut timeout = self.context.config.transaction_timeout;
         loop {
             let running_tasks = TaskGroup::new();
             let transaction = self.transaction(plan, job, &running_tasks, timeout).await?;
-let began = clock.elapsed();
+            let began = clock.elapsed();
             let operation = OperatorRun {
                 job: job.clone(),
                 plan,
@@ -228,9 +228,9 @@ let began = clock.elapsed();
                 if transaction.commits() > 0 {
                     backoff.reset();
                 } else if clock.elapsed().saturating_sub(began) >= timeout {
-// A slow follower can make every transaction take longer than its timeout.
-timeout = (timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
-}
+                    // A slow follower can make every transaction take longer than its timeout.
+                    timeout = (timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
+                }
             }
             // If several tasks ended together, the error of a failed one takes precedence.
             let error = match (ended, self.failed()) {
@@ -254,7 +254,8 @@ timeout = (timeout * 2).min(TRANSACTION_TIMEOUT_MAX);
         &self,
         plan: &Plan,
         job: &Job,
-        running_tasks: &TaskGroup, timeout: Duration,
+        running_tasks: &TaskGroup,
+        timeout: Duration,
     ) -> Result<Option<Arc<Transaction>>, Halt> {
         if !plan.is_transactional() {
             self.retry(|| async { self.context.topics.abort(&job.key.group()).await })

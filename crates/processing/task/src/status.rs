@@ -338,7 +338,7 @@ impl StatusBoard {
     pub fn new(deployment: &Deployment, state: State, errors: Arc<ErrorLog>) -> Self {
         let head = DeploymentStatus {
             key: deployment.key.clone(),
-node: BrokerId::NONE,
+            node: BrokerId::NONE,
             generation: deployment.generation,
             state,
             error: None,

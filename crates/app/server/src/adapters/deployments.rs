@@ -7,31 +7,45 @@ use millstream_quorum::{Error as QuorumError, Handle as Quorum};
 use millstream_runtime::Tasks;
 use millstream_task::{Deployment, DeploymentKey, DeploymentStore, Error};
 use millstream_types::ErrorKind;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Deployments of the cluster.
 pub struct QuorumDeployments {
     quorum: Quorum,
+    /// The image that `current` was read from.
+    image: Mutex<Arc<Image>>,
     current: watch::Sender<Vec<Deployment>>,
 }
 
 impl QuorumDeployments {
     /// Follows the metadata of `quorum` until `tasks` are stopped.
-    pub fn follow(quorum: Quorum, tasks: &Tasks) -> Self {
-        let current = watch::Sender::new(stored_deployments(&quorum.image()));
-        let sender = current.clone();
+    pub fn follow(quorum: Quorum, tasks: &Tasks) -> Arc<Self> {
         let mut images = quorum.watch();
+        let image = quorum.image();
+        let this = Arc::new(Self {
+            quorum,
+            current: watch::Sender::new(stored_deployments(&image)),
+            image: Mutex::new(image),
+        });
+        let following = this.clone();
         tasks.spawn_until_stopped("deployments follow the image", async move {
             while images.changed().await.is_ok() {
-                let now = stored_deployments(&images.borrow_and_update());
-                sender.send_if_modified(|known| {
-                    let changed = *known != now;
-                    *known = now;
-                    changed
-                });
+                following.refresh();
             }
         });
-        Self { quorum, current }
+        this
+    }
+
+    /// Publishes the deployments of the current image, if they have changed.
+    pub fn refresh(&self) {
+        let mut known = self.image.lock();
+        let image = self.quorum.image();
+        if !Arc::ptr_eq(&known, &image) && known.deployments() != image.deployments() {
+            self.current.send_replace(stored_deployments(&image));
+        }
+        *known = image;
     }
 }
 
@@ -75,8 +89,7 @@ impl DeploymentStore for QuorumDeployments {
             .ask(Put(record))
             .await
             .map_err(|error| quorum_error(&error))?;
-        self.current
-            .send_replace(stored_deployments(&self.quorum.image()));
+        self.refresh();
         Ok(())
     }
 
@@ -89,8 +102,7 @@ impl DeploymentStore for QuorumDeployments {
             .ask(delete)
             .await
             .map_err(|error| quorum_error(&error))?;
-        self.current
-            .send_replace(stored_deployments(&self.quorum.image()));
+        self.refresh();
         Ok(())
     }
 }

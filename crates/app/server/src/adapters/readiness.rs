@@ -49,10 +49,7 @@ impl Startup {
     }
 
     fn check_deployments(&self, log: &Router) -> Result<(), String> {
-        let is_home = log.quorum.image().home() == log.quorum.node_id();
-        if !is_home
-            || log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT
-        {
+        if log.runtime.clock.elapsed().saturating_sub(self.started_at) >= DEPLOYMENTS_TIMEOUT {
             return Ok(());
         }
         match self

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_coordinator::group::deployment_of;
 use millstream_coordinator::{Leader, Nodes};
+use millstream_metadata::DeploymentKey;
 use millstream_peer::Client;
 use millstream_quorum::Handle as Quorum;
 use millstream_types::{BrokerEpoch, BrokerId, PartitionIndex};
@@ -56,7 +57,13 @@ impl Nodes for CoordinatorNodes {
     }
 
     fn may_fence(&self, node: BrokerId, id: &str) -> bool {
-        node == self.local() || node == self.quorum.image().home() || deployment_of(id).is_none()
+        let owner = deployment_of(id).and_then(|(kind, name)| {
+            // The id of a source's task ends with a slash and the task.
+            let name = name.split('/').next()?.to_owned();
+            let kind = kind.to_owned();
+            self.quorum.image().owner(&DeploymentKey { kind, name })
+        });
+        owner.is_none_or(|owner| owner.node == node)
     }
 
     async fn catch_up(&self) -> Result<(), String> {

@@ -1,5 +1,7 @@
-//! Passes HTTP requests on to the home node, over the connections between nodes.
+//! Passes HTTP requests on to another node, over the connections between nodes.
 
+use super::WorkerCalls;
+use super::ownership::stored_key;
 use async_trait::async_trait;
 use axum::body::Body;
 use axum::extract::Request;
@@ -7,124 +9,114 @@ use axum::http::{Uri, header};
 use axum::response::Response;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use millstream_admin::{Connection, Home};
+use millstream_admin::{Connection, Destination, Forwarding};
 use millstream_metadata::Image;
-use millstream_peer::{Channel, Client, Stream};
-use millstream_quorum::Handle as Quorum;
+use millstream_peer::{Channel, Stream};
 use millstream_router::cluster_address;
 use millstream_runtime::Runtime;
 use millstream_task::Error;
-use millstream_types::{BrokerId, ErrorKind};
+use millstream_types::{BrokerId, ErrorKind, PartitionIndex};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest wait for a home node after the last one failed.
+/// Longest wait for the successor of a node that can't be reached.
 const FAILOVER_MAX: Duration = Duration::from_secs(10);
-/// Time that a former home node has to finish its responses after it was fenced.
+/// Time that a node has to finish its responses after it was fenced.
 const FINISH_MAX: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The home node according to the metadata.
-#[derive(Clone)]
-pub struct HomeFinder {
-    pub quorum: Quorum,
-    pub client: Client,
+pub struct Forwarder {
+    pub calls: Arc<WorkerCalls>,
     pub runtime: Runtime,
 }
 
 #[async_trait]
-impl Home for HomeFinder {
-    fn is_here(&self) -> bool {
-        self.quorum.image().home() == self.quorum.node_id()
+impl Forwarding for Forwarder {
+    async fn catch_up(&self) {
+        self.calls.catch_up().await;
     }
 
-    async fn connect(&self) -> Result<Option<Box<dyn Connection>>, Error> {
-        let Some((home, stream)) = self.open(Channel::Http).await? else {
-            return Ok(None);
-        };
-        self.http_handshake(home, stream)
-            .await
-            .map(Some)
-            .map_err(|reason| Error::new(ErrorKind::Unavailable, reason))
-    }
-}
-
-impl HomeFinder {
-    /// Returns the home node and a stream to it, or `None` if this node is the home. Waits during a
-    /// failover.
-    pub async fn open(&self, channel: Channel) -> Result<Option<(BrokerId, Stream)>, Error> {
+    async fn connect(&self, to: &Destination) -> Result<Option<Box<dyn Connection>>, Error> {
+        let quorum = &self.calls.quorum;
         let clock = &*self.runtime.clock;
         let deadline = clock.elapsed() + FAILOVER_MAX;
         loop {
-            let image = self.quorum.image();
-            let home = image.home();
-            if home == self.quorum.node_id() {
+            let Some(node) = node_of(&quorum.image(), to).filter(|node| *node != quorum.node_id())
+            else {
                 return Ok(None);
-            }
-            let mut images = self.quorum.watch();
+            };
+            let mut images = quorum.watch();
+            let has_changed = async {
+                images
+                    .wait_for(|image| node_of(image, to) != Some(node))
+                    .await
+                    .is_ok()
+            };
             // A paused node accepts the connection but does not answer.
             let connected = tokio::select! {
-                connected = self.connect_to(&image, home, channel) => connected,
-                true = async { images.wait_for(|image| image.home() != home).await.is_ok() } => continue,
+                connected = self.connect_to(node) => connected,
+                true = has_changed => continue,
             };
             let reason = match connected {
-                Ok(connection) => return Ok(Some((home, connection))),
+                Ok(connection) => return Ok(Some(connection)),
                 Err(reason) => reason,
             };
             if clock.elapsed() >= deadline {
                 let message = format!(
-                    "the home node {home} can't be reached ({reason}); a majority of the nodes must run before another one takes over"
+                    "node {node} handles this request, but can't be reached ({reason}); a majority of the nodes must run before another one takes over"
                 );
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
             clock.sleep(RETRY_DELAY).await;
         }
     }
+}
 
-    async fn connect_to(
-        &self,
-        image: &Image,
-        home: BrokerId,
-        channel: Channel,
-    ) -> Result<Stream, String> {
-        let address = cluster_address(image, home).ok_or("its address is unknown")?;
-        Ok(self.client.open(&address, channel).await?)
-    }
-
-    /// Returns once `home` is fenced and replaced. A node that is paused or cut off would otherwise
-    /// never end its connections.
-    async fn until_replaced(&self, home: BrokerId) {
-        // The quorum keeps the sender alive.
-        let _ = self
-            .quorum
-            .watch()
-            .wait_for(|image| image.home() != home && !image.is_alive(home))
-            .await
-            .map(drop);
-        self.runtime.clock.sleep(FINISH_MAX).await;
-    }
-
-    async fn http_handshake(
-        &self,
-        home: BrokerId,
-        stream: Stream,
-    ) -> Result<Box<dyn Connection>, String> {
+impl Forwarder {
+    async fn connect_to(&self, node: BrokerId) -> Result<Box<dyn Connection>, String> {
+        let address =
+            cluster_address(&self.calls.quorum.image(), node).ok_or("its address is unknown")?;
+        let stream = self.calls.client.open(&address, Channel::Http).await?;
         let (sender, connection) = handshake::<TokioIo<Stream>, Body>(TokioIo::new(stream))
             .await
             .map_err(|error| error.to_string())?;
-        let finder = self.clone();
+        let mut images = self.calls.quorum.watch();
+        // A node that is paused or cut off would never end the connection.
+        let fenced = async move {
+            let _ = images
+                .wait_for(|image| !image.is_alive(node))
+                .await
+                .map(drop);
+            tokio::time::sleep(FINISH_MAX).await;
+        };
         self.runtime
             .tasks
-            .spawn_until_stopped("http to the home node", async move {
+            .spawn_until_stopped("http to another node", async move {
                 tokio::select! {
                     biased;
                     ended = connection => if let Err(error) = ended {
-                        tracing::debug!(%error, "a connection to the home node ended early");
+                        tracing::debug!(%error, "a connection to another node ended early");
                     },
-                    () = finder.until_replaced(home) => {}
+                    () = fenced => {}
                 }
             });
         Ok(Box::new(ForwardingConnection(sender)))
     }
+}
+
+/// Returns `None` if any node can answer, even if only with an error.
+fn node_of(image: &Image, to: &Destination) -> Option<BrokerId> {
+    let node = image.legacy_home().or_else(|| match to {
+        Destination::Any => None,
+        Destination::Owner(key) => Some(image.owner(&stored_key(key))?.node),
+        Destination::Leader(topic) => Some(
+            image
+                .topic_named(topic)?
+                .partition(PartitionIndex(0))?
+                .leader,
+        ),
+    });
+    node.filter(|node| *node != BrokerId::NONE)
 }
 
 struct ForwardingConnection(SendRequest<Body>);
@@ -134,7 +126,7 @@ impl Connection for ForwardingConnection {
     async fn send(mut self: Box<Self>, request: Request) -> Result<Response, Error> {
         let lost = |error: &dyn std::fmt::Display| {
             let message = format!(
-                "the connection to the home node ended ({error}); check whether the request took effect before you repeat it"
+                "the connection to the responsible node ended ({error}); check whether the request took effect before you repeat it"
             );
             Error::new(ErrorKind::Unavailable, message)
         };

@@ -1,5 +1,6 @@
 //! Services of this node for the other nodes. Each one starts when its part of the node is ready.
 
+use super::worker_calls::{WORKER_CALL, WorkerService};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millstream_broker::{NODE_CALLS, Service as Broker};
@@ -30,7 +31,7 @@ pub struct NodeServices {
     broker: OnceLock<Arc<Broker>>,
     kafka: OnceLock<ExternalConnections>,
     http: OnceLock<StreamService>,
-    postgres: OnceLock<StreamService>,
+    workers: OnceLock<WorkerService>,
 }
 
 impl NodeServices {
@@ -66,9 +67,8 @@ impl NodeServices {
         self.kafka.get_or_init(|| kafka);
     }
 
-    #[cfg(feature = "sql")]
-    pub fn serve_postgres(&self, postgres: StreamService) {
-        self.postgres.get_or_init(|| postgres);
+    pub fn serve_workers(&self, workers: WorkerService) {
+        self.workers.get_or_init(|| workers);
     }
 
     pub fn serve_http(&self, http: StreamService) {
@@ -82,6 +82,10 @@ impl Services for NodeServices {
         if ROUTER_CALLS.contains(&api) {
             let router = self.router.get().ok_or("the node is still starting")?;
             return router.serve(api, body).await;
+        }
+        if api == WORKER_CALL {
+            let workers = self.workers.get().ok_or("the node is still starting")?;
+            return Box::pin(workers.serve(&body)).await;
         }
         if NODE_CALLS.contains(&api) {
             let broker = self.broker.get().ok_or("the node is still starting")?;
@@ -137,12 +141,6 @@ impl Services for NodeServices {
                 TlsStream::Server(stream) => kafka.serve_tls(stream, from),
                 TlsStream::Client(_) => {}
             },
-        }
-    }
-
-    fn postgres(&self, stream: Stream) {
-        if let Some(postgres) = self.postgres.get() {
-            postgres(stream);
         }
     }
 

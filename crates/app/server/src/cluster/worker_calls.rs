@@ -38,16 +38,16 @@ type Answer<T> = Result<T, (ErrorKind, String)>;
 pub struct WorkerCalls {
     pub quorum: Quorum,
     pub deployments: Arc<QuorumDeployments>,
-    client: Client,
+    pub client: Client,
     /// Start of the last catch-up. Requests that have arrived before it need no other.
     caught_up_at: Mutex<Instant>,
 }
 
 impl WorkerCalls {
-    pub fn new(quorum: Quorum, deployments: QuorumDeployments, client: &Client) -> Self {
+    pub fn new(quorum: Quorum, deployments: Arc<QuorumDeployments>, client: &Client) -> Self {
         Self {
             quorum,
-            deployments: Arc::new(deployments),
+            deployments,
             client: client.separate(),
             caught_up_at: Mutex::new(Instant::now()),
         }

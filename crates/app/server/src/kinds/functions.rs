@@ -15,7 +15,6 @@ use millstream_wasm::{Engine, EngineLimits};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Folder for compiled code, inside the data folder.
 const CACHE_FOLDER: &str = "components";
@@ -25,7 +24,7 @@ pub fn start(
     runtime: &Runtime,
     settings: &Settings,
     (topics, schemas, metrics): (Arc<dyn Topics>, Arc<QuorumSchemas>, Metrics),
-    (host, mut deployments): (&Host, watch::Receiver<Vec<Deployment>>),
+    host: &Host,
 ) -> Result<Arc<dyn Components>, Error> {
     let defaults = EngineLimits::default();
     let limits = EngineLimits {
@@ -52,6 +51,7 @@ pub fn start(
         metrics,
     }));
     host.register(functions.clone());
+    let mut deployments = host.watch();
     let retained_logs = logs.clone();
     runtime
         .tasks

@@ -1,21 +1,11 @@
-//! The listener for PostgreSQL's clients. It terminates TLS, and then serves or relays each
-//! connection, depending on which node is the home.
+//! The listener for PostgreSQL's clients. It limits connections and terminates TLS.
 
 use super::address_quota::{AddressLimit, AddressQuota};
 use super::admission::{Admission, Ticket};
-use super::core::Core;
-use crate::cluster::{HomeFinder, Links};
 use crate::{Error, Settings};
-use arc_swap::ArcSwapOption;
-use millstream_access::Access;
-use millstream_admin::Home;
-use millstream_broker::Service as Broker;
 use millstream_net::Tls;
-use millstream_peer::{Channel, Stream};
-use millstream_postgres::{Hello, Io, Negotiated, Server, negotiate, refuse};
+use millstream_postgres::{Hello, Negotiated, Server, negotiate};
 use millstream_runtime::Runtime;
-use millstream_statements::Statements;
-use millstream_types::BrokerId;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -94,6 +84,20 @@ impl Listener {
             addresses,
         }))
     }
+
+    /// Accepts clients for `server`, and returns the listener's address.
+    pub fn serve(self, runtime: &Runtime, settings: &Settings, server: Arc<Server>) -> SocketAddr {
+        let address = self.address;
+        let sessions = Arc::new(Sessions {
+            runtime: runtime.clone(),
+            per_address: sessions_per_address(settings),
+            server,
+        });
+        runtime
+            .tasks
+            .spawn_until_stopped("postgres", sessions.accept(self));
+        address
+    }
 }
 
 fn sessions_per_address(settings: &Settings) -> AddressLimit {
@@ -103,61 +107,16 @@ fn sessions_per_address(settings: &Settings) -> AddressLimit {
     )
 }
 
-/// Connects clients to the server of the home node.
-pub struct Sessions {
-    access: Arc<Access>,
-    home: HomeFinder,
-    sessions_max: usize,
+/// Connects clients to the server.
+struct Sessions {
+    runtime: Runtime,
     per_address: AddressLimit,
-    /// PostgreSQL server that uses the current workers of this node.
-    server: ArcSwapOption<Server>,
+    server: Arc<Server>,
 }
 
 impl Sessions {
-    pub fn new(
-        core: &Core,
-        settings: &Settings,
-        broker: &Broker,
-        home: HomeFinder,
-    ) -> Result<Arc<Self>, Error> {
-        let access = core.access("postgres", &home.runtime, settings, broker)?;
-        let sessions_max = settings.postgres.connections_max;
-        let per_address = sessions_per_address(settings);
-        Ok(Arc::new(Self {
-            access,
-            home,
-            sessions_max,
-            per_address,
-            server: ArcSwapOption::empty(),
-        }))
-    }
-
-    /// Serves later sessions with `statements`, until the tasks of `runtime` stop.
-    pub fn replace(&self, runtime: Runtime, statements: Arc<Statements>) {
-        let server = Server::new(runtime, self.access.clone(), statements, self.sessions_max);
-        self.server.store(Some(Arc::new(server)));
-    }
-
-    /// Accepts the connections of clients and of other nodes. Returns the address for clients.
-    pub fn serve(self: Arc<Self>, listener: Option<Listener>, links: &Links) -> Option<SocketAddr> {
-        let sessions = self.clone();
-        links.services.serve_postgres(Box::new(move |stream| {
-            sessions.home.runtime.tasks.spawn_until_stopped(
-                "relayed postgres connection",
-                sessions.clone().serve_relayed(stream),
-            );
-        }));
-        let listener = listener?;
-        let address = listener.address;
-        self.home
-            .runtime
-            .tasks
-            .spawn_until_stopped("postgres", self.clone().accept(listener));
-        Some(address)
-    }
-
     async fn accept(self: Arc<Self>, listener: Listener) {
-        let runtime = &self.home.runtime;
+        let runtime = &self.runtime;
         let mut admission = Admission::new(listener.connections_max, runtime.clock.clone());
         loop {
             match listener.socket.accept().await {
@@ -215,54 +174,12 @@ impl Sessions {
             packet,
             from,
             principal,
-            needs_login: self.access.needs_login(),
         };
-        match self.home.open(Channel::Postgres).await {
-            Ok(None) => {
-                self.serve_locally(stream, hello, || ticket.logged_in())
-                    .await
-            }
-            Ok(Some((node, mut home))) => {
-                // This node does not see the login. The home node limits its time.
-                ticket.logged_in();
-                hello.write(&mut home).await?;
-                self.relay(stream, home, node).await?;
-            }
-            Err(error) => refuse(stream, &error.message).await,
-        }
+        self.server
+            .serve(stream, hello, self.per_address.of(from), || {
+                ticket.logged_in()
+            })
+            .await;
         Ok(())
-    }
-
-    /// Relays bytes in both directions until one side closes or the home node changes. The old home
-    /// node may hang and never close.
-    async fn relay(&self, client: Box<dyn Io>, home: Stream, node: BrokerId) -> io::Result<()> {
-        let mut images = self.home.quorum.watch();
-        let (mut requests, mut to_client) = tokio::io::split(client);
-        let (mut responses, mut to_home) = tokio::io::split(home);
-        tokio::select! {
-            biased;
-            copied = tokio::io::copy(&mut responses, &mut to_client) => copied.map(drop),
-            copied = tokio::io::copy(&mut requests, &mut to_home) => copied.map(drop),
-            _ = async { images.wait_for(|image| image.home() != node).await.is_ok() } => Ok(()),
-        }
-    }
-
-    async fn serve_relayed(self: Arc<Self>, mut stream: Stream) {
-        match Hello::read(&mut stream).await {
-            Ok(hello) => self.serve_locally(Box::new(stream), hello, || ()).await,
-            Err(error) => tracing::debug!(%error, "a relayed PostgreSQL connection ended early"),
-        }
-    }
-
-    async fn serve_locally(&self, stream: Box<dyn Io>, hello: Hello, on_login: impl FnOnce()) {
-        match self.server.load_full().filter(|_| self.home.is_here()) {
-            Some(server) => {
-                let address_sessions_max = self.per_address.of(hello.from);
-                server
-                    .serve(stream, hello, address_sessions_max, on_login)
-                    .await;
-            }
-            None => refuse(stream, "another node is taking over; connect again").await,
-        }
     }
 }

@@ -8,20 +8,28 @@ use crate::adapters::gauges::NodeGauges;
 #[cfg(feature = "sql")]
 use crate::adapters::log_tables::RouterLogTables;
 use crate::adapters::schemas::QuorumSchemas;
-use crate::cluster::Workers;
+use crate::cluster::{Forwarder, Links, NodeOwners, WorkerCalls, WorkerService};
 use crate::kinds;
 use crate::{Error, Settings};
 use millstream_access::Access;
-use millstream_admin::{Home, Node as Api, Oidc, Traffic, TrafficSources};
+use millstream_admin::{Node as Api, Oidc, Traffic, TrafficSources};
 use millstream_connect::{AllowedFolders, ConnectorHost, Environment};
-use millstream_peer::Identity;
-use millstream_runtime::Runtime;
-use millstream_task::{Config as TaskConfig, DeploymentStore, Host, Ports, Topics};
+use millstream_runtime::{Runtime, Tasks};
+use millstream_task::{Config as TaskConfig, Host, Ports, Topics};
 use millstream_telemetry::Metrics;
 use std::sync::Arc;
 
+/// Tasks, queries and HTTP API of this node.
+pub struct Workers {
+    pub host: Host,
+    pub routers: Routers,
+    /// Running SQL queries.
+    pub queries: Tasks,
+    #[cfg(feature = "sql")]
+    pub postgres: Arc<millstream_postgres::Server>,
+}
+
 /// Services of the node that the workers use.
-#[derive(Clone)]
 pub struct Parts {
     /// Authentication of HTTP clients.
     pub access: Arc<Access>,
@@ -29,12 +37,9 @@ pub struct Parts {
     pub settings: Settings,
     pub metrics: Metrics,
     pub environment: Environment,
-    /// Credentials for the connections between nodes.
-    pub peers: Identity,
-    /// The node that answers HTTP requests.
-    pub home: Arc<dyn Home>,
+    /// Authentication of PostgreSQL's clients.
     #[cfg(feature = "sql")]
-    pub postgres: Arc<super::postgres::Sessions>,
+    pub postgres_access: Arc<Access>,
 }
 
 impl Parts {
@@ -43,7 +48,7 @@ impl Parts {
         &self,
         runtime: &Runtime,
         topics: Arc<dyn Topics>,
-        store: Arc<dyn DeploymentStore>,
+        calls: &Arc<WorkerCalls>,
     ) -> (Host, Arc<ConnectorHost>) {
         let config = TaskConfig {
             commit_interval: self.settings.task_commit_interval,
@@ -52,10 +57,15 @@ impl Parts {
         let ports = Ports {
             runtime: runtime.clone(),
             topics: topics.clone(),
-            store,
+            store: calls.deployments.clone(),
             metrics: self.metrics.clone(),
         };
         let host = Host::new(ports, config);
+        let owners = NodeOwners {
+            router: self.core.router.clone(),
+            calls: calls.clone(),
+        };
+        owners.start(&host);
         runtime.tasks.spawn_until_stopped(
             "authors of deployments",
             self.access.watch_authors(host.clone()),
@@ -82,10 +92,15 @@ impl Parts {
         }
     }
 
-    /// Starts SQL over the services of `api`, and adds it to that API and to the PostgreSQL
-    /// listener.
+    /// Starts SQL over the services of `api`, and returns that API with SQL and the PostgreSQL
+    /// server.
     #[cfg(feature = "sql")]
-    fn with_sql(&self, api: Api, queries: &millstream_runtime::Tasks) -> Result<Api, Error> {
+    fn with_sql(
+        &self,
+        api: Api,
+        queries: &Tasks,
+        other_nodes: Arc<WorkerCalls>,
+    ) -> Result<(Api, Arc<millstream_postgres::Server>), Error> {
         let ports = millstream_statements::Ports {
             runtime: api.runtime.clone(),
             query_tasks: queries.clone(),
@@ -98,20 +113,24 @@ impl Parts {
             cluster: api.cluster.clone(),
             groups: api.groups.clone(),
             connector_types: api.connector_types.clone(),
+            other_nodes,
             log_tables: Arc::new(RouterLogTables(self.core.router.clone())),
         };
         let statements = kinds::sql::start(&self.settings, ports)?;
-        self.postgres.replace(
+        let postgres = millstream_postgres::Server::new(
             Runtime {
                 tasks: queries.clone(),
                 ..api.runtime.clone()
             },
+            self.postgres_access.clone(),
             statements.clone(),
+            self.settings.postgres.connections_max,
         );
-        Ok(Api {
+        let api = Api {
             sql: Some(Arc::new(kinds::sql::HttpSql(statements))),
             ..api
-        })
+        };
+        Ok((api, Arc::new(postgres)))
     }
 
     fn traffic(&self, runtime: &Runtime, cluster: Arc<QuorumCluster>, host: &Host) -> Arc<Traffic> {
@@ -139,21 +158,21 @@ impl Parts {
     }
 }
 
-/// Creates the task host and the API. The deployed tasks do not run yet.
-pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
+/// Starts the task host, and creates the API.
+pub fn start(runtime: &Runtime, parts: &Parts, links: &Links) -> Result<Workers, Error> {
     let core = &parts.core;
     let settings = &parts.settings;
     let metrics = &parts.metrics;
-    let runtime = &Runtime {
-        tasks: runtime.tasks.child(),
-        ..runtime.clone()
-    };
     let log = core.router.clone();
     let topics: Arc<dyn Topics> = Arc::new(log.clone());
     let deployments = QuorumDeployments::follow(core.quorum.clone(), &runtime.tasks);
-    let store: Arc<dyn DeploymentStore> = Arc::new(deployments);
+    let calls = Arc::new(WorkerCalls::new(
+        core.quorum.clone(),
+        deployments,
+        &links.client,
+    ));
     let schemas = Arc::new(QuorumSchemas(core.quorum.clone()));
-    let (host, connectors) = parts.host(runtime, topics.clone(), store.clone());
+    let (host, connectors) = parts.host(runtime, topics.clone(), &calls);
     let buses = kinds::buses::start(
         runtime,
         metrics,
@@ -165,18 +184,15 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         log.clone(),
         host.clone(),
         settings,
-        parts.peers.clone(),
+        links.client.identity().clone(),
     )?);
     #[cfg(feature = "functions")]
-    let components = {
-        let parts = (topics.clone(), schemas.clone(), metrics.clone());
-        Some(kinds::functions::start(
-            runtime,
-            settings,
-            parts,
-            (&host, store.watch()),
-        )?)
-    };
+    let components = Some(kinds::functions::start(
+        runtime,
+        settings,
+        (topics.clone(), schemas.clone(), metrics.clone()),
+        &host,
+    )?);
     #[cfg(not(feature = "functions"))]
     let components = None;
     let api = Api {
@@ -200,15 +216,34 @@ pub fn create(runtime: &Runtime, parts: &Parts) -> Result<Workers, Error> {
         components,
         sql: None,
         component_bytes_max: settings.component_bytes_max,
-        home: parts.home.clone(),
+        forwarding: Arc::new(Forwarder {
+            calls: calls.clone(),
+            runtime: runtime.clone(),
+        }),
         hosts: super::http::hosts(settings),
     };
     #[cfg(feature = "sql")]
-    let api = parts.with_sql(api, &queries)?;
-    Ok(Workers {
+    let (api, postgres) = parts.with_sql(api, &queries, calls.clone())?;
+    let workers = Workers {
         host,
         routers: Routers::new(&Arc::new(api)),
-        tasks: runtime.tasks.clone(),
         queries,
-    })
+        #[cfg(feature = "sql")]
+        postgres,
+    };
+    workers.run(calls, links);
+    Ok(workers)
+}
+
+impl Workers {
+    /// Runs the deployments of this node, and answers other nodes.
+    fn run(&self, calls: Arc<WorkerCalls>, links: &Links) {
+        self.host.start();
+        links.services.serve_workers(WorkerService {
+            calls,
+            host: self.host.clone(),
+            #[cfg(feature = "sql")]
+            postgres: self.postgres.clone(),
+        });
+    }
 }

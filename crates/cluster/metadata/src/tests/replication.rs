@@ -4,6 +4,7 @@ mod balancer;
 mod log_reports;
 mod min_isr;
 mod offline_replicas;
+mod owners;
 
 use super::{assigned, commit, create};
 use crate::brokers::tests::{registration, unfence};

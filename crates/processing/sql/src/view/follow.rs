@@ -138,7 +138,10 @@ impl Follower {
                     .map_err(|error| self.current_topic().err().unwrap_or(error))?,
             };
             if records.is_empty() {
-                self.context.materialized.check_current(self.topic())?;
+                self.context
+                    .materialized
+                    .check_current(&self.program.input)
+                    .await?;
             }
             let outcome = self.program.run(&mut self.row_builder, &records, partition);
             let mut outcome = outcome.map_err(|error| Error::Invalid {

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 impl MaterializedViews {
     /// Checks that neither the view `name` nor any view that it reads has failed. A paused view is
     /// out of date on purpose.
-    pub(super) fn check_current(&self, name: &str) -> Result<(), Error> {
-        let Some(failed) = self.host.get().and_then(|host| find_failed(host, name)) else {
+    pub(super) async fn check_current(&self, name: &str) -> Result<(), Error> {
+        let Some(failed) = find_failed(self.host.get(), name).await else {
             return self.check_inputs_online(name);
         };
         let cause = if failed == name {
@@ -61,7 +61,8 @@ impl MaterializedViews {
     }
 }
 
-fn find_failed(host: &Host, name: &str) -> Option<String> {
+async fn find_failed(host: Option<&Host>, name: &str) -> Option<String> {
+    let host = host?;
     let mut seen = BTreeSet::new();
     let mut open = vec![name.to_owned()];
     while let Some(name) = open.pop() {
@@ -73,7 +74,7 @@ fn find_failed(host: &Host, name: &str) -> Option<String> {
             && stored.state == DeploymentState::Running
             && let Some(spec) = StreamSpec::of(&stored).filter(|spec| spec.view.is_some())
         {
-            if has_failed(host, &stored) {
+            if has_failed(host, &stored).await {
                 return Some(spec.name);
             }
             open.extend_from_slice(spec.inputs());
@@ -82,8 +83,8 @@ fn find_failed(host: &Host, name: &str) -> Option<String> {
     None
 }
 
-fn has_failed(host: &Host, stored: &Deployment) -> bool {
-    let status = host.deployment_status(&stored.key);
+async fn has_failed(host: &Host, stored: &Deployment) -> bool {
+    let status = host.cluster_status_of(&stored.key).await;
     status.is_some_and(|status| {
         status.generation == stored.generation && status.state == State::Failed
     })

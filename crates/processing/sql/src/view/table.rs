@@ -207,7 +207,8 @@ impl TableProvider for ViewTable {
         self.table
             .context
             .materialized
-            .check_current(&self.spec.name)?;
+            .check_current(&self.spec.name)
+            .await?;
         self.check_complete().await?;
         let projection = projection
             .cloned()

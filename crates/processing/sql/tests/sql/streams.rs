@@ -22,7 +22,7 @@ pub fn deployment(spec: &StreamSpec) -> Deployment {
         history: Vec::new(),
         author: None,
         pause_reason: None,
-preferred_node: None,
+        preferred_node: None,
     }
 }
 

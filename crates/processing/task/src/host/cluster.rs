@@ -3,7 +3,9 @@
 
 use super::{Host, Inner};
 use crate::status::StatusBoard;
-use crate::{Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, State};
+use crate::{
+    Deployment, DeploymentKey, DeploymentStatus, Error, Owner, OwnerRequest, Owners, State,
+};
 use futures::future::join_all;
 use millstream_types::{BrokerId, ErrorKind};
 use std::collections::BTreeMap;
@@ -33,7 +35,9 @@ impl Host {
 
     /// Returns the status of a deployment from its owner.
     pub async fn cluster_status_of(&self, key: &DeploymentKey) -> Option<DeploymentStatus> {
-        self.ask_owners(vec![self.deployment(key)?], false).await.pop()
+        self.ask_owners(vec![self.deployment(key)?], false)
+            .await
+            .pop()
     }
 
     /// Returns [`Self::cluster_status`] with lags that are counted now, for display.
@@ -70,9 +74,9 @@ impl Host {
     /// no state to restore, and uses nothing of this machine.
     #[must_use]
     pub fn is_movable(&self, deployment: &Deployment) -> bool {
-        self.status_of(deployment).is_some_and(|status| {
-            status.state == State::Running && status.state_bytes.is_none()
-        }) && !self.is_local(deployment)
+        self.status_of(deployment)
+            .is_some_and(|status| status.state == State::Running && status.state_bytes.is_none())
+            && !self.is_local(deployment)
     }
 
     /// Lets the tasks of a deployment commit and stop, and then runs `release`, which gives it to
@@ -104,7 +108,11 @@ impl Host {
         }
     }
 
-    async fn ask_owners(&self, deployments: Vec<Deployment>, counts_lag: bool) -> Vec<DeploymentStatus> {
+    async fn ask_owners(
+        &self,
+        deployments: Vec<Deployment>,
+        counts_lag: bool,
+    ) -> Vec<DeploymentStatus> {
         let mut by_node: BTreeMap<BrokerId, Vec<Deployment>> = BTreeMap::new();
         for deployment in deployments {
             let node = self.inner.node_of(&deployment.key);
@@ -119,16 +127,27 @@ impl Host {
     }
 
     /// Returns one status for each deployment. If the node does not answer, that is their error.
-    async fn ask_owner(&self, node: BrokerId, owned: Vec<Deployment>, counts_lag: bool) -> Vec<DeploymentStatus> {
+    async fn ask_owner(
+        &self,
+        node: BrokerId,
+        owned: Vec<Deployment>,
+        counts_lag: bool,
+    ) -> Vec<DeploymentStatus> {
         let keys = owned.iter().map(|one| one.key.clone()).collect();
-        let answer = self.ask(node, OwnerRequest::Status { keys, counts_lag }).await;
+        let answer = self
+            .ask(node, OwnerRequest::Status { keys, counts_lag })
+            .await;
         let failure = answer.as_ref().err().cloned();
         let known = answer.unwrap_or_default().into_iter();
         let mut known: BTreeMap<_, _> = known.map(|one| (one.key.clone(), one)).collect();
         let unknown = |deployment: &Deployment| {
             let board = StatusBoard::new(deployment, State::Starting, Arc::default());
             if let Some(error) = &failure {
-                board.error(State::Retrying, error, self.inner.context.runtime.clock.now());
+                board.error(
+                    State::Retrying,
+                    error,
+                    self.inner.context.runtime.clock.now(),
+                );
             }
             board.status()
         };
@@ -144,7 +163,9 @@ impl Inner {
     /// Returns the owner of a deployment if it is this node.
     pub(super) fn ownership(&self, key: &DeploymentKey) -> Option<Owner> {
         match self.owners.get() {
-            Some(owners) => owners.owner(key).filter(|owner| owner.node == owners.node()),
+            Some(owners) => owners
+                .owner(key)
+                .filter(|owner| owner.node == owners.node()),
             None => Some(SOLE_OWNER),
         }
     }
@@ -157,7 +178,9 @@ impl Inner {
     }
 
     pub(super) fn check_membership(&self) -> Result<(), Error> {
-        self.owners.get().map_or(Ok(()), |owners| owners.check_membership())
+        self.owners
+            .get()
+            .map_or(Ok(()), |owners| owners.check_membership())
     }
 }
 

@@ -2,9 +2,8 @@
 
 use super::{Inner, cluster};
 use crate::context::Context;
-use crate::positions::Positions;
-use tokio::sync::MutexGuard;
 use crate::error_log::ErrorLog;
+use crate::positions::Positions;
 use crate::runner::Runner;
 use crate::source_gauges::SourceGauges;
 use crate::stateful::changelog;
@@ -15,6 +14,7 @@ use millstream_types::ErrorKind;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 
 /// Additional time for a run to stop, on top of the grace period of its tasks.
 const STOP_SLACK: Duration = Duration::from_secs(3);
@@ -42,8 +42,10 @@ pub(super) struct Run {
 
 impl Entry {
     pub fn new(host: &Inner, deployment: &Deployment, owner: Owner) -> Self {
-let mut context = Context::clone(&host.context);
-if let Some(owners) = host.owners.get() { context.topics = owners.topics(&deployment.key, owner); }
+        let mut context = Context::clone(&host.context);
+        if let Some(owners) = host.owners.get() {
+            context.topics = owners.topics(&deployment.key, owner);
+        }
         let errors = Arc::new(ErrorLog::default());
         let board = Arc::new(StatusBoard::new(
             deployment,
@@ -52,8 +54,10 @@ if let Some(owners) = host.owners.get() { context.topics = owners.topics(&deploy
         ));
         Self {
             key: deployment.key.clone(),
-owner, positions: Arc::new(host.positions.with_topics(context.topics.clone())), context: Arc::new(context),
- slot: tokio::sync::Mutex::new(None),
+            owner,
+            positions: Arc::new(host.positions.with_topics(context.topics.clone())),
+            context: Arc::new(context),
+            slot: tokio::sync::Mutex::new(None),
             board: Mutex::new(board),
             source_gauges: Mutex::default(),
             errors,
@@ -83,7 +87,9 @@ impl Inner {
 
     /// Starts, stops or restarts a deployment to match the store.
     pub(super) async fn reconcile(&self, entry: &Entry) {
-        let Ok(mut slot) = self.lock_owned(entry).await else { return; };
+        let Ok(mut slot) = self.lock_owned(entry).await else {
+            return;
+        };
         if self.pause_if_unauthorized(entry, &mut slot).await {
             return;
         }
@@ -95,14 +101,17 @@ impl Inner {
         let runs = slot.as_ref().is_some_and(|run| {
             run.generation == deployment.generation && run.restarts == deployment.restarts
         });
-match (deployment.state, self.check_membership()) {
-(DeploymentState::Running, Err(error)) => {
-if slot.is_some() {
-self.stop_run(slot.take()).await;
-entry.board().error(State::Retrying, &error, self.context.runtime.clock.now());
-} }
-(DeploymentState::Running, Ok(())) if runs => {}
-(DeploymentState::Running, Ok(())) => {
+        match (deployment.state, self.check_membership()) {
+            (DeploymentState::Running, Err(error)) => {
+                if slot.is_some() {
+                    self.stop_run(slot.take()).await;
+                    entry
+                        .board()
+                        .error(State::Retrying, &error, self.context.runtime.clock.now());
+                }
+            }
+            (DeploymentState::Running, Ok(())) if runs => {}
+            (DeploymentState::Running, Ok(())) => {
                 self.stop_run(slot.take()).await;
                 if !self.tasks.shutdown().is_requested() {
                     *slot = self.start_run(entry, deployment);
@@ -116,7 +125,10 @@ entry.board().error(State::Retrying, &error, self.context.runtime.clock.now());
     }
 
     /// Locks the slot, and fails if the deployment has moved to another node meanwhile.
-    pub(super) async fn lock_owned<'a>(&self, entry: &'a Entry) -> Result<MutexGuard<'a, Option<Run>>, Error> {
+    pub(super) async fn lock_owned<'a>(
+        &self,
+        entry: &'a Entry,
+    ) -> Result<MutexGuard<'a, Option<Run>>, Error> {
         let slot = entry.slot.lock().await;
         if self.ownership(&entry.key) != Some(entry.owner) {
             return Err(cluster::moved(&entry.key));
@@ -180,12 +192,14 @@ entry.board().error(State::Retrying, &error, self.context.runtime.clock.now());
     }
 
     /// Removes a deployment that is no longer stored, or has another owner.
-pub(super) async fn remove_if_gone(&self, entry: &Entry) {
-let mut slot = entry.slot.lock().await;
-let is_owned = self.ownership(&entry.key) == Some(entry.owner);
-if is_owned && self.stored(&entry.key).is_some() { return; }
-self.stop_run(slot.take()).await;
-if is_owned && let Err(error) = self.forget_progress(entry).await {
+    pub(super) async fn remove_if_gone(&self, entry: &Entry) {
+        let mut slot = entry.slot.lock().await;
+        let is_owned = self.ownership(&entry.key) == Some(entry.owner);
+        if is_owned && self.stored(&entry.key).is_some() {
+            return;
+        }
+        self.stop_run(slot.take()).await;
+        if is_owned && let Err(error) = self.forget_progress(entry).await {
             tracing::warn!(name = %entry.key.name, %error, "the progress of a deleted deployment could not be deleted");
         }
         instruments::forget(&self.context.metrics, &entry.board().status());
@@ -200,11 +214,12 @@ if is_owned && let Err(error) = self.forget_progress(entry).await {
     /// Deletes the group's offsets and the sources' positions. An open transaction is aborted
     /// first: otherwise its offsets could be committed after the deletion.
     pub(super) async fn forget_progress(&self, entry: &Entry) -> Result<(), Error> {
-let key = &entry.key;
+        let key = &entry.key;
         entry.context.topics.abort(&key.group()).await?;
         entry.context.topics.delete_group(&key.group()).await?;
         if key.kind == crate::DeploymentKind::Connector {
-            entry.positions
+            entry
+                .positions
                 .forget(key, self.context.runtime.clock.now())
                 .await?;
         }
@@ -216,7 +231,7 @@ let key = &entry.key;
 
     /// Deletes the changelog of a deployment, and the progress that its kind stores itself.
     pub(super) async fn forget_state(&self, entry: &Entry) -> Result<(), Error> {
-let key = &entry.key;
+        let key = &entry.key;
         changelog::delete(entry.context.topics.as_ref(), key).await?;
         let kind = self.kinds.lock().get(&key.kind).cloned();
         match kind {

@@ -2,12 +2,12 @@
 //! deployments then follow the store. Any node can deploy and delete; the other operations belong on
 //! the owner.
 
-use super::{Host, cluster};
 use super::entry::Entry;
+use super::{Host, cluster};
 use crate::pattern::Subscription;
 use crate::{
-    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest, ResetTo,
-    State, StatefulMode, TopicView, Work, lifecycle, secret, start,
+    Author, Deployment, DeploymentKey, DeploymentKind, DeploymentState, Error, Kind, OwnerRequest,
+    ResetTo, State, StatefulMode, TopicView, Work, lifecycle, secret, start,
 };
 use millstream_types::ErrorKind;
 use serde_json::Value;
@@ -55,7 +55,7 @@ impl Host {
         let current = self.deployment(&key);
         let spec = self.restore_secrets(key.kind, spec, current.as_ref())?;
         let next = lifecycle::deploy(current.as_ref(), key, spec);
-self.put_generation(next, author).await
+        self.put_generation(next, author).await
     }
 
     /// Stores the spec of generation `to`, or of the previous generation, as the next one.
@@ -69,7 +69,7 @@ self.put_generation(next, author).await
         author: Option<Author>,
     ) -> Result<Deployment, Error> {
         let next = lifecycle::rollback(&self.existing(key)?, to)?;
-self.put_generation(next, author).await
+        self.put_generation(next, author).await
     }
 
     /// Replaces the author. A deployment that was paused for the previous author's rights runs
@@ -167,7 +167,7 @@ self.put_generation(next, author).await
     ) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
-let topics = entry.context.topics.as_ref();
+        let topics = entry.context.topics.as_ref();
         let invalid = |why: String| Error::new(ErrorKind::Invalid, format!("{:?} {why}", key.name));
         let Work::Operator(plan) = self.kind(key.kind)?.work(&current).await? else {
             let why = "has state or is a source, so one partition can't be moved: set its error policy (on_error) to skip or dead-letter, or reset all of it";
@@ -217,7 +217,7 @@ let topics = entry.context.topics.as_ref();
     pub async fn reset(&self, key: &DeploymentKey, to: ResetTo) -> Result<Deployment, Error> {
         let current = self.existing(key)?;
         let entry = self.entry(&current)?;
-let topics = entry.context.topics.as_ref();
+        let topics = entry.context.topics.as_ref();
         let offsets = match self.kind(key.kind)?.work(&current).await? {
             Work::Operator(plan) => {
                 let inputs =
@@ -321,7 +321,9 @@ let topics = entry.context.topics.as_ref();
 
     async fn delete_on_owner(&self, key: DeploymentKey, is_forced: bool) -> Result<(), Error> {
         let node = self.inner.node_of(&key);
-        self.ask(node, OwnerRequest::Delete { key, is_forced }).await.map(drop)
+        self.ask(node, OwnerRequest::Delete { key, is_forced })
+            .await
+            .map(drop)
     }
 
     pub(super) async fn remove(&self, key: &DeploymentKey, is_forced: bool) -> Result<(), Error> {
@@ -432,10 +434,17 @@ let topics = entry.context.topics.as_ref();
         }
     }
 
-    async fn put_generation(&self, mut next: Deployment, author: Option<Author>) -> Result<Deployment, Error> {
+    async fn put_generation(
+        &self,
+        mut next: Deployment,
+        author: Option<Author>,
+    ) -> Result<Deployment, Error> {
         self.check(&next).await?;
         let here = self.inner.owners.get().map(|owners| owners.node());
-        next.preferred_node = next.preferred_node.or(here).filter(|_| self.is_local(&next));
+        next.preferred_node = next
+            .preferred_node
+            .or(here)
+            .filter(|_| self.is_local(&next));
         self.put(lifecycle::with_author(next, author)).await
     }
 
@@ -479,7 +488,10 @@ let topics = entry.context.topics.as_ref();
     /// Returns the entry of a deployment that this node owns.
     pub(super) fn entry(&self, deployment: &Deployment) -> Result<Arc<Entry>, Error> {
         let key = &deployment.key;
-        let owner = self.inner.ownership(key).ok_or_else(|| cluster::moved(key))?;
+        let owner = self
+            .inner
+            .ownership(key)
+            .ok_or_else(|| cluster::moved(key))?;
         let new = || Arc::new(Entry::new(&self.inner, deployment, owner));
         let mut entries = self.inner.entries.lock();
         Ok(entries.entry(key.clone()).or_insert_with(new).clone())

@@ -68,7 +68,8 @@ impl Host {
         }
         loop {
             let Some(now) = self
-                .cluster_status_of(&status.key).await
+                .cluster_status_of(&status.key)
+                .await
                 .filter(|now| now.state == State::Running)
             else {
                 return;
