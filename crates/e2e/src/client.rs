@@ -261,6 +261,17 @@ impl Interactive {
         Self::of(script(program), args)
     }
 
+    /// Starts a Python program or a Java class through `runner`, which runs its arguments.
+    #[must_use]
+    pub fn with_runner(mut runner: Command, program: &str, args: &[&str]) -> Self {
+        let program = match program.ends_with(".py") {
+            true => script(program),
+            false => crate::kafka::java("-Xmx256m", program),
+        };
+        runner.arg(program.get_program()).args(program.get_args());
+        Self::of(runner, args)
+    }
+
     fn of(mut command: Command, args: &[&str]) -> Self {
         command
             .args(args)

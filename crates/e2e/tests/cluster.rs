@@ -5,6 +5,8 @@ mod faults;
 mod history;
 mod hosts;
 mod leaders;
+mod owners;
+mod pipeline;
 mod power_failure;
 mod reboot;
 mod recovery;

@@ -24,7 +24,7 @@ fn client(program: impl AsRef<OsStr>, node: &Node) -> Command {
     command
 }
 
-fn psql(node: &Node, options: &str) -> Command {
+pub fn psql(node: &Node, options: &str) -> Command {
     let mut command = client("psql", node);
     command.args([
         "-XAtw",

@@ -140,6 +140,10 @@ const LONG: &[Check] = &[
         "MILLSTREAM_FAULT_ROUNDS=30 cargo test --workspace --test e2e cluster::faults::",
     ),
     Check(
+        "all-paused-owners",
+        "MILLSTREAM_OWNER_PAUSE_S=30 cargo test --workspace --test e2e cluster::owners::",
+    ),
+    Check(
         "all-rolling-restarts",
         "MILLSTREAM_ROLLING_RESTARTS=10 cargo test --workspace --test e2e cluster::rolling_restart::",
     ),

@@ -24,7 +24,6 @@ const RETRIABLE_STATUSES: [StatusCode; 2] =
 /// check.
 const HEALTH_CHECK_AFTER: Duration = Duration::from_secs(4);
 
-#[derive(Clone)]
 pub struct Client {
     profile: Profile,
     inner: reqwest::Client,

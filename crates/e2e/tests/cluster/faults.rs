@@ -1,5 +1,5 @@
-//! Four client families work while nodes are killed, paused and cut off. Their histories must be
-//! clean.
+//! Four client families, a share group and a pipeline of deployments work while nodes are killed,
+//! paused and cut off. Their histories must be clean.
 //!
 //! The first round hits the controller with each fault until the others have taken over.
 //! `MILLSTREAM_FAULT_ROUNDS` adds rounds with random victims and durations, drawn from
@@ -8,8 +8,9 @@
 use crate::cluster::PATIENCE;
 use crate::cluster::history::{History, PARTITIONS};
 use crate::cluster::hosts::{CLIENTS, Hosts, address};
+use crate::cluster::pipeline::{Pipeline, Receiver, distinct_ids};
 use crate::cluster::workload::{Workload, check_histories, until_progress};
-use millstream_e2e::{Family, Node, binary, eventually, run_program};
+use millstream_e2e::{Family, Interactive, Node, binary, eventually, run_program};
 use serde_json::Value;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
@@ -71,11 +72,15 @@ fn histories_of_four_client_families_are_clean() {
     let rounds = variable("MILLSTREAM_FAULT_ROUNDS", 0);
     let seed = variable("MILLSTREAM_FAULT_SEED", 1);
     let mut testbed = Testbed::start();
+    let receiver = Receiver::start(testbed.hosts.command(CLIENTS, "env"), &address(CLIENTS));
+    let pipeline = Pipeline::start(&|| testbed.cli(0), receiver);
+    let member = testbed.start_share_member();
     for step in 0..(rounds + 1) * 3 {
         let draw = |what: &str, bound| {
             BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step, what)) % bound
         };
         let controller = testbed.until_recovered();
+        pipeline.until_progress(&|| testbed.cli(controller));
         if step < 3 {
             testbed.inject(&Fault::new(step, controller, 0), |testbed| {
                 testbed.until_replaced(controller)
@@ -95,6 +100,13 @@ fn histories_of_four_client_families_are_clean() {
     let reader = testbed.hosts.command(CLIENTS, "env");
     check_histories(&mut testbed.workloads, reader, &addresses(9092));
     testbed.check_replicas();
+    let count = pipeline.check(&|| testbed.cli(0));
+    eventually("the share group has got all orders", PATIENCE, || {
+        let order =
+            |record: &Value| serde_json::from_str(record["value"].as_str().unwrap()).unwrap();
+        let orders: Vec<Value> = member.records().iter().map(order).collect();
+        distinct_ids(&orders).into_iter().eq(0..count).then_some(())
+    });
 }
 
 fn addresses(port: u16) -> String {
@@ -171,6 +183,21 @@ impl Testbed {
             });
         }
         testbed
+    }
+
+    fn start_share_member(&self) -> Interactive {
+        let runner = self.hosts.command(CLIENTS, "env");
+        let bootstrap = addresses(9092);
+        let args = [
+            bootstrap.as_str(),
+            "orders",
+            "workers",
+            "explicit",
+            "share.auto.offset.reset=earliest",
+        ];
+        let member = Interactive::with_runner(runner, "ShareMember", &args);
+        eventually("the share group reads", PATIENCE, || member.records().pop());
+        member
     }
 
     fn cli(&self, host: usize) -> Command {

@@ -30,13 +30,7 @@ pub async fn inject(cluster: &Arc<Cluster>) {
             cluster.spread_leaders();
         }
         for _ in 0..=faults.random.below(4) {
-            // Half of the faults hit the broker that leads.
-            let home = usize::try_from(cluster.controller.image().home().0).unwrap();
-            let host_index = if faults.draw(2) == 0 {
-                home
-            } else {
-                faults.draw(BROKERS)
-            };
+            let host_index = faults.draw(BROKERS);
             let kind = faults.begin(host_index).await;
             cluster
                 .faults

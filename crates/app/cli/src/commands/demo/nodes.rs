@@ -57,12 +57,19 @@ impl Nodes {
             .join(",")
     }
 
-    /// Returns a client and the data folder of each running node.
-    pub fn running(&self) -> Vec<(Client, PathBuf)> {
+    /// Returns a client of each running node except the last one.
+    pub fn other_clients(&self) -> Vec<Client> {
         self.0
             .iter()
-            .map(|node| (Client::new(&node.http), node.data.clone()))
+            .rev()
+            .skip(1)
+            .map(|node| Client::new(&node.http))
             .collect()
+    }
+
+    /// Returns the data folders of the running nodes.
+    pub fn folders(&self) -> Vec<PathBuf> {
+        self.0.iter().map(|node| node.data.clone()).collect()
     }
 
     /// Kills the first node with SIGKILL. Returns the time until the others have taken over.

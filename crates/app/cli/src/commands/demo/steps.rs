@@ -404,17 +404,15 @@ impl DemoRun {
         Ok(())
     }
 
-    /// Returns a client and the data folder of each running node.
-    fn running_nodes(&self) -> Vec<(Client, PathBuf)> {
-        let single = || vec![(self.client.clone(), self.folder.join("data"))];
-        self.nodes.as_ref().map_or_else(single, Nodes::running)
-    }
-
     /// Returns the number of read requests to the object store.
     async fn object_store_reads(&self) -> Result<i64, Error> {
         let series = "millstream_tier_requests_total{operation=\"get\"} ";
         let mut counts: Vec<i64> = Vec::new();
-        for (client, _) in self.running_nodes() {
+        let others = self
+            .nodes
+            .as_ref()
+            .map_or_else(Vec::new, Nodes::other_clients);
+        for client in others.iter().chain([&self.client]) {
             let response = client.send(client.request(Method::GET, "/metrics")).await?;
             let metrics = response
                 .text()
@@ -432,13 +430,14 @@ impl DemoRun {
 
     /// Returns the size of a topic's local log files on its leaders, which delete theirs first.
     fn local_bytes(&self, topic: &str) -> Result<u64, Error> {
-        let nodes = self.running_nodes();
+        let single = || vec![self.folder.join("data")];
+        let folders = self.nodes.as_ref().map_or_else(single, Nodes::folders);
         let mut bytes = 0;
         for partition in 0..PARTITIONS {
             let name = format!("{topic}-{partition}");
-            let sizes = nodes
+            let sizes = folders
                 .iter()
-                .filter_map(|(_, data)| log_bytes(&data.join(&name)).ok());
+                .filter_map(|data| log_bytes(&data.join(&name)).ok());
             bytes += sizes
                 .min()
                 .ok_or_else(|| Error::Node(format!("no node has a readable folder {name}")))?;
