@@ -84,7 +84,7 @@ fn a_function_and_a_view_are_exact_after_their_owners_were_paused() {
         Receiver::start(Command::new("env"), "127.0.0.1"),
     );
     pipeline.until_progress(&|| cli(first));
-    for kind in ["function", "view"] {
+    for kind in ["function", "stream"] {
         let victim = owner(&list(first, kind)[0]);
         cluster.nodes[victim].signal("STOP");
         cluster.until_fenced(victim);
