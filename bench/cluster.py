@@ -90,6 +90,11 @@ def cpu_s_per_gib(label, addresses, pids, args):
     return [[sample["broker_cpu_s_per_gib"] for sample in row["samples"]] for row in json.loads(path.read_text())["rows"]]
 
 
+def cpu_ticks(pid):
+    with open(f"/proc/{pid}/stat") as stat:
+        return sum(map(int, stat.read().rpartition(")")[2].split()[11:13]))
+
+
 def failover_s(addresses, pids, args):
     broker.settle()
     command = ["java", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{KAFKA.env['PEERS_LIBS']}/*",
@@ -100,13 +105,16 @@ def failover_s(addresses, pids, args):
 
 
 def samples(side, args):
+    """Returns the samples of each row, and each node's share of the CPU time as text."""
     with side() as (addresses, pids):
+        before = [cpu_ticks(pid) for pid in pids]
         cpu = cpu_s_per_gib(side.__name__, addresses, pids, args)
+        used = [cpu_ticks(pid) - ticks for pid, ticks in zip(pids, before)]
         failovers = [failover_s(addresses, pids, args)]
     while len(failovers) < args.passes:
         with side() as (addresses, pids):
             failovers.append(failover_s(addresses, pids, args))
-    return [*cpu, failovers]
+    return [*cpu, failovers], " / ".join(f"{100 * ticks / sum(used):.0f}" for ticks in used)
 
 
 def cell(values):
@@ -116,13 +124,16 @@ def cell(values):
 def run(args):
     KAFKA.sh("install")
     with memory.kept():
-        ours, theirs, machine = samples(millstream, args), samples(kafka, args), measure.machine()
+        ours, our_shares = samples(millstream, args)
+        theirs, their_shares = samples(kafka, args)
+        machine = measure.machine()
     names = [*(f"{row}: CPU s/GiB" for row in ROWS), f"failover of {args.partitions:,} partitions: s"]
     lines = [f"Taken {datetime.date.today()} on {machine['cores']} cores of {machine['cpu']}; records per row: {args.records:,}, passes: {args.passes}.",
              "", "| row | Apache Kafka | Millstream | ratio |", "|---|---:|---:|---:|"]
     for name, own, other in zip(names, ours, theirs, strict=True):
         median = statistics.median(own)
         lines.append(f"| {name} | {cell(other)} | {cell(own)} | {median / statistics.median(other):.2f} |")
+    lines.append(f"| share of each node in the CPU time: % | {their_shares} | {our_shares} | |")
     table = "\n".join(lines) + "\n"
     print(table)
     if args.write:

@@ -1,10 +1,10 @@
 //! Runs the test suites of other projects against a node: Apache Kafka's tests, which start a
 //! Millstream node in place of a broker (`clients/java/kafka-tests`), and those of franz-go.
 //!
-//! `MILLSTREAM_SUITES=all` includes the slow tests. Any other value selects the runs of Kafka's
-//! tests that have a class whose name contains it. `MILLSTREAM_WIRE` names a file that records the
-//! traffic between their clients and nodes. The suites have short timeouts, which a busy machine
-//! may miss, so a failed run is repeated once.
+//! `MILLSTREAM_SUITES=all` includes the slow tests, and `cluster` selects those with several
+//! brokers. Any other value selects the runs of Kafka's tests that have a class whose name contains
+//! it. `MILLSTREAM_WIRE` names a file that records the traffic between their clients and nodes. The
+//! suites have short timeouts, which a busy machine may miss, so a failed run is repeated once.
 
 use millstream_e2e::{Node, binary, clients_folder};
 use std::path::Path;
@@ -18,6 +18,7 @@ struct Run {
     classes: &'static [&'static str],
     passes: usize,
     is_long: bool,
+    has_several_brokers: bool,
 }
 
 /// All runs take about the same time.
@@ -97,6 +98,7 @@ const RUNS: &[Run] = &[
         ],
         51,
     ),
+    CLUSTER_RUN,
 ];
 
 const fn short(classes: &'static [&str], passes: usize) -> Run {
@@ -104,6 +106,7 @@ const fn short(classes: &'static [&str], passes: usize) -> Run {
         classes,
         passes,
         is_long: false,
+        has_several_brokers: false,
     }
 }
 
@@ -112,6 +115,7 @@ const fn long(classes: &'static [&str], passes: usize) -> Run {
         classes,
         passes,
         is_long: true,
+        has_several_brokers: false,
     }
 }
 
@@ -147,30 +151,6 @@ const EXCLUDED: &[(&str, &str)] = &[
         "the text of an error",
     ),
     (
-        "DescribeConsumerGroupTest#testDescribeConsumerGroupWithoutLeaders",
-        "several brokers",
-    ),
-    (
-        "ResetConsumerGroupOffsetTest#testResetOffsetsWith(OfflinePartition|PartitionNoneLeader).*",
-        "several brokers",
-    ),
-    (
-        "CreateTopicsRequestTest#testValidCreateTopicsRequests",
-        "several brokers",
-    ),
-    (
-        "ListOffsetsRequestTest#test(ListOffsetsErrorCodes|CurrentEpochValidation)",
-        "several brokers",
-    ),
-    (
-        "PlaintextProducerSendTest#testSendToPartitionWithFollower.*",
-        "several brokers",
-    ),
-    (
-        "ShareFetchAcknowledgeRequestTest#testShareFetchRequestToNonLeaderReplica",
-        "several brokers",
-    ),
-    (
         ".*#test.*(FeatureFlagNotEnabled|ConfigsDisabled|DisabledByStaticConfig)",
         "a cluster without groups of a protocol",
     ),
@@ -184,6 +164,30 @@ const EXCLUDED: &[(&str, &str)] = &[
     ),
 ];
 
+/// Tests that need several brokers, by name pattern. Only [`CLUSTER_RUN`] has them.
+const SEVERAL_BROKERS: &[&str] = &[
+    "DescribeConsumerGroupTest#testDescribeConsumerGroupWithoutLeaders",
+    "ResetConsumerGroupOffsetTest#testResetOffsetsWith(OfflinePartition|PartitionNoneLeader).*",
+    "CreateTopicsRequestTest#testValidCreateTopicsRequests",
+    "ListOffsetsRequestTest#test(ListOffsetsErrorCodes|CurrentEpochValidation)",
+    "PlaintextProducerSendTest#testSendToPartitionWithFollower.*",
+    "ShareFetchAcknowledgeRequestTest#testShareFetchRequestToNonLeaderReplica",
+];
+
+const CLUSTER_RUN: Run = Run {
+    classes: &[
+        "org.apache.kafka.tools.consumer.group.DescribeConsumerGroupTest",
+        "org.apache.kafka.tools.consumer.group.ResetConsumerGroupOffsetTest",
+        "kafka.server.CreateTopicsRequestTest",
+        "kafka.server.ListOffsetsRequestTest",
+        "kafka.api.PlaintextProducerSendTest",
+        "kafka.server.ShareFetchAcknowledgeRequestTest",
+    ],
+    passes: 8,
+    is_long: true,
+    has_several_brokers: true,
+};
+
 /// Number of JVMs that run in parallel. They mostly wait.
 const PARALLEL_RUNS: usize = 4;
 
@@ -193,6 +197,7 @@ fn apache_kafkas_own_tests_pass() {
     let is_wanted = |run: &&Run| match only.as_str() {
         "" => !run.is_long,
         "all" => true,
+        "cluster" => run.has_several_brokers,
         name => run.classes.iter().any(|class| class.contains(name)),
     };
     let runs: Vec<&Run> = RUNS.iter().filter(is_wanted).collect();
@@ -224,7 +229,7 @@ fn retry_once(run: impl Fn() -> Option<String>) -> Option<String> {
 fn failure(run: &Run) -> Option<String> {
     let began = Instant::now();
     let folder = tempfile::tempdir().unwrap();
-    let output = java(run.classes, folder.path()).output().unwrap();
+    let output = java(run, folder.path()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     let passed =
         printed
@@ -250,7 +255,7 @@ fn failure(run: &Run) -> Option<String> {
     ))
 }
 
-fn java(classes: &[&str], folder: &Path) -> Command {
+fn java(run: &Run, folder: &Path) -> Command {
     let java = clients_folder().join("java");
     let tests = java.join("kafka-tests");
     // The classes that start a Millstream node come before Kafka's in the class path.
@@ -279,6 +284,7 @@ fn java(classes: &[&str], folder: &Path) -> Command {
         "-Dmillstream.log={}",
         folder.join("nodes.log").display()
     ));
+    command.arg(format!("-Dmillstream.several={}", run.has_several_brokers));
     if let Ok(wire) = std::env::var("MILLSTREAM_WIRE") {
         command.arg(format!("-Dmillstream.wire={wire}"));
     }
@@ -292,7 +298,7 @@ fn java(classes: &[&str], folder: &Path) -> Command {
     command.args(["--disable-ansi-colors", "--details=summary"]);
     command.arg("--config=junit.jupiter.extensions.autodetection.enabled=true");
     command.args(
-        classes
+        run.classes
             .iter()
             .map(|class| format!("--select-class={class}")),
     );
@@ -300,6 +306,16 @@ fn java(classes: &[&str], folder: &Path) -> Command {
         EXCLUDED
             .iter()
             .map(|(name, _)| format!("--exclude-methodname=.*{name}")),
+    );
+    let filter = if run.has_several_brokers {
+        "include"
+    } else {
+        "exclude"
+    };
+    command.args(
+        SEVERAL_BROKERS
+            .iter()
+            .map(|name| format!("--{filter}-methodname=.*{name}")),
     );
     command.current_dir(folder);
     command

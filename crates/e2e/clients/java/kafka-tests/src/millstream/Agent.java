@@ -12,6 +12,7 @@ import javassist.LoaderClassPath;
 
 /** Replaces the methods with which Kafka's test base classes start brokers, so that they start a Millstream node. */
 public final class Agent implements ClassFileTransformer {
+    private static final boolean SEVERAL = Boolean.getBoolean("millstream.several");
     /** New method bodies by class and method. A body that starts with + is inserted before the existing one. */
     private static final Map<String, Map<String, String>> BODIES = Map.of(
         "kafka/server/QuorumTestHarness", Map.of(
@@ -20,8 +21,9 @@ public final class Agent implements ClassFileTransformer {
             "controllerServer", "{ return millstream.StandIn.controller(); }",
             "controllerServers", "{ return scala.collection.immutable.Nil$.MODULE$.$colon$colon(controllerServer()); }"),
         // This check would also count threads of clients that have just been closed.
-        "kafka/server/QuorumTestHarness$", Map.of("verifyNoUnexpectedThreads", "{}"),
-        // Limits the tests to one broker and one replica per partition.
+        "kafka/server/QuorumTestHarness$", Map.of("verifyNoUnexpectedThreads", "{}"));
+    /** Limits the tests to one broker and one replica per partition. */
+    private static final Map<String, Map<String, String>> ONE_BROKER = Map.of(
         "kafka/integration/KafkaServerTestHarness", Map.of(
             "configs", "{ if (instanceConfigs() == null) instanceConfigs_$eq((scala.collection.Seq) generateConfigs().take(1)); return instanceConfigs(); }"),
         "kafka/utils/TestUtils$", Map.of("createTopicWithAdminRaw", "+{ $4 = 1; }"),
@@ -33,7 +35,8 @@ public final class Agent implements ClassFileTransformer {
 
     @Override
     public byte[] transform(ClassLoader loader, String name, Class<?> before, ProtectionDomain domain, byte[] code) {
-        Map<String, String> bodies = name == null ? null : BODIES.get(name);
+        if (name == null) return null;
+        Map<String, String> bodies = BODIES.getOrDefault(name, SEVERAL ? null : ONE_BROKER.get(name));
         if (bodies == null) return null;
         try {
             ClassPool pool = new ClassPool(true);

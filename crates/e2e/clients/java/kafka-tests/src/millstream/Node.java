@@ -20,9 +20,11 @@ import java.util.stream.Stream;
  * A Millstream node in its own process, with those broker options of a test that a node supports.
  *
  * <p>The property `millstream.binary` is the path of the program, and `millstream.log` that of the log file of all nodes. The optional property
- * `millstream.wire` is the path of a file that records the traffic between clients and nodes.
+ * `millstream.wire` is the path of a file that records the traffic between clients and nodes. Without the property `millstream.several`, every
+ * test gets one node, however many brokers it asks for.
  */
 public final class Node {
+    public static final boolean SEVERAL = Boolean.getBoolean("millstream.several");
     /** Options for addresses and folders, which this class sets itself. */
     private static final Set<String> OWN = Set.of("node.id", "log.dir", "log.dirs", "listeners", "advertised.listeners", "listener.security.protocol.map");
     private static final String BINARY = System.getProperty("millstream.binary");
@@ -37,17 +39,23 @@ public final class Node {
     /** Port of the node, and the port for clients. */
     private final int inner;
     private final int port;
+    private final String clusterAddress;
+    /** Node that forms the cluster, or null for that node itself. */
+    private final Node first;
     private Process process;
 
-    public Node(int id, String listener, Map<String, String> options) {
+    public Node(int id, String listener, Map<String, String> options, Node first) {
         this.id = id;
+        this.first = first;
         this.listener = listener;
         options.forEach((name, value) -> {
             if (KNOWN.contains(name) && !OWN.contains(name) && value != null) this.options.put(name, value);
         });
-        try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+        try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+             ServerSocket forNodes = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             folder = Files.createTempDirectory("millstream-kafka-tests");
             inner = free.getLocalPort();
+            clusterAddress = "127.0.0.1:" + forNodes.getLocalPort();
         } catch (IOException error) {
             throw new IllegalStateException(error);
         }
@@ -77,20 +85,22 @@ public final class Node {
         return "localhost:" + port;
     }
 
-    /** Starts the node and waits until it listens. */
+    /** Starts the node and waits until it listens. One of several nodes must also have joined. */
     public void start() {
         List<String> command = new ArrayList<>(List.of(BINARY, "serve", "--data-dir", folder.toString(), "--http", "127.0.0.1:0", "--node-id", String.valueOf(id)));
         Map<String, String> all = new TreeMap<>(options);
         all.put("listeners", listener + "://127.0.0.1:" + inner);
         all.put("advertised.listeners", listener + "://" + address());
         all.put("listener.security.protocol.map", listener + ":PLAINTEXT");
+        if (SEVERAL) all.put("cluster.listener", clusterAddress);
+        if (first != null) all.put("cluster.join", first.clusterAddress);
         all.forEach((name, value) -> command.addAll(List.of("--set", name + "=" + value)));
         try {
             process = new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.appendTo(LOG)).start();
             // Some tests do not stop their brokers.
             Runtime.getRuntime().addShutdownHook(new Thread(process::destroyForcibly));
             long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(PATIENCE_S);
-            while (!listens()) {
+            while (!listens() || SEVERAL && !StandIn.isAlive(this, id)) {
                 if (!process.isAlive() || System.nanoTime() > end) throw new IllegalStateException("the node does not listen: see " + LOG);
                 Thread.sleep(5);
             }

@@ -43,7 +43,7 @@ import org.opentest4j.TestAbortedException;
  * node. A test that accesses other internals is aborted with the name of the method.
  */
 public final class StandIn {
-    /** The most recent node, for tests that only use one cluster. */
+    /** The first node of the most recent cluster, for tests that only use one cluster. */
     private static volatile Node latest;
 
     private StandIn() {}
@@ -54,8 +54,10 @@ public final class StandIn {
         if (listener.securityProtocol() != SecurityProtocol.PLAINTEXT) throw new TestAbortedException("a listener that is not plain");
         Map<String, String> options = new HashMap<>();
         config.originals().forEach((name, value) -> options.put(name, String.valueOf(value)));
-        latest = new Node(config.brokerId(), listener.listener(), options);
-        return broker(latest, config);
+        boolean joins = Node.SEVERAL && config.brokerId() > 0;
+        Node node = new Node(config.brokerId(), listener.listener(), options, joins ? latest : null);
+        if (!joins) latest = node;
+        return broker(node, config);
     }
 
     public static KafkaBroker broker(Node node, KafkaConfig config) {
@@ -114,11 +116,17 @@ public final class StandIn {
             "getLeaderAndIsr", call -> {
                 int partition = call.getArgument(1);
                 var topic = describe(node, call.getArgument(0)).filter(found -> found.partitions().size() > partition);
-                return topic.map(found -> new LeaderAndIsr(node.id(), List.of(node.id())));
+                return topic.map(found -> found.partitions().get(partition)).map(state ->
+                    new LeaderAndIsr(state.leader() == null ? -1 : state.leader().id(), state.isr().stream().map(replica -> replica.id()).toList()));
             },
             "topicNamesToIds", call -> topics(node),
             "getAllTopics", call -> topics(node).keySet(),
-            "hasAliveBroker", call -> call.<Integer>getArgument(0) == node.id()));
+            "hasAliveBroker", call -> isAlive(node, call.getArgument(0))));
+    }
+
+    static boolean isAlive(Node observer, int id) {
+        if (!Node.SEVERAL) return id == observer.id();
+        return ask(observer, admin -> admin.describeCluster().nodes().get().stream().anyMatch(broker -> broker.id() == id));
     }
 
     /** Creates a mock that only supports these methods. */

@@ -6,6 +6,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeMap;
+import java.util.stream.Collectors;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaBroker;
 import kafka.server.KafkaConfig;
@@ -26,7 +28,7 @@ import org.junit.jupiter.api.extension.Extension;
 import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
 import org.opentest4j.TestAbortedException;
 
-/** Replaces Kafka's class of the same name, which starts a Kafka cluster for a test. This one starts a Millstream node. */
+/** Replaces Kafka's class of the same name, which starts a Kafka cluster for a test. This one starts Millstream nodes. */
 public class RaftClusterInvocationContext implements TestTemplateInvocationContext {
     private final String name;
     private final ClusterConfig config;
@@ -63,60 +65,64 @@ public class RaftClusterInvocationContext implements TestTemplateInvocationConte
             "group.share.assignment.interval.ms", "1000", "group.initial.rebalance.delay.ms", "0");
 
         private final ClusterConfig config;
-        private final Node node;
-        private final KafkaBroker broker;
+        private final TreeMap<Integer, Node> nodes = new TreeMap<>();
+        private final Map<Integer, KafkaBroker> brokers = new TreeMap<>();
         private boolean started;
         private boolean stopped;
 
         Cluster(ClusterConfig config) {
             this.config = config;
-            Map<String, String> options = new HashMap<>(DEFAULTS);
-            options.putAll(config.serverProperties());
-            options.putAll(config.perServerOverrideProperties().getOrDefault(ID, Map.of()));
-            String listener = config.brokerListenerName().value();
-            node = new Node(ID, listener, options);
-            Map<String, String> whole = new HashMap<>(options);
-            whole.putAll(Map.of("process.roles", "broker", "node.id", String.valueOf(ID), "controller.quorum.voters", "1@localhost:1",
-                "controller.listener.names", "CONTROLLER", "listeners", listener + "://localhost:0", "inter.broker.listener.name", listener,
-                "listener.security.protocol.map", "CONTROLLER:PLAINTEXT," + listener + ":PLAINTEXT"));
-            broker = StandIn.broker(node, new KafkaConfig(whole, false));
+            for (int id = ID; id < (Node.SEVERAL ? config.numBrokers() : 1); id++) add(id);
         }
 
-        @Override public String bootstrapServers() { return node.address(); }
+        private void add(int id) {
+            Map<String, String> options = new HashMap<>(DEFAULTS);
+            options.putAll(config.serverProperties());
+            options.putAll(config.perServerOverrideProperties().getOrDefault(id, Map.of()));
+            String listener = config.brokerListenerName().value();
+            nodes.put(id, new Node(id, listener, options, nodes.get(ID)));
+            Map<String, String> whole = new HashMap<>(options);
+            whole.putAll(Map.of("process.roles", "broker", "node.id", String.valueOf(id), "controller.quorum.voters", "3000@localhost:1",
+                "controller.listener.names", "CONTROLLER", "listeners", listener + "://localhost:0", "inter.broker.listener.name", listener,
+                "listener.security.protocol.map", "CONTROLLER:PLAINTEXT," + listener + ":PLAINTEXT"));
+            brokers.put(id, StandIn.broker(nodes.get(id), new KafkaConfig(whole, false)));
+        }
+
+        @Override public String bootstrapServers() { return nodes.values().stream().map(Node::address).collect(Collectors.joining(",")); }
         @Override public String bootstrapControllers() { throw new TestAbortedException("asks controllers"); }
         @Override public ListenerName clientListener() { return config.brokerListenerName(); }
         @Override public ListenerName controllerListenerName() { return new ListenerName("CONTROLLER"); }
-        @Override public String clusterId() { return broker.clusterId(); }
+        @Override public String clusterId() { return brokers.get(ID).clusterId(); }
         @Override public Type type() { return Type.KRAFT; }
         @Override public ClusterConfig config() { return config; }
         @Override public Set<Integer> controllerIds() { return Set.of(ID); }
-        @Override public Map<Integer, KafkaBroker> brokers() { return Map.of(ID, broker); }
-        @Override public Map<Integer, ControllerServer> controllers() { return Map.of(ID, StandIn.controller(() -> node)); }
-        @Override public List<Integer> brokerBoundPorts() { return List.of(node.port()); }
+        @Override public Map<Integer, KafkaBroker> brokers() { return brokers; }
+        @Override public Map<Integer, ControllerServer> controllers() { return Map.of(ID, StandIn.controller(() -> nodes.get(ID))); }
+        @Override public List<Integer> brokerBoundPorts() { return nodes.values().stream().map(Node::port).toList(); }
         @Override public Set<GroupProtocol> supportedGroupProtocols() { return Set.of(GroupProtocol.CLASSIC, GroupProtocol.CONSUMER); }
         @Override public Optional<FaultHandlerException> firstFatalException() { return Optional.empty(); }
         @Override public Optional<FaultHandlerException> firstNonFatalException() { return Optional.empty(); }
         @Override public boolean started() { return started; }
         @Override public boolean stopped() { return stopped; }
-        @Override public void shutdownBroker(int id) { node.stop(); }
-        @Override public void startBroker(int id) { node.start(); }
+        @Override public void shutdownBroker(int id) { nodes.get(id).stop(); }
+        @Override public void startBroker(int id) { nodes.get(id).start(); }
         @Override public void waitForReadyBrokers() {}
         @Override public void ensureConsistentMetadata(Collection<KafkaBroker> brokers, Collection<ControllerServer> controllers) {}
 
         @Override
         public void waitTopicDeletion(String topic) throws InterruptedException {
-            TestUtils.waitForCondition(() -> broker.metadataCache().numPartitions(topic).isEmpty(), "the topic is gone");
+            TestUtils.waitForCondition(() -> brokers.get(ID).metadataCache().numPartitions(topic).isEmpty(), "the topic is gone");
         }
 
         @Override
         public void start() {
-            if (!started) node.start();
+            if (!started) nodes.values().forEach(Node::start);
             started = true;
         }
 
         @Override
         public void stop() {
-            if (!stopped) node.remove();
+            if (!stopped) nodes.descendingMap().values().forEach(Node::remove);
             stopped = true;
         }
     }
