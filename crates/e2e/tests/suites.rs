@@ -183,7 +183,7 @@ const CLUSTER_RUN: Run = Run {
         "kafka.api.PlaintextProducerSendTest",
         "kafka.server.ShareFetchAcknowledgeRequestTest",
     ],
-    passes: 8,
+    passes: 9,
     is_long: true,
     has_several_brokers: true,
 };

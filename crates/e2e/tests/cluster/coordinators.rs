@@ -104,6 +104,9 @@ fn a_share_group_with_dead_letters_spans_three_nodes() {
         .map(|row| row.split_whitespace().skip(3).collect())
         .collect();
     assert_eq!(starts_and_lags, [["2", "1"]; 3], "{described}");
+    let groups = json_lines(&cluster.nodes[2].ok(&["group", "list", "-o", "json"]));
+    let workers = groups.iter().find(|row| row["group"] == "workers");
+    assert_eq!(workers.unwrap()["lag"], 3, "{groups:?}");
 
     // Each leader has to drop the state that it has in memory.
     tool(&[

@@ -97,8 +97,16 @@ impl PartitionHandle {
         query: TimeQuery,
         epoch: LeaderEpoch,
     ) -> Result<Option<OffsetAt>, Error> {
-        let partition = &*self.0;
         self.check_leads(epoch)?;
+        self.offset_on_replica(query).await
+    }
+
+    /// Like [`PartitionHandle::offset_for_time`], also on a follower.
+    ///
+    /// # Errors
+    /// `Storage`; `Cold`.
+    pub async fn offset_on_replica(&self, query: TimeQuery) -> Result<Option<OffsetAt>, Error> {
+        let partition = &*self.0;
         let bounds = partition.bounds();
         let at = |offset: Offset| OffsetAt {
             offset,

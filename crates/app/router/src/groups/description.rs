@@ -9,6 +9,10 @@ use millstream_coordinator::group::{Error as GroupError, GroupType};
 use millstream_operations::{GroupMember, GroupRow};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time that the description of a group waits for its share coordinators.
+const SHARE_WAIT: Duration = Duration::from_secs(1);
 
 /// A group without its lags.
 #[derive(Serialize, Deserialize)]
@@ -83,7 +87,11 @@ impl Router {
     async fn described_consumers(&self, group: &str) -> Result<Description, Failure> {
         let coordinator = &self.coordinator;
         let (group_type, described, mut positions) = match coordinator.describe_share(group) {
-            Ok(described) => (GroupType::Share, described, self.share_positions(group)?),
+            Ok(described) => (
+                GroupType::Share,
+                described,
+                self.share_positions(group).await?,
+            ),
             Err(_) => {
                 let described = coordinator.describe_consumer(group)?;
                 (
@@ -135,13 +143,15 @@ impl Router {
         Ok(positions)
     }
 
-    fn share_positions(&self, group: &str) -> Result<Positions, Failure> {
+    async fn share_positions(&self, group: &str) -> Result<Positions, Failure> {
         let coordinator = &self.coordinator;
         let image = self.quorum.image();
         let reset = image
             .group_config(group)
             .and_then(|options| options.get("share.auto.offset.reset"));
         let begins_at_start = reset.is_some_and(|reset| reset == "earliest");
+        let clock = &self.runtime.clock;
+        let deadline = clock.elapsed() + SHARE_WAIT;
         let shared = coordinator.shared_partitions(group);
         let mut positions = Positions::new();
         for (id, partitions) in shared? {
@@ -154,7 +164,11 @@ impl Router {
                     topic: id,
                     partition,
                 };
-                let summary = coordinator.share_summary(&key).ok();
+                let summary = tokio::select! {
+                    biased;
+                    summary = coordinator.find_share_summary(&key) => summary.ok(),
+                    () = clock.sleep(deadline.saturating_sub(clock.elapsed())) => None,
+                };
                 let begun = summary.as_ref().filter(|summary| summary.start != UNKNOWN);
                 let position = Position {
                     offset: begun.map(|begun| begun.start),

@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 const LEADER_EPOCH_SINCE: i16 = 4;
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
+/// Replica id of tools that compare replicas. Followers answer them too.
+const DEBUGGING_REPLICA: i32 = -2;
 // Special timestamps in the protocol: never renumber.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -35,6 +37,7 @@ impl Broker {
         request: ListOffsetsRequest,
     ) -> ListOffsetsResponse {
         let isolation = isolation(request.isolation_level);
+        let replica = request.replica_id.0;
         let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
         let duplicated = duplicates(&request.message.topics);
         // Kafka validates the isolation level only if the client may describe some topic.
@@ -73,7 +76,10 @@ impl Broker {
                             ResponseError::InvalidRequest,
                             "the partition appears twice",
                         )),
-                        Ok(isolation) => self.offset_at(call, name, partition, *isolation).await,
+                        Ok(isolation) => {
+                            self.offset_at(call, name, partition, (*isolation, replica))
+                                .await
+                        }
                     };
                     answer(call.version, index, found)
                 })
@@ -103,7 +109,7 @@ impl Broker {
         call: &Call<'_>,
         topic: &str,
         partition: ListOffsetsPartition,
-        isolation: Isolation,
+        (isolation, replica): (Isolation, i32),
     ) -> Result<Option<OffsetAt>, Failure> {
         let query = query(partition.timestamp, call.version, isolation)?;
         let handle = self.partition(topic, partition.partition_index)?;
@@ -112,6 +118,9 @@ impl Broker {
             handle.check_leads(epoch)?;
             return Ok(None);
         };
+        if replica == DEBUGGING_REPLICA && !handle.bounds().is_leader {
+            return Ok(handle.offset_on_replica(query).await?);
+        }
         // A new leader's high watermark may lag, which would make the latest offset decrease
         // (KIP-207).
         let check_latest = || match handle.check_high_watermark() {
