@@ -142,9 +142,15 @@ pub(crate) async fn apply_retention(shared: &Arc<Shared>, folder: &Arc<Folder>) 
     let now = shared.runtime.clock.now();
     for handle in shared.open_in(folder) {
         let partition = &handle.0;
-        if shared.cleaners.is_compacting(partition.id) || !partition.replica.lock().is_leader() {
-            // A log that is being compacted is handled in the next round. Followers delete what
-            // their leader has deleted.
+        if shared.cleaners.is_compacting(partition.id) {
+            // The next round handles this log.
+            continue;
+        }
+        if let Err(error) = partition.log.roll_overdue(now).await {
+            tracing::warn!(partition = %partition.name, %error, "could not close a segment; the next round tries again");
+        }
+        if !partition.replica.lock().is_leader() {
+            // Followers delete what their leader has deleted.
             continue;
         }
         let retained = async {

@@ -80,6 +80,32 @@ async fn a_segment_is_closed_when_its_first_batch_is_segment_ms_old() {
 }
 
 #[tokio::test]
+async fn a_quiet_segment_is_closed_for_compaction_and_uploads() {
+    for (compact, remote_storage_enable, expected) in [
+        (true, false, [1, 2, 2]),
+        (false, true, [1, 1, 2]),
+        (false, false, [1, 1, 1]),
+    ] {
+        let (_, runtime, log) = open(TopicConfig {
+            compact,
+            remote_storage_enable,
+            max_compaction_lag_ms: 1000,
+            segment_ms: 2000,
+            ..config()
+        })
+        .await;
+        let written = runtime.clock.now().0;
+        append(&log, [written]).await;
+        for (waited, segments) in [1000, 1001, 2001].into_iter().zip(expected) {
+            log.roll_overdue(TimestampMs(written + waited))
+                .await
+                .unwrap();
+            assert_eq!(log.segment_count(), segments, "after {waited} ms");
+        }
+    }
+}
+
+#[tokio::test]
 async fn retention_moves_the_log_start_durably() {
     let (_, runtime, log) = open(TopicConfig {
         retention_ms: 1000,

@@ -56,6 +56,18 @@ impl Log {
         Ok(())
     }
 
+    /// Closes the active segment after `max.compaction.lag.ms` if the topic is compacted, and after
+    /// `segment.ms` if it has remote storage. Otherwise only the next append would close it.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub async fn roll_overdue(&self, now: TimestampMs) -> Result<(), Error> {
+        if self.0.active()?.is_overdue(&self.config(), now) {
+            self.roll().await?;
+        }
+        Ok(())
+    }
+
     /// Raises the log start offset to `start` and deletes the segments below it. Does nothing if
     /// the log already starts later. Returns the log start offset.
     ///

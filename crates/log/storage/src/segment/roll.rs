@@ -41,6 +41,19 @@ impl Segment {
             || next.last_offset - self.base > i64::from(i32::MAX)
     }
 
+    /// Returns whether compaction or an upload has waited too long for this segment to close.
+    pub fn is_overdue(&self, config: &TopicConfig, now: TimestampMs) -> bool {
+        let tail = self.tail.lock();
+        let first = tail.first_timestamp.filter(|first| *first >= 0);
+        let open_ms = now.0.saturating_sub(tail.created.0);
+        let age_ms = first.map_or(open_ms, |first| now.0.saturating_sub(first));
+        let is_uploaded = config.remote_storage_enable && !config.remote_log_copy_disable;
+        // With `open_ms`, an import of old records does not upload a small segment at each check.
+        tail.size > 0
+            && (config.compact && age_ms > config.max_compaction_lag_ms
+                || is_uploaded && age_ms.min(open_ms) > config.segment_ms)
+    }
+
     /// Preallocates disk space for a whole segment if the topic has `preallocate`.
     pub async fn preallocate(&self, config: &TopicConfig) -> Result<(), Error> {
         match u64::try_from(config.segment_bytes) {
