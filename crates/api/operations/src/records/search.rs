@@ -81,6 +81,7 @@ impl Needle {
         let is_in_header = |(name, value): (&str, Option<&[u8]>)| {
             let text = String::from_utf8_lossy(value.unwrap_or_default());
             self.is_in(&format!("{name}: {text}"))
+                || self.is_in(&format!("{name}={text}"))
                 || self.is_in_content(&ResponseContent::Exact(value))
         };
         self.is_in_content(&decoder.value(records.values.get(at)))
@@ -183,6 +184,7 @@ mod tests {
             "4711",
             "\"id\": 4711",
             "trace: abc",
+            "trace=abc",
             "//79",
         ] {
             assert!(is_found(text), "{text}");
